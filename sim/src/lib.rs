@@ -29,6 +29,7 @@ pub mod sometimes;
 pub mod subscriptions;
 pub mod swarm;
 pub mod topics;
+pub mod unpacked;
 pub mod value;
 pub mod verdict;
 pub mod weather;

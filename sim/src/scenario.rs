@@ -27,6 +27,7 @@ use crate::sometimes::{Counters, Sometimes};
 use crate::subscriptions::Subscriptions;
 use crate::swarm::Swarm;
 use crate::topics::Topics;
+use crate::unpacked::Unpacked;
 use crate::verdict::{Verdict, Violation};
 use crate::weather::Weather;
 use crate::world::World;
@@ -62,6 +63,7 @@ pub fn run(seed: u64, verbose: bool) -> anyhow::Result<Report> {
             deliveries: Deliveries::default(),
             subscriptions: Subscriptions::default(),
             ownership: Ownership::default(),
+            unpacked: Unpacked::default(),
             weather: Weather::default(),
             verdict,
             counters: Counters::default(),

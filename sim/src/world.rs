@@ -13,6 +13,7 @@ use crate::sometimes::Counters;
 use crate::subscriptions::Subscriptions;
 use crate::swarm::Swarm;
 use crate::topics::Topics;
+use crate::unpacked::Unpacked;
 use crate::verdict::Verdict;
 use crate::weather::Weather;
 
@@ -29,6 +30,7 @@ pub struct World {
     pub deliveries: Deliveries,
     pub subscriptions: Subscriptions,
     pub ownership: Ownership,
+    pub unpacked: Unpacked,
     pub weather: Weather,
     pub verdict: Verdict,
     pub counters: Counters,

@@ -2,14 +2,14 @@
 
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::fetch_response::PartitionData;
-use klamm_records::{Batches, DecompressionLimits};
+use klamm_records::Batches;
 use klamm_types::{ErrorCode, NodeId};
 
 use crate::history::{PartitionKey, Told};
 use crate::link::{Link, NEWEST, To};
 use crate::sometimes::Sometimes;
 use crate::topics::Living;
-use crate::value::{self, ValueId};
+use crate::value::ValueId;
 use crate::world::World;
 
 /// What one partition of a response holds.
@@ -52,7 +52,7 @@ pub async fn whole(
     let data = response.responses.first().and_then(|topic| topic.partitions.first());
     let data = data.ok_or_else(|| format!("no partition in the response, error {}", response.error_code))?;
     link.heed(ErrorCode(data.error_code));
-    parse(data).inspect_err(|reason| {
+    parse(world, data).inspect_err(|reason| {
         world
             .verdict
             .violate("fetch", format!("{}-{partition} at {offset}: {reason}", topic.name));
@@ -71,7 +71,7 @@ pub fn take(
     call: u64,
 ) -> Result<i64, ErrorCode> {
     let name = world.history.name(key);
-    let fetched = parse(data).unwrap_or_else(|reason| {
+    let fetched = parse(world, data).unwrap_or_else(|reason| {
         world
             .verdict
             .violate("fetch", format!("{name} at {position}: {reason}"));
@@ -118,7 +118,7 @@ pub fn take(
 
 /// Unpacks and checks the bytes of one partition. A last batch that is not whole is legal, but not as the only one: Java's
 /// consumer stops for good when an answer that is not empty holds no complete record.
-fn parse(data: &PartitionData) -> Result<Fetched, String> {
+fn parse(world: &World, data: &PartitionData) -> Result<Fetched, String> {
     let mut fetched = Fetched {
         error: ErrorCode(data.error_code),
         ..Fetched::default()
@@ -126,18 +126,8 @@ fn parse(data: &PartitionData) -> Result<Fetched, String> {
     let bytes = data.records.as_ref().map(|records| records.bytes()).unwrap_or_default();
     for batch in Batches::new(bytes) {
         let batch = batch.map_err(|e| e.to_string())?;
-        batch
-            .verify_crc()
-            .map_err(|e| format!("batch at {}: {e}", batch.base_offset()))?;
+        world.unpacked.read(&batch, &mut fetched.records)?;
         fetched.epochs.push((batch.leader_epoch().0, batch.base_offset().0));
-        let mut walk = batch
-            .records(&DecompressionLimits::default())
-            .map_err(|e| e.to_string())?;
-        while let Some(record) = walk.next_record().map_err(|e| e.to_string())? {
-            let id = record.value.and_then(value::decode);
-            let id = id.ok_or_else(|| format!("a value at {} that nobody could have sent", record.offset))?;
-            fetched.records.push((record.offset.0, id));
-        }
         let next = fetched.records.last().map(|(offset, _)| offset + 1);
         if next != Some(batch.next_offset().0) {
             return Err(format!(

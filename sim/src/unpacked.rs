@@ -1,0 +1,54 @@
+//! The values in the batches that clients have fetched. Every consumer reads each batch, and the reader of whole logs does so
+//! after each restart; a batch that is byte for byte one that was unpacked before is not unpacked again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use klamm_records::{Batch, DecompressionLimits};
+use parking_lot::Mutex;
+
+use crate::value::{self, ValueId};
+
+/// By checksum. Clones know the same batches.
+#[derive(Clone, Debug, Default)]
+pub struct Unpacked(Arc<Mutex<BTreeMap<u32, Known>>>);
+
+#[derive(Debug)]
+struct Known {
+    bytes: Vec<u8>,
+    values: Vec<(i64, ValueId)>,
+}
+
+impl Unpacked {
+    /// Appends offset and value of each record.
+    ///
+    /// # Errors
+    /// What is wrong with the batch.
+    pub fn read(&self, batch: &Batch<'_>, into: &mut Vec<(i64, ValueId)>) -> Result<(), String> {
+        let mut all = self.0.lock();
+        if let Some(known) = all.get(&batch.crc()).filter(|known| known.bytes == batch.bytes()) {
+            into.extend(&known.values);
+            return Ok(());
+        }
+        let (bytes, values) = (batch.bytes().to_vec(), unpack(batch)?);
+        into.extend(&values);
+        all.insert(batch.crc(), Known { bytes, values });
+        Ok(())
+    }
+}
+
+fn unpack(batch: &Batch<'_>) -> Result<Vec<(i64, ValueId)>, String> {
+    batch
+        .verify_crc()
+        .map_err(|e| format!("batch at {}: {e}", batch.base_offset()))?;
+    let mut walk = batch
+        .records(&DecompressionLimits::default())
+        .map_err(|e| e.to_string())?;
+    let mut values = Vec::new();
+    while let Some(record) = walk.next_record().map_err(|e| e.to_string())? {
+        let id = record.value.and_then(value::decode);
+        let id = id.ok_or_else(|| format!("a value at {} that nobody could have sent", record.offset))?;
+        values.push((record.offset.0, id));
+    }
+    Ok(values)
+}
