@@ -50,6 +50,8 @@ pub struct State {
     pub partitions: BTreeMap<PartitionKey, Partition>,
     /// What the metadata said of each partition, those of the coordinators included.
     pub registered: BTreeMap<PartitionKey, Vec<Registered>>,
+    /// The newest leader epoch of each partition that the leader itself has published, and the last tick before that.
+    known_to_leaders: BTreeMap<PartitionKey, (i32, Tick)>,
     /// The newest epoch of each broker that was published.
     broker_epochs: BTreeMap<NodeId, i64>,
     /// That epoch when the last life of the broker ended.
@@ -227,7 +229,7 @@ impl History {
     }
 
     /// A node has published metadata. Says what is wrong with it.
-    pub fn published(&self, image: &MetadataImage) -> Option<String> {
+    pub fn published(&self, publisher: NodeId, image: &MetadataImage) -> Option<String> {
         let mut state = self.lock();
         for (node, epoch) in registrations::broker_epochs(image) {
             let known = state.broker_epochs.entry(node).or_insert(epoch);
@@ -237,6 +239,7 @@ impl History {
             now,
             partitions,
             registered,
+            known_to_leaders,
             broker_epochs,
             ended_epochs,
             ..
@@ -265,6 +268,12 @@ impl History {
                 if is_new {
                     *now += 1;
                     all.push(next);
+                }
+                if next.leader == publisher {
+                    let known = known_to_leaders.entry(key).or_insert((next.leader_epoch, *now));
+                    if next.leader_epoch > known.0 {
+                        *known = (next.leader_epoch, *now);
+                    }
                 }
             }
         }
@@ -326,16 +335,17 @@ impl History {
         state.losses(partition).led_throughout(node, &(since..state.now + 1))
     }
 
-    /// The same for topics whose records nobody writes down: in one epoch, and one life.
+    /// The same for topics whose records nobody writes down: in one epoch, and one life. The epoch counts from when the leader
+    /// has heard of it: one that was cut off and is elected again acts in its old epoch until then.
     pub fn leads_since(&self, partition: PartitionKey, node: NodeId, since: Tick) -> bool {
         let state = self.lock();
         let all = state.registered.get(&partition).map_or(&[][..], Vec::as_slice);
         let Some(newest) = all.last().filter(|newest| newest.leader == node) else {
             return false;
         };
-        let began = all.iter().find(|one| one.leader_epoch == newest.leader_epoch);
+        let known = state.known_to_leaders.get(&partition);
         let has_ended = state.endings.iter().any(|end| end.node == node && end.at > since);
-        began.is_some_and(|began| began.at <= since) && !has_ended
+        known.is_some_and(|(epoch, at)| *epoch == newest.leader_epoch && *at < since) && !has_ended
     }
 
     /// Whether compaction has taken something.

@@ -210,9 +210,9 @@ impl Server {
     /// Writes down what the metadata says of partitions, from what the node has now on.
     fn observe(&mut self) {
         let Some(node) = &self.node else { return };
-        let (metadata, world) = (node.metadata().clone(), self.world.clone());
+        let (id, metadata, world) = (self.id(), node.metadata().clone(), self.world.clone());
         let read = move |published: &PublishedImage| {
-            if let Some(wrong) = world.history.published(&published.image) {
+            if let Some(wrong) = world.history.published(id, &published.image) {
                 world.verdict.violate("registrations", wrong);
             }
             published.last_offset

@@ -471,17 +471,20 @@ impl ShareConsumer {
             topic: self.topic,
             partition,
         };
-        let leads_since = |then| self.world.history.leads_since(key, node, then);
-        if !leads_since(span.called) {
+        if !self.world.history.leads_since(key, node, span.called) {
             // A leader that does not know of its successor gives what it has, and nobody will hear what is said of it.
+            if !data.acquired_records.is_empty() {
+                self.doubt();
+            }
             return self.world.deliveries.unanswered(&self.group, [partition]);
         }
+        let leads_since = |then| self.world.history.leads_since(key, node, then);
         for acquired in &data.acquired_records {
             let (first, last, count) = (acquired.first_offset, acquired.last_offset, acquired.delivery_count);
             let (id, group) = (&self.id, &self.group);
             self.world
                 .verdict
-                .note(|| format!("{id} of {group} is given {partition}: {first}..={last}, delivery {count}"));
+                .note(|| format!("{id} of {group} is given {partition} by {node}: {first}..={last}, delivery {count}"));
             for offset in first..=last {
                 let place = self.place(partition, offset);
                 let has_come = sent.iter().any(|(first, next)| (*first..*next).contains(&offset));
