@@ -160,6 +160,7 @@ impl ConsumerMember {
             )
         });
         match code {
+            ErrorCode::NONE if answer.has_unknown_topic => self.membership.lose_track(),
             ErrorCode::NONE => {
                 let says_all = heartbeat.news.is_some();
                 self.membership.take(answer.epoch, answer.given, sent, says_all);

@@ -17,7 +17,7 @@ use super::membership::REBALANCE_TIMEOUT_MS;
 use crate::link::{Link, NEWEST, To};
 use crate::ownership::Owned;
 use crate::subscriptions::Subscription;
-use crate::topics::Topics;
+use crate::topics::{Living, Topics};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -47,6 +47,8 @@ pub struct Answer {
     pub code: ErrorCode,
     pub epoch: i32,
     pub given: Option<BTreeSet<Owned>>,
+    /// It gives tasks that the member could neither book nor say that it owns, so it counts as lost.
+    pub has_unknown_topic: bool,
 }
 
 impl Heartbeat {
@@ -88,6 +90,7 @@ impl Heartbeat {
             code: ErrorCode(response.error_code),
             epoch: response.member_epoch,
             given,
+            has_unknown_topic: false,
         })
     }
 
@@ -120,24 +123,31 @@ impl Heartbeat {
             request.warmup_tasks = Some(Vec::new());
         }
         let response = link.call(To::Coordinator(&self.group), &request, NEWEST).await?;
-        let given = response.active_tasks.map(|tasks| {
-            let of_subtopology = |tasks: &TaskIdsGiven| {
-                let topic = living.iter().find(|topic| topic.name == tasks.subtopology_id);
-                let topic_id = topic.map_or(Uuid::ZERO, |topic| topic.id);
-                let partitions = tasks.partitions.iter().map(move |partition| (topic_id, *partition));
-                partitions.collect::<Vec<_>>()
-            };
-            tasks.iter().flat_map(of_subtopology).collect()
-        });
+        let given = response
+            .active_tasks
+            .map(|tasks| partitions_of(&tasks, &topics.living()));
         Ok(Answer {
             code: ErrorCode(response.error_code),
             epoch: response.member_epoch,
-            given,
+            has_unknown_topic: given == Some(None),
+            given: given.flatten(),
         })
     }
 }
 
 type TaskIdsGiven = klamm_protocol::messages::streams_group_heartbeat_response::TaskIds;
+
+/// Nothing if the id of one of the topics is not known, as after a creation whose answer was lost.
+fn partitions_of(tasks: &[TaskIdsGiven], living: &[Living]) -> Option<BTreeSet<Owned>> {
+    let mut given = BTreeSet::new();
+    for tasks in tasks {
+        for partition in &tasks.partitions {
+            let topic = living.iter().find(|topic| topic.name == tasks.subtopology_id)?;
+            given.insert((topic.id, *partition));
+        }
+    }
+    Some(given)
+}
 
 fn subtopology(topic: String) -> Subtopology {
     Subtopology {
@@ -151,4 +161,31 @@ fn by_topic(owned: &BTreeSet<Owned>) -> Vec<(Uuid, Vec<i32>)> {
     let owned: Vec<&Owned> = owned.iter().collect();
     let of_topic = |chunk: &[&Owned]| (chunk[0].0, chunk.iter().map(|(_, partition)| *partition).collect());
     owned.chunk_by(|a, b| a.0 == b.0).map(of_topic).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topics::{Outcome, Topic};
+
+    #[test]
+    fn tasks_of_a_topic_whose_id_is_not_known_are_no_partitions() {
+        let topic = |id| {
+            Some(Topic {
+                id,
+                partitions: 3,
+                configs: [].into(),
+            })
+        };
+        let tasks = [TaskIdsGiven {
+            subtopology_id: "a".to_owned(),
+            partitions: vec![2],
+            ..Default::default()
+        }];
+        let (topics, id) = (Topics::default(), Uuid::from_u64_pair(0, 7));
+        topics.change("a", Outcome::Unheard, |_| topic(None));
+        assert_eq!(partitions_of(&tasks, &topics.living()), None);
+        topics.settle("a", topic(Some(id)));
+        assert_eq!(partitions_of(&tasks, &topics.living()), Some([(id, 2)].into()));
+    }
 }
