@@ -5,6 +5,7 @@
 //! at any time after its call; of these only the values are kept, and how far records may have been deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use klamm_metadata::MetadataImage;
@@ -47,6 +48,8 @@ pub struct State {
     now: Tick,
     pub operations: Vec<Operation>,
     pub endings: Vec<NodeEnding>,
+    /// When nodes stood still, in milliseconds.
+    pauses: Vec<(NodeId, RangeInclusive<u64>)>,
     pub partitions: BTreeMap<PartitionKey, Partition>,
     /// What the metadata said of each partition, those of the coordinators included.
     pub registered: BTreeMap<PartitionKey, Vec<Registered>>,
@@ -228,6 +231,18 @@ impl History {
         state.ended_epochs.insert(node, epoch);
     }
 
+    /// A node stands still for these milliseconds.
+    pub fn paused(&self, node: NodeId, during: RangeInclusive<u64>) {
+        self.lock().pauses.push((node, during));
+    }
+
+    /// Whether a node stood still from one moment to the other, so that none of its timers rang.
+    pub fn stood_still(&self, node: NodeId, from_ms: u64, to_ms: u64) -> bool {
+        let state = self.lock();
+        let mut pauses = state.pauses.iter().filter(|(paused, _)| *paused == node);
+        pauses.any(|(_, during)| during.contains(&from_ms) && during.contains(&to_ms))
+    }
+
     /// A node has published metadata. Says what is wrong with it.
     pub fn published(&self, publisher: NodeId, image: &MetadataImage) -> Option<String> {
         let mut state = self.lock();
@@ -405,4 +420,71 @@ impl Partition {
             false => begun.map(|(_, to)| *to).max().unwrap_or(0),
         }
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_metadata::MetadataDelta;
+    use klamm_protocol::MetadataRecord;
+    use klamm_protocol::messages::partition_record::PartitionRecord;
+    use klamm_protocol::messages::topic_record::TopicRecord;
+
+    use super::*;
+
+    fn publish(history: &History, publisher: NodeId, epoch: i32) {
+        let topic = TopicRecord {
+            name: "queue".to_owned(),
+            topic_id: KEY.topic,
+            ..TopicRecord::default()
+        };
+        let partition = PartitionRecord {
+            partition_id: KEY.partition,
+            topic_id: KEY.topic,
+            replicas: vec![LEADER.0],
+            isr: vec![LEADER.0],
+            directories: vec![Uuid::UNASSIGNED_DIRECTORY],
+            leader: LEADER.0,
+            leader_epoch: epoch,
+            partition_epoch: epoch,
+            ..PartitionRecord::default()
+        };
+        let mut delta = MetadataDelta::new(MetadataImage::default());
+        delta.replay(&MetadataRecord::Topic(topic)).unwrap();
+        delta.replay(&MetadataRecord::Partition(partition)).unwrap();
+        assert_eq!(history.published(publisher, &delta.into_image()), None);
+    }
+
+    #[test]
+    fn an_epoch_counts_from_when_its_leader_has_heard_of_it() {
+        let history = History::default();
+        publish(&history, LEADER, 0);
+        let first = history.call();
+        assert!(history.leads_since(KEY, LEADER, first));
+        publish(&history, NodeId(1), 2);
+        let unaware = history.call();
+        assert!(!history.leads_since(KEY, LEADER, unaware));
+        publish(&history, LEADER, 2);
+        let aware = history.call();
+        publish(&history, LEADER, 2);
+        let leads = [first, unaware, aware].map(|since| history.leads_since(KEY, LEADER, since));
+        assert_eq!(leads, [false, false, true]);
+    }
+
+    #[test]
+    fn a_node_stands_still_within_one_pause_of_its_own() {
+        let history = History::default();
+        history.paused(LEADER, 10..=20);
+        history.paused(LEADER, 30..=40);
+        assert!(history.stood_still(LEADER, 10, 20));
+        assert!(!history.stood_still(NodeId(1), 10, 20));
+        for (from_ms, to_ms) in [(9, 20), (10, 21), (15, 35)] {
+            assert!(!history.stood_still(LEADER, from_ms, to_ms), "{from_ms} to {to_ms}");
+        }
+    }
+
+    const LEADER: NodeId = NodeId(4);
+    const KEY: PartitionKey = PartitionKey {
+        topic: Uuid::from_u64_pair(8, 8),
+        partition: 0,
+    };
 }

@@ -34,6 +34,10 @@ impl Scenario {
     pub(crate) async fn pause(&mut self, node: usize, duration: Duration) {
         self.world.counters.hit(Sometimes::Paused);
         self.cluster.nodes[node].host.pause();
+        let (id, from_ms) = (self.cluster.nodes[node].id(), self.world.verdict.now_ms());
+        // Timers ring on whole milliseconds, so it may end one later.
+        let to_ms = from_ms + duration.as_millis() as u64 + 1;
+        self.world.history.paused(id, from_ms..=to_ms);
         self.quiet(duration).await;
         self.cluster.nodes[node].host.resume();
     }

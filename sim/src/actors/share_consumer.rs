@@ -534,18 +534,21 @@ impl ShareConsumer {
         if !is_sure {
             return;
         }
-        self.held.remove(&key);
+        let late = self.held.remove(&key).filter(|held| held.node == leader);
         let words = BTreeMap::from([(place.1, Words::from([(place.2, Said::Accept)]))]);
+        let (called, sent_ms) = (self.world.history.call(), self.world.verdict.now_ms());
         let codes = self.say(leader, words, false).await;
+        let (deliveries, limit) = (&self.world.deliveries, self.world.swarm.shares.delivery_limit);
         match codes.get(&place.1) {
-            Some(&ErrorCode::NONE)
-                if self
-                    .world
-                    .deliveries
-                    .is_left(&place, self.world.swarm.shares.delivery_limit) =>
-            {
-                let message = format!("{} accepted {place:?}, which it does not have", self.id);
-                self.world.verdict.violate("deliveries", message);
+            Some(&ErrorCode::NONE) if deliveries.is_left(&place, limit) => {
+                // A lock ends when its timer rings, as in Kafka. A leader that stood still may read the request before that.
+                let wrong = if late.is_some_and(|held| self.world.history.stood_still(leader, held.until_ms, sent_ms)) {
+                    deliveries.says(&place, &self.id, Said::Accept);
+                    deliveries.taken(&place, &self.id, Said::Accept, self.span(called), limit)
+                } else {
+                    Some(format!("{} accepted {place:?}, which it does not have", self.id))
+                };
+                self.world.verdict.judge_deliveries(wrong);
             }
             Some(&ErrorCode::INVALID_RECORD_STATE) => self.world.counters.hit(Sometimes::PretenceRefused),
             _ => {}
