@@ -4,6 +4,7 @@
 //! does. Each holds a configuration of rustls that is exchanged as a whole: connections keep the one they began with.
 //! Stores are read through [`klamm_io::Disk`], whatever their kind, into the same entries. No secret is ever shown.
 
+mod advice;
 mod certificate;
 mod client;
 mod compatible;
@@ -24,6 +25,7 @@ mod signing_key;
 mod store;
 mod suites;
 
+pub use advice::{advice, explain};
 pub use certificate::{Certificate, subject_of};
 pub use client::ClientTls;
 pub use error::TlsError;
