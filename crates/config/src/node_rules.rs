@@ -108,8 +108,17 @@ fn nameless_voters(config: &NodeConfig) -> Option<String> {
 
 /// Keys of TLS and SASL where no listener has either: said once, since they look like protection.
 fn idle_security(config: &NodeConfig) -> Option<String> {
-    let mut endpoints = config.listeners().bound().iter();
-    if endpoints.any(|endpoint| endpoint.security_protocol != SecurityProtocol::Plaintext) {
+    let listeners = config.listeners();
+    let own = listeners.bound().iter().map(|endpoint| endpoint.security_protocol);
+    // A broker has no listener of controllers, but connects to theirs.
+    let of_controllers = listeners
+        .controller_names()
+        .first()
+        .and_then(|name| listeners.protocol_of(name));
+    if own
+        .chain(of_controllers)
+        .any(|protocol| protocol != SecurityProtocol::Plaintext)
+    {
         return None;
     }
     let is_security = |key: &str| {

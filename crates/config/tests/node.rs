@@ -298,6 +298,14 @@ fn security_without_a_listener_for_it_is_named_once() {
 }
 
 #[test]
+fn a_broker_needs_its_keys_for_the_listener_of_controllers() {
+    let text = "process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://:9092\ncontroller.listener.names=CONTROLLER\n\
+                controller.quorum.bootstrap.servers=controller:9093\nssl.truststore.location=/t\n\
+                listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL\n";
+    assert_eq!(parse(text).unwrap().warnings(), &[] as &[&str]);
+}
+
+#[test]
 fn metrics_are_for_this_machine_unless_said_otherwise() {
     let check = |value: &str, expected: Result<&[&str], &str>| {
         let config = parse(&format!("{BASE}klamm.metrics.listeners={value}\n"));
