@@ -257,7 +257,8 @@ mod tests {
         );
         check(
             &format!(
-                "{kerberos} useKeyTab=true keyTab=\"/a\" serviceName=kafka;\nsasl.kerberos.principal.to.local.rules=x"
+                "{kerberos} useKeyTab=true keyTab=\"/a\" principal=a serviceName=kafka;\n\
+                 sasl.kerberos.principal.to.local.rules=x"
             ),
             "sasl.kerberos.principal.to.local.rules: Invalid rule: x",
         );

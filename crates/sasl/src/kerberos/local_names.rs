@@ -61,6 +61,10 @@ impl LocalNames {
     /// The name by which a principal is a user here. The error says why it has none.
     pub fn of(&self, principal: &str, own_realm: &str) -> Result<String, String> {
         let name = PrincipalName::parse(principal).ok_or_else(|| format!("Malformed Kerberos name: {principal}"))?;
+        // A realm may hand out such tickets to all who ask (RFC 8062), and DEFAULT would make a user of them.
+        if (name.service, name.host) == ("WELLKNOWN", Some("ANONYMOUS")) {
+            return Err(format!("{name} is anonymous, and no user by any rule"));
+        }
         let Some(realm) = name.realm else {
             return Ok(name.service.to_owned());
         };
@@ -332,6 +336,15 @@ mod tests {
             let refused = LocalNames::parse(&format!("DEFAULT,{rule}")).unwrap_err().to_string();
             let expected = format!("sasl.kerberos.principal.to.local.rules: Invalid rule: {rule}");
             assert!(refused.starts_with(&expected), "{refused}");
+        }
+    }
+
+    #[test]
+    fn an_anonymous_ticket_makes_no_user() {
+        for realm in ["REALM.COM", "WELLKNOWN:ANONYMOUS"] {
+            let principal = format!("WELLKNOWN/ANONYMOUS@{realm}");
+            let expected = format!("{principal} is anonymous, and no user by any rule");
+            check("DEFAULT,RULE:[2:$1]", &principal, Err(&expected));
         }
     }
 }

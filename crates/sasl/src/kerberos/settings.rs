@@ -15,7 +15,8 @@ pub struct KerberosLogin {
     pub principal: Option<String>,
     /// The first component of the servers' principals.
     pub service: String,
-    key_table: Option<String>,
+    /// As the module names it.
+    pub key_table: Option<String>,
     /// Whether tickets are used that another program has brought, and from which file, if one is named.
     ticket_cache: Option<Option<String>>,
 }
@@ -51,22 +52,27 @@ impl KerberosLogin {
             (true, key_table) => key_table,
             (false, _) => None,
         };
+        let principal = option("principal");
+        // The JVM looks into the cache, and takes the keys where that is of another principal. The library would fail then, and
+        // would leave tickets in a cache that others use.
+        let is_by_keys = key_table.is_some() && principal.is_some();
         Ok(Self {
-            principal: option("principal"),
+            principal,
             service: service.to_owned(),
             key_table,
-            ticket_cache: is_on("useTicketCache").then(|| option("ticketCache")),
+            ticket_cache: (is_on("useTicketCache") && !is_by_keys).then(|| option("ticketCache")),
         })
     }
 
-    /// A server knows tickets for itself by its keys.
+    /// A server knows tickets for itself by its keys. Without a principal it would take those for any other service in its key
+    /// table, which that service could show here in the name of its clients.
     pub(crate) fn check_server(self, key: &str) -> Result<Self, SaslError> {
-        match self.key_table {
-            Some(_) => Ok(self),
-            None => Err(SaslError::new(format!(
-                "{key}: useKeyTab is not true, which a listener needs"
-            ))),
-        }
+        let fault = match (&self.key_table, &self.principal) {
+            (Some(_), Some(_)) => return Ok(self),
+            (None, _) => "useKeyTab is not true",
+            (_, None) => "principal is not given",
+        };
+        Err(SaslError::new(format!("{key}: {fault}, which a listener needs")))
     }
 
     /// Nobody is there to be asked for a password.
@@ -101,6 +107,8 @@ pub fn library_variables<'a>(
     for server in servers {
         want("KRB5_KTNAME", server.key_table.as_deref().map(file))?;
     }
+    let clients: Vec<&KerberosLogin> = clients.into_iter().collect();
+    check_one_principal(&clients)?;
     for client in clients {
         want("KRB5_CLIENT_KTNAME", client.key_table.as_deref().map(file))?;
         let cache = match &client.ticket_cache {
@@ -114,6 +122,24 @@ pub fn library_variables<'a>(
         .into_iter()
         .filter_map(|(variable, value)| Some((variable, value?)));
     Ok(set.collect())
+}
+
+/// The cache in memory holds the tickets of one principal: logins as a second one would fail for as long as the process runs.
+fn check_one_principal(clients: &[&KerberosLogin]) -> Result<(), SaslError> {
+    let with_own_tickets = clients.iter().filter(|client| client.ticket_cache.is_none());
+    let mut principals = with_own_tickets.filter_map(|client| client.principal.as_deref());
+    let Some(first) = principals.next() else {
+        return Ok(());
+    };
+    // One without a realm is of the default one, which only the library knows.
+    let is_short_for = |short: &str, long: &str| long.split_once('@').is_some_and(|(name, _)| name == short);
+    match principals.find(|other| *other != first && !is_short_for(first, other) && !is_short_for(other, first)) {
+        None => Ok(()),
+        Some(other) => Err(SaslError::new(format!(
+            "a node logs in to others by GSSAPI as one principal, but the listener between brokers and that of controllers \
+             name {first} and {other}: give both the same"
+        ))),
+    }
 }
 
 /// Both a path and, as Java has it, one with its type before it.
@@ -198,5 +224,43 @@ mod tests {
         let tickets = login(&[("useTicketCache", "true")], Some("kafka")).unwrap();
         assert!(tickets.clone().check_server("jaas").is_err());
         assert!(tickets.check_client("jaas").is_ok());
+    }
+
+    #[test]
+    fn a_listener_names_its_principal() {
+        let keys = [("useKeyTab", "true"), ("keyTab", "/a.keytab"), ("principal", "kafka/a")];
+        assert!(login(&keys, Some("kafka")).unwrap().check_server("jaas").is_ok());
+        let refused = login(&keys[..2], Some("kafka")).unwrap().check_server("jaas");
+        assert_eq!(
+            refused.unwrap_err().to_string(),
+            "jaas: principal is not given, which a listener needs"
+        );
+    }
+
+    #[test]
+    fn keys_of_a_principal_count_before_tickets_that_may_be_of_another() {
+        let both = [
+            ("useKeyTab", "true"),
+            ("keyTab", "/a"),
+            ("principal", "a"),
+            ("useTicketCache", "true"),
+        ];
+        let variables = library_variables([], [&login(&both, Some("kafka")).unwrap()]).unwrap();
+        assert_eq!(variables["KRB5CCNAME"], OWN_TICKETS);
+    }
+
+    #[test]
+    fn a_node_is_one_principal_to_others() {
+        let check = |principals: [&str; 2], is_right: bool| {
+            let keys = |principal| [("useKeyTab", "true"), ("keyTab", "/a"), ("principal", principal)];
+            let logins = principals.map(|principal| login(&keys(principal), Some("kafka")).unwrap());
+            assert!(library_variables(&logins, []).is_ok());
+            assert_eq!(library_variables([], &logins).is_ok(), is_right, "{principals:?}");
+        };
+        check(["kafka/a@R", "kafka/a@R"], true);
+        check(["kafka/a", "kafka/a@R"], true);
+        check(["kafka/a@R", "kafka/a"], true);
+        check(["kafka/a@R", "kafka/a@S"], false);
+        check(["kafka/a", "controller/a"], false);
     }
 }

@@ -25,7 +25,7 @@ const OAUTHBEARER: &str = "listener.name.clients.sasl.enabled.mechanisms=OAUTHBE
     org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;\n";
 const GSSAPI: &str = "listener.name.clients.sasl.enabled.mechanisms=GSSAPI\nsasl.kerberos.service.name=kafka\n\
     listener.name.clients.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required \
-    useKeyTab=true keyTab=\"/nothing.keytab\";\n";
+    useKeyTab=true keyTab=\"/nothing.keytab\" principal=\"kafka/node\";\n";
 const SESSIONS: &str = "connections.max.reauth.ms=5000\n";
 
 /// What a test sends as it is.
