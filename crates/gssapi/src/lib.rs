@@ -11,6 +11,8 @@ mod library;
 #[path = "no_library.rs"]
 mod library;
 mod process;
+#[cfg(any(test, feature = "library"))]
+mod refusal;
 
 pub use error::GssapiError;
 pub use library::{accept, initiate, own_realm};

@@ -1,6 +1,8 @@
 //! Security contexts of the system's Kerberos library, through its safe binding.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_sasl::{ContextError, ContextStep, KerberosLogin, SecurityContext};
@@ -13,6 +15,7 @@ use libgssapi::util::Buf;
 use parking_lot::Mutex;
 
 use crate::error::GssapiError;
+use crate::refusal::{Refusal, is_of_kerberos};
 
 pub(crate) fn check_built_in() -> Result<(), GssapiError> {
     Ok(())
@@ -23,7 +26,8 @@ pub(crate) fn check_keys(server: &KerberosLogin) -> Result<(), GssapiError> {
     let found = credentials(server.principal.as_deref(), CredUsage::Accept);
     found.map(drop).map_err(|error| {
         let principal = server.principal.as_deref().unwrap_or("any principal");
-        GssapiError(format!("GSSAPI cannot log clients in as {principal}: {error}"))
+        let reason = refusal(error).sentence();
+        GssapiError(format!("GSSAPI cannot log clients in as {principal}: {reason}"))
     })
 }
 
@@ -38,6 +42,7 @@ pub fn accept(login: &KerberosLogin) -> Box<dyn SecurityContext> {
 pub fn initiate(login: &KerberosLogin, host: &str) -> Box<dyn SecurityContext> {
     Box::new(Login::new(Initiator {
         principal: login.principal.clone(),
+        key_table: login.key_table.clone(),
         server: format!("{}@{host}", login.service),
     }))
 }
@@ -63,7 +68,8 @@ struct Login<S: Side> {
 trait Side: Debug + Send + Sync {
     type Context: Context + Debug + Send;
 
-    fn begin(&self) -> Result<Self::Context, Error>;
+    /// Takes the first token, too.
+    fn begin(&self, token: &[u8]) -> Result<(Self::Context, Option<Buf>), ContextError>;
 
     /// Takes the peer's token; gives the next one for it.
     fn step(context: &mut Self::Context, token: &[u8]) -> Result<Option<Buf>, Error>;
@@ -77,15 +83,21 @@ struct Acceptor {
 #[derive(Debug)]
 struct Initiator {
     principal: Option<String>,
+    key_table: Option<String>,
     server: String,
 }
 
 impl Side for Acceptor {
     type Context = ServerCtx;
 
-    fn begin(&self) -> Result<ServerCtx, Error> {
-        let own = credentials(self.principal.as_deref(), CredUsage::Accept)?;
-        Ok(ServerCtx::new(Some(own)))
+    fn begin(&self, token: &[u8]) -> Result<(ServerCtx, Option<Buf>), ContextError> {
+        if !is_of_kerberos(token) {
+            return Err(refused("the client's first token is not one of Kerberos 5"));
+        }
+        let own = credentials(self.principal.as_deref(), CredUsage::Accept);
+        let mut context = ServerCtx::new(Some(own.map_err(|error| refusal(error).of_own_files())?));
+        let answer = Self::step(&mut context, token).map_err(failed)?;
+        Ok((context, answer))
     }
 
     fn step(context: &mut ServerCtx, token: &[u8]) -> Result<Option<Buf>, Error> {
@@ -96,12 +108,32 @@ impl Side for Acceptor {
 impl Side for Initiator {
     type Context = ClientCtx;
 
-    fn begin(&self) -> Result<ClientCtx, Error> {
-        let own = credentials(self.principal.as_deref(), CredUsage::Initiate)?;
-        let server = Name::new(self.server.as_bytes(), Some(GSS_NT_HOSTBASED_SERVICE))?;
+    fn begin(&self, token: &[u8]) -> Result<(ClientCtx, Option<Buf>), ContextError> {
+        let turns = TURNS.lock().entry(self.server.clone()).or_default().clone();
+        let Some(_turn) = turns.try_lock_for(TURN_WAIT) else {
+            return Err(ContextError {
+                reason: format!(
+                    "the key distribution centre has not yet answered for a ticket to {}",
+                    self.server
+                ),
+                is_transient: true,
+            });
+        };
+        let (principal, key_table) = (self.principal.as_deref(), self.key_table.as_deref());
+        let own = credentials(principal, CredUsage::Initiate);
+        let own = own.map_err(|error| refusal(error).of_tickets(principal, key_table))?;
+        let server = Name::new(self.server.as_bytes(), Some(GSS_NT_HOSTBASED_SERVICE)).map_err(failed)?;
         // The server is to show who it is, too.
         let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG;
-        Ok(ClientCtx::new(Some(own), server, flags, Some(GSS_MECH_KRB5)))
+        let mut context = ClientCtx::new(Some(own), server, flags, Some(GSS_MECH_KRB5));
+        let first = Self::step(&mut context, token).map_err(|error| {
+            refused(&format!(
+                "there is no ticket to {}: {}",
+                self.server,
+                refusal(error).sentence()
+            ))
+        })?;
+        Ok((context, first))
     }
 
     fn step(context: &mut ClientCtx, token: &[u8]) -> Result<Option<Buf>, Error> {
@@ -122,15 +154,17 @@ impl<S: Side> Login<S> {
 
 impl<S: Side> SecurityContext for Login<S> {
     fn step(&mut self, token: &[u8]) -> Result<ContextStep, ContextError> {
-        let context = match &mut self.context {
-            Some(context) => context,
-            None => self.context.insert(Mutex::new(self.side.begin().map_err(failed)?)),
+        let answer = match &mut self.context {
+            Some(context) => S::step(context.get_mut(), token).map_err(failed)?,
+            None => {
+                let (context, answer) = self.side.begin(token)?;
+                self.context = Some(Mutex::new(context));
+                answer
+            }
         };
-        let context = context.get_mut();
-        let answer = S::step(context, token).map_err(failed)?;
         Ok(ContextStep {
             token: answer.map_or_else(Vec::new, |answer| answer.to_vec()),
-            is_established: context.is_complete(),
+            is_established: self.begun()?.is_complete(),
         })
     }
 
@@ -165,14 +199,19 @@ fn refused(reason: &str) -> ContextError {
 }
 
 fn failed(error: Error) -> ContextError {
-    let code = i64::from(error.minor.cast_signed()) - KERBEROS_ERRORS;
-    ContextError {
-        reason: error.to_string(),
-        is_transient: TRANSIENT.contains(&code) || error.major.contains(MajorFlags::GSS_S_DUPLICATE_TOKEN),
+    refusal(error).of_token()
+}
+
+/// On the thread of the call, where the library keeps the details.
+fn refusal(error: Error) -> Refusal {
+    Refusal {
+        minor: error.minor.cast_signed(),
+        is_duplicate: error.major.contains(MajorFlags::GSS_S_DUPLICATE_TOKEN),
+        text: error.to_string(),
     }
 }
 
-/// Where the library's numbers begin for the errors of RFC 4120.
-const KERBEROS_ERRORS: i64 = -1_765_328_384;
-/// As in Kafka's `KerberosError`: a client or a ticket that is not valid yet, and what looks like a replay.
-const TRANSIENT: [i64; 3] = [21, 33, 34];
+/// By server, of which there are as many as nodes: one login at a time asks for a ticket to it. A centre that is silent holds a
+/// thread for half a minute, and the tries for one server must not take all threads from logins that have their tickets.
+static TURNS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+const TURN_WAIT: Duration = Duration::from_millis(250);

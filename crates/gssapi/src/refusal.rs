@@ -1,0 +1,141 @@
+//! What a failure of the library means: whose fault it is, whether it may pass, and a sentence that is fit for a log.
+//!
+//! The library quotes names from tickets that it could not decrypt, so its words are partly those of a stranger.
+
+use klamm_sasl::ContextError;
+
+/// A call of the library that has failed.
+pub(crate) struct Refusal {
+    /// An error of Kerberos, or of the system.
+    pub(crate) minor: i32,
+    pub(crate) is_duplicate: bool,
+    pub(crate) text: String,
+}
+
+impl Refusal {
+    /// Of a call with what the peer has sent.
+    pub(crate) fn of_token(&self) -> ContextError {
+        if FILE_ERRORS.contains(&self.minor) {
+            return self.of_own_files();
+        }
+        ContextError {
+            reason: self.sentence(),
+            is_transient: self.is_duplicate || TRANSIENT.contains(&self.code()),
+        }
+    }
+
+    /// The peer is not told that its credentials are wrong: a Java client would give up for good.
+    pub(crate) fn of_own_files(&self) -> ContextError {
+        ContextError {
+            reason: format!(
+                "this side cannot use its key table or replay cache: {}",
+                self.sentence()
+            ),
+            is_transient: true,
+        }
+    }
+
+    /// Of a client that has no ticket. The library does not mention a key table that is of no use.
+    pub(crate) fn of_tickets(&self, principal: Option<&str>, key_table: Option<&str>) -> ContextError {
+        let principal = principal.unwrap_or("the default principal");
+        let reason = match key_table {
+            Some(file) if self.code() == NO_CACHE => {
+                format!("the key table {file} cannot be read, or has no key of {principal}")
+            }
+            Some(file) => format!(
+                "{principal} gets no ticket with the key table {file}: {}",
+                self.sentence()
+            ),
+            None => format!("{principal} has no ticket, which kinit brings: {}", self.sentence()),
+        };
+        ContextError {
+            reason,
+            is_transient: false,
+        }
+    }
+
+    /// Short, and on one line.
+    pub(crate) fn sentence(&self) -> String {
+        let detail = self
+            .text
+            .strip_prefix(NOTHING_SAID)
+            .and_then(|rest| rest.strip_suffix(')'));
+        let text = detail.unwrap_or(&self.text).trim_end_matches(NO_DETAIL);
+        let shown = text.chars().map(|next| if next.is_control() { '?' } else { next });
+        shown.take(SHOWN_MAX).collect()
+    }
+
+    fn code(&self) -> i64 {
+        i64::from(self.minor) - KERBEROS_ERRORS
+    }
+}
+
+/// Whether a client's first token is of Kerberos (RFC 2743, 3.1). Of others the library says that credentials are missing.
+pub(crate) fn is_of_kerberos(token: &[u8]) -> bool {
+    let [0x60, length, rest @ ..] = token else {
+        return false;
+    };
+    let length_bytes = usize::from(length.saturating_sub(0x80));
+    rest.get(length_bytes..).is_some_and(|rest| rest.starts_with(&KERBEROS))
+}
+
+/// 1.2.840.113554.1.2.2, as DER.
+const KERBEROS: [u8; 11] = [6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 1, 2, 2];
+/// Where the library's numbers begin for the errors of RFC 4120.
+const KERBEROS_ERRORS: i64 = -1_765_328_384;
+/// As in Kafka's `KerberosError`: a client or a ticket that is not valid yet, and what looks like a replay.
+const TRANSIENT: [i64; 3] = [21, 33, 34];
+/// `KRB5_CC_NOTFOUND`.
+const NO_CACHE: i64 = 141;
+/// `EPERM`, `ENOENT`, `EIO`, `EACCES`, `ENFILE`, `EMFILE`, `ENOSPC` and `EROFS`.
+const FILE_ERRORS: [i32; 8] = [1, 2, 5, 13, 23, 24, 28, 30];
+const NOTHING_SAID: &str = "Unspecified GSS failure.  Minor code may provide more information (";
+const NO_DETAIL: &str = " (Unknown error)";
+const SHOWN_MAX: usize = 400;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(minor: i32, detail: &str) -> Refusal {
+        Refusal {
+            minor,
+            is_duplicate: false,
+            text: format!("{NOTHING_SAID}{detail})"),
+        }
+    }
+
+    #[test]
+    fn a_stranger_writes_neither_much_nor_lines_into_the_log() {
+        let name = format!("\x1b[2J\r\n{}", "a".repeat(400_000));
+        let error = refusal(-1_765_328_353, &format!("Cannot decrypt ticket for {name}")).of_token();
+        assert!(error.reason.starts_with("Cannot decrypt ticket for ?[2J??aaa"));
+        assert_eq!((error.reason.len(), error.is_transient), (SHOWN_MAX, false));
+    }
+
+    #[test]
+    fn the_peer_is_not_blamed_for_the_files_of_this_side() {
+        let error = refusal(30, "Read-only file system").of_token();
+        assert!(
+            error.is_transient && error.reason.starts_with("this side cannot use"),
+            "{error}"
+        );
+        assert!(refusal(-1_765_328_350, "Request is a replay").of_token().is_transient);
+    }
+
+    #[test]
+    fn a_key_table_of_no_use_is_named() {
+        let error = refusal(-1_765_328_243, "Can't find client principal").of_tickets(Some("alice"), Some("/a"));
+        assert_eq!(error.reason, "the key table /a cannot be read, or has no key of alice");
+    }
+
+    #[test]
+    fn a_first_token_names_its_mechanism() {
+        assert!(is_of_kerberos(&[&[0x60, 11][..], &KERBEROS].concat()));
+        assert!(is_of_kerberos(&[&[0x60, 0x82, 2, 0][..], &KERBEROS].concat()));
+        let spnego = b"\x60\x08\x06\x06\x2b\x06\x01\x05\x05\x02";
+        for token in [&b""[..], b"\x60", b"\x60\xff", b"NTLMSSP\0", spnego] {
+            assert!(!is_of_kerberos(token), "{token:?}");
+        }
+    }
+}
