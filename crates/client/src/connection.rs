@@ -4,6 +4,7 @@
 //! request that ran out of time included, ends the whole connection, for after it nobody knows what the stream holds.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -61,6 +62,10 @@ struct State {
     close: Notify,
     /// Why the server does not want this client. With TLS 1.3 it looks at a client's certificate after the handshake.
     refusal: OnceLock<ClientError>,
+    /// Whether more than ApiVersions was answered, which a listener with SASL does only after a login.
+    was_served: AtomicBool,
+    /// See [`Line`].
+    lacks_credentials: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -110,15 +115,8 @@ impl Connection {
         for address in addresses {
             match io.net.connect(address, &options).await {
                 Ok(stream) => {
-                    let stream = secured(stream, host, &config)
-                        .await
-                        .map_err(|error| match error.kind() {
-                            std::io::ErrorKind::InvalidData => ClientError::Handshake {
-                                endpoint: endpoint.clone(),
-                                error: Arc::new(error),
-                            },
-                            _ => connect_error(error),
-                        })?;
+                    let stream = secured(stream, host, &config).await;
+                    let stream = stream.map_err(|error| handshake_failure(&endpoint, error))?;
                     let (read, write) = stream.into_split();
                     let mut shared = Shared::start(io, (host, endpoint), config, (read, write));
                     (shared.versions, shared.features) = shared.negotiate().await?;
@@ -127,9 +125,7 @@ impl Connection {
                 Err(error) => failure = Some(error),
             }
         }
-        Err(connect_error(
-            failure.unwrap_or_else(|| std::io::ErrorKind::NotFound.into()),
-        ))
+        Err(connect_error(failure.unwrap_or_else(|| ErrorKind::NotFound.into())))
     }
 
     pub fn endpoint(&self) -> &str {
@@ -202,6 +198,24 @@ async fn secured(stream: Stream, host: &str, config: &ConnectionConfig) -> std::
     }
 }
 
+/// A listener without TLS closes the connection, but so does a server that stops: only what TLS refuses is final.
+fn handshake_failure(endpoint: &str, error: std::io::Error) -> ClientError {
+    let endpoint = endpoint.to_owned();
+    let error = match error.kind() {
+        ErrorKind::InvalidData => {
+            let error = Arc::new(error);
+            return ClientError::Handshake { endpoint, error };
+        }
+        kind @ (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => std::io::Error::new(
+            kind,
+            format!("{error}; if that goes on, see whether the listener speaks TLS, as this side does"),
+        ),
+        _ => error,
+    };
+    let error = Arc::new(error);
+    ClientError::Connect { endpoint, error }
+}
+
 impl Shared {
     fn start(
         io: &Io,
@@ -221,6 +235,7 @@ impl Shared {
             read,
             buffer: BytesMut::new(),
             bytes_max: config.response_bytes_max,
+            is_first: true,
             state: state.clone(),
             endpoint: endpoint.clone(),
         };
@@ -283,9 +298,13 @@ impl Shared {
         });
         let Ok(answer) = answer.await else {
             self.state.end();
-            return Err(ClientError::RequestTimeout { api: R::KEY });
+            return Err(self.timed_out(R::KEY));
         };
-        decode::<R>(&answer?, version).map_err(|error| ClientError::Decode { api: R::KEY, error })
+        let answer = answer?;
+        if R::KEY != ApiKey::ApiVersions {
+            self.state.was_served.store(true, Ordering::Relaxed);
+        }
+        decode::<R>(&answer, version).map_err(|error| ClientError::Decode { api: R::KEY, error })
     }
 
     async fn hand_over(&self, outgoing: Outgoing) -> Result<(), ClientError> {
@@ -300,11 +319,29 @@ impl Shared {
         self.correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX
     }
 
+    fn timed_out(&self, api: ApiKey) -> ClientError {
+        match self.state.lacks_credentials.load(Ordering::Relaxed) {
+            true => ClientError::Disconnected {
+                endpoint: self.endpoint.clone(),
+                reason: NO_CREDENTIALS.to_owned(),
+            },
+            false => ClientError::RequestTimeout { api },
+        }
+    }
+
     fn lost(&self) -> ClientError {
         let refusal = self.state.refusal.get().cloned();
+        let is_stranger = self.config.security.sasl.is_none() && !self.state.was_served.load(Ordering::Relaxed);
+        let reason = match is_stranger && !self.versions.is_empty() {
+            true => {
+                "closed by the other side at the first request; if that goes on, see whether the listener demands a login by \
+                 SASL, which this side's security protocol has not"
+            }
+            false => "closed by the other side",
+        };
         refusal.unwrap_or_else(|| ClientError::Disconnected {
             endpoint: self.endpoint.clone(),
-            reason: "closed by the other side".to_owned(),
+            reason: reason.to_owned(),
         })
     }
 }
@@ -380,6 +417,7 @@ async fn write_requests(
             let line = Line {
                 write: &mut write,
                 unanswered: &unanswered,
+                lacks_credentials: &state.lacks_credentials,
             };
             let logged_in = tokio::select! {
                 biased;
@@ -443,6 +481,8 @@ struct Frames {
     read: ReadHalf,
     buffer: BytesMut,
     bytes_max: usize,
+    /// Whether no frame has begun yet.
+    is_first: bool,
     state: Arc<State>,
     endpoint: String,
 }
@@ -459,7 +499,7 @@ impl Frames {
         match self.read.read_buf(&mut self.buffer).await {
             Ok(count) => Ok(count > 0),
             Err(error) => {
-                if error.kind() == std::io::ErrorKind::InvalidData {
+                if error.kind() == ErrorKind::InvalidData {
                     // The first one is the reason.
                     let _ = self.state.refusal.set(ClientError::Handshake {
                         endpoint: self.endpoint.clone(),
@@ -475,6 +515,14 @@ impl Frames {
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if let Some(length) = self.buffer.first_chunk::<4>() {
+                if length.starts_with(&TLS_ALERT) && self.is_first {
+                    let _ = self.state.refusal.set(ClientError::Handshake {
+                        endpoint: self.endpoint.clone(),
+                        error: Arc::new(std::io::Error::other(SPEAKS_TLS)),
+                    });
+                    return None;
+                }
+                self.is_first = false;
                 let length = usize::try_from(i32::from_be_bytes(*length))
                     .ok()
                     .filter(|l| *l <= self.bytes_max)?;
@@ -492,5 +540,11 @@ impl Frames {
 
 /// The version that a connection asks for first; 4.x brokers know it.
 const API_VERSIONS_FIRST: i16 = 4;
+/// How a listener with TLS answers a request without. As a length it is more than 300 MiB, which no first response has.
+const TLS_ALERT: [u8; 2] = [0x15, 3];
+const SPEAKS_TLS: &str =
+    "the listener speaks TLS, and this side does not: its security protocol must be SSL or SASL_SSL";
+const NO_CREDENTIALS: &str =
+    "this side cannot log in, for its key distribution centre or identity provider has not answered in time";
 const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;

@@ -18,7 +18,7 @@ pub enum ClientError {
     #[error("connection to {endpoint} failed: {error}")]
     UnknownHost { endpoint: String, error: Arc<io::Error> },
     /// The server is not one that this client trusts, or the other way round, or one of them speaks no TLS.
-    #[error("SSL handshake failed with {endpoint}: {error}")]
+    #[error("SSL handshake failed with {endpoint}: {}", klamm_tls::explain(.error))]
     Handshake { endpoint: String, error: Arc<io::Error> },
     /// The server does not let this client in, or has not proved who it is.
     #[error("{message}")]

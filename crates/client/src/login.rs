@@ -3,6 +3,7 @@
 //! The task that writes requests does it, between two of them, so that no other request comes between the tokens. Answers
 //! to earlier requests may still be due.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use klamm_io::{Io, Monotonic, Part};
 use klamm_oauth::TokenSource;
 use klamm_protocol::Request;
 use klamm_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use klamm_sasl::{ClientSasl, Mechanism};
+use klamm_sasl::{ClientSasl, ContextError, Mechanism};
 use klamm_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
@@ -34,6 +35,8 @@ pub(crate) struct Login {
 pub(crate) struct Line<'a> {
     pub(crate) write: &'a mut WriteHalf,
     pub(crate) unanswered: &'a mpsc::Sender<Pending>,
+    /// Set while the login waits for a third party, whose silence is not the server's.
+    pub(crate) lacks_credentials: &'a AtomicBool,
 }
 
 impl Login {
@@ -56,6 +59,7 @@ impl Login {
 
     /// An error without a reason says that the connection broke meanwhile.
     pub(crate) async fn log_in(&mut self, mut line: Line<'_>) -> Result<(), Option<ClientError>> {
+        line.lacks_credentials.store(true, Ordering::Relaxed);
         // First, for a provider may take longer than a server waits between two requests.
         if let Some(tokens) = &self.tokens {
             let token = tokens.token().await.map_err(|error| {
@@ -82,7 +86,9 @@ impl Login {
                 klamm_gssapi::initiate(kerberos, &host)
             })
         };
-        let (mut exchange, mut token) = self.compute(begin).await.map_err(own_failure)?;
+        line.lacks_credentials.store(true, Ordering::Relaxed);
+        let begun = self.compute(begin).await;
+        let (mut exchange, mut token) = begun.map_err(|error| own_failure(error, &self.host))?;
         loop {
             let request = SaslAuthenticateRequest {
                 auth_bytes: Bytes::from(token),
@@ -127,6 +133,7 @@ impl Login {
     }
 
     async fn ask<R: Request>(&mut self, request: &R, line: &mut Line<'_>) -> Result<R::Response, Option<ClientError>> {
+        line.lacks_credentials.store(false, Ordering::Relaxed);
         self.correlation = (self.correlation + 1) & i32::MAX;
         let frame = encode(&self.client_id, request, VERSION, self.correlation)?;
         let (reply, response) = oneshot::channel();
@@ -152,10 +159,18 @@ impl Login {
     }
 }
 
-fn own_failure(reason: String) -> Option<ClientError> {
+fn own_failure(error: ContextError, host: &str) -> Option<ClientError> {
     let code = ErrorCode::SASL_AUTHENTICATION_FAILED;
-    let message = format!("The login cannot begin: {reason}");
-    Some(ClientError::Authentication { code, message })
+    Some(match error.is_transient {
+        true => ClientError::Disconnected {
+            endpoint: host.to_owned(),
+            reason: format!("the login cannot begin: {error}"),
+        },
+        false => ClientError::Authentication {
+            code,
+            message: format!("The login cannot begin: {error}"),
+        },
+    })
 }
 
 /// In the words of Kafka's clients.
@@ -165,6 +180,10 @@ fn refused(code: ErrorCode, mechanism: &str, enabled: &[String]) -> ClientError 
         ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
             format!("Client SASL mechanism '{mechanism}' not enabled in the server, enabled mechanisms are [{enabled}]")
         }
+        ErrorCode::ILLEGAL_SASL_STATE if enabled.is_empty() => format!(
+            "Unexpected handshake request with client mechanism {mechanism}, enabled mechanisms are []: the listener has no \
+             SASL, so this side's security protocol must be PLAINTEXT or SSL"
+        ),
         ErrorCode::ILLEGAL_SASL_STATE => format!(
             "Unexpected handshake request with client mechanism {mechanism}, enabled mechanisms are [{enabled}]"
         ),

@@ -6,7 +6,7 @@ use klamm_config::{Password, Properties};
 
 use crate::error::SaslError;
 use crate::jaas::LoginModule;
-use crate::kerberos::{KerberosClient, KerberosLogin, SecurityContext};
+use crate::kerberos::{ContextError, KerberosClient, KerberosLogin, SecurityContext};
 use crate::listener::{Settings, known, parse_module};
 use crate::mechanism::Mechanism;
 use crate::oauthbearer::{self, BearerClient};
@@ -124,7 +124,7 @@ impl ClientSasl {
         &self,
         nonce: String,
         context: impl FnOnce(&KerberosLogin) -> Box<dyn SecurityContext>,
-    ) -> Result<(ClientExchange, Vec<u8>), String> {
+    ) -> Result<(ClientExchange, Vec<u8>), ContextError> {
         Ok(match self.mechanism {
             Mechanism::Plain => {
                 let token = plain::token(&self.username, &self.password);
@@ -141,7 +141,7 @@ impl ClientSasl {
             }
             Mechanism::Gssapi => {
                 let login = self.kerberos.as_ref().expect("settings for GSSAPI say who logs in");
-                let (client, token) = KerberosClient::begin(context(login)).map_err(|error| error.reason)?;
+                let (client, token) = KerberosClient::begin(context(login))?;
                 (ClientExchange(State::Kerberos(Box::new(client))), token)
             }
         })

@@ -1,0 +1,48 @@
+//! What a client says of a listener with another security protocol than its own.
+
+use bytes::BytesMut;
+use klamm_client::{ClientError, Connection, ConnectionConfig};
+use klamm_io::{ListenOptions, Part, TaskKind, sim};
+use klamm_protocol::messages::MetadataRequest;
+
+/// The error of a client whose ApiVersions gets this answer, and whose next request ends the connection.
+fn failure(answer: &'static [u8]) -> ClientError {
+    sim::run(1, |simulation| async move {
+        let (server, here) = (simulation.host("broker"), simulation.host("client"));
+        let (server, address) = (server.io(), "0.0.0.0:9092".parse().unwrap());
+        let listener = server.net.bind(address, &ListenOptions::default()).unwrap();
+        server.tasks.spawn(TaskKind::Workload, async move {
+            let mut stream = listener.accept().await.unwrap().into_stream().unwrap();
+            let mut buffer = BytesMut::with_capacity(4096);
+            stream.read_buf(&mut buffer).await.unwrap();
+            stream.send(&[Part::Bytes(answer)]).await.unwrap();
+            let _ = stream.read_buf(&mut buffer).await;
+        });
+        match Connection::open(&here.io(), "broker", 9092, ConnectionConfig::default()).await {
+            Ok(connection) => connection
+                .send_version(&MetadataRequest::default(), 1)
+                .await
+                .unwrap_err(),
+            Err(error) => error,
+        }
+    })
+}
+
+#[test]
+fn an_alert_says_that_the_listener_speaks_tls() {
+    let error = failure(b"\x15\x03\x03\x00\x02\x02\x32");
+    assert!(
+        error.is_distrust() && error.to_string().contains("the listener speaks TLS"),
+        "{error}"
+    );
+}
+
+#[test]
+fn an_end_at_the_first_request_may_be_for_want_of_a_login() {
+    // Metadata in versions 0 to 12, and nothing else.
+    let error = failure(b"\0\0\0\x13\0\0\0\0\0\0\x02\0\x03\0\0\0\x0c\0\0\0\0\0\0");
+    assert!(
+        error.is_retriable() && error.to_string().contains("demands a login"),
+        "{error}"
+    );
+}
