@@ -49,14 +49,24 @@ impl UnsecuredRules {
     }
 
     pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<BearerToken, BearerRefusal> {
-        let refusal = |status, scope| BearerRefusal { status, scope };
-        let (claims, token) = self.read(token, now_ms).ok_or_else(|| refusal("invalid_token", None))?;
+        let refusal = |status, scope, reason: &str| BearerRefusal {
+            status,
+            scope,
+            reason: reason.to_owned(),
+        };
+        let (claims, token) = self
+            .read(token, now_ms)
+            .ok_or_else(|| refusal("invalid_token", None, NOT_UNSECURED))?;
         let scopes = scopes(claims.get(&self.scope_claim));
         match self.required_scopes.iter().all(|scope| scopes.contains(scope.as_str())) {
             true => Ok(token),
             false => {
                 let required = format!("[{}]", self.required_scopes.join(", "));
-                Err(refusal("insufficient_scope", Some(required)))
+                Err(refusal(
+                    "insufficient_scope",
+                    Some(required),
+                    "the token lacks a scope of unsecuredValidatorRequiredScope",
+                ))
             }
         }
     }
@@ -174,6 +184,9 @@ fn scopes(value: Option<&Value>) -> BTreeSet<&str> {
     };
     values.iter().filter_map(Value::as_str).map(str::trim).collect()
 }
+
+const NOT_UNSECURED: &str = "the token is signed, has expired or names no user: without sasl.oauthbearer.jwks.endpoint.url \
+    the listener takes only tokens without a signature";
 
 #[cfg(test)]
 mod tests {

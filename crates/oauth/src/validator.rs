@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_config::{Password, Properties, keys};
-use klamm_io::{Clock, Io};
+use klamm_io::{Clock, Io, Seldom};
 use klamm_sasl::{BearerRefusal, BearerToken};
 
 use crate::error::OAuthError;
@@ -18,6 +18,7 @@ use crate::verification_keys::VerificationKeys;
 pub struct TokenValidator {
     clock: Arc<dyn Clock>,
     rules: Rules,
+    telling: Arc<Seldom>,
 }
 
 #[derive(Clone, Debug)]
@@ -71,6 +72,7 @@ impl TokenValidator {
         Ok(Self {
             clock: io.clock.clone(),
             rules,
+            telling: Arc::default(),
         })
     }
 
@@ -83,10 +85,15 @@ impl TokenValidator {
                 if invalid == Invalid::NoKey {
                     keys.look_soon();
                 }
-                tracing::info!(target: LOGGER, "Could not validate the access token: {invalid}");
+                let reason = format!("Could not validate the access token: {invalid}");
+                // The listener tells of it with the client's address, unless that leaves without waiting for the end.
+                if self.telling.is_due(self.clock.monotonic()) {
+                    tracing::info!(target: LOGGER, "{reason}");
+                }
                 BearerRefusal {
                     status: "invalid_token",
                     scope: None,
+                    reason,
                 }
             }),
         }

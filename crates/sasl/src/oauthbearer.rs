@@ -20,12 +20,14 @@ pub struct BearerToken {
     pub expires_at_ms: i64,
 }
 
-/// Why a token is refused, as far as the client is told.
+/// Why a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BearerRefusal {
     pub status: &'static str,
     /// What the token would have to permit.
     pub scope: Option<String>,
+    /// For the log; the client is not told.
+    pub reason: String,
 }
 
 /// What a message of the client has led to.
@@ -189,6 +191,7 @@ mod tests {
             _ => Err(BearerRefusal {
                 status: "invalid_token",
                 scope: None,
+                reason: "expired".to_owned(),
             }),
         }
     }

@@ -34,6 +34,8 @@ pub(crate) struct Authenticator {
     before: Option<LoggedIn>,
     /// Who it wants to be, if there is such a user.
     claimed: Option<String>,
+    /// Why its bearer token is refused: the login ends only with its next message.
+    refusal: Option<String>,
 }
 
 #[derive(Debug)]
@@ -89,6 +91,7 @@ impl Authenticator {
             },
             before,
             claimed: None,
+            refusal: None,
         }
     }
 
@@ -109,7 +112,7 @@ impl Authenticator {
             }
             Ok(None) | Err(LoginError::Unexpected(_)) => {}
         }
-        step
+        step.map_err(|error| self.with_user(error))
     }
 
     fn tell_audit(&self, (apis, client): (&Apis, &Client), user: Option<&String>, failure: Option<&str>) {
@@ -175,7 +178,9 @@ impl Authenticator {
             )),
             Some(ApiKey::SaslHandshake) => self.shake_hands((apis, client), frame, out),
             Some(api) => Err(LoginError::Unexpected(format!(
-                "Unexpected Kafka request of type {api} during SASL handshake."
+                "Unexpected Kafka request of type {api} during SASL handshake. The client does not log in: it needs \
+                 security.protocol=SASL_PLAINTEXT, or SASL_SSL with TLS, and a sasl.mechanism of {}",
+                self.listener.sasl.mechanisms().join(", ")
             ))),
             None => Err(LoginError::Unexpected(NO_KAFKA_CLIENT.to_owned())),
         }
@@ -203,7 +208,13 @@ impl Authenticator {
         out.reply(call.to, &response).map_err(unexpected)?;
         let shown: String = request.mechanism.escape_debug().take(SHOWN_MAX).collect();
         let Some(&Offer { mechanism, .. }) = offer else {
-            return Err(denied(format!("Unsupported SASL mechanism {shown}")));
+            let enabled = response.mechanisms.join(",");
+            return Err(LoginError::Denied {
+                sentence: format!("Unsupported SASL mechanism {shown}"),
+                reason: Some(format!(
+                    "the client asks for {shown}, and sasl.enabled.mechanisms is {enabled}"
+                )),
+            });
         };
         self.stage = match &self.before {
             Some(before) if before.mechanism != mechanism => Stage::OtherMechanism(format!(
@@ -275,19 +286,13 @@ impl Authenticator {
             return Err(denied(format!("Unsupported SASL mechanism {}", mechanism.name())));
         };
         if let (Mechanism::OAuthBearer, Some(validator)) = (mechanism, &self.listener.validator) {
-            let step = tokens.exchange.take_bearer(token, |token| validator.judge(token));
-            return match step.map_err(|denied| self.denied(mechanism, denied))? {
-                BearerStep::Refused(told) => Ok((told, None)),
-                BearerStep::Done(token) => {
-                    let logged_in = LoggedIn {
-                        mechanism,
-                        user: token.user,
-                        has_token: false,
-                        lifetime: self.lifetime(offer.lifetime, Some(token.expires_at_ms)),
-                    };
-                    Ok((Vec::new(), Some(self.admit(logged_in)?)))
-                }
+            let judge = |token: &str| {
+                validator
+                    .judge(token)
+                    .inspect_err(|refusal| self.refusal = Some(refusal.reason.clone()))
             };
+            let step = tokens.exchange.take_bearer(token, judge);
+            return self.after_bearer(step, offer.lifetime);
         }
         // A name that nobody has may be a password in the wrong place.
         let (mut user, mut owner) = (None, None);
@@ -320,6 +325,31 @@ impl Authenticator {
                 };
                 Ok((token, Some(self.admit(logged_in)?)))
             }
+        }
+    }
+
+    fn after_bearer(
+        &self,
+        step: Result<BearerStep, Denied>,
+        session: Option<Duration>,
+    ) -> Result<(Vec<u8>, Option<LoggedIn>), LoginError> {
+        let mechanism = Mechanism::OAuthBearer;
+        match step {
+            Ok(BearerStep::Refused(told)) => Ok((told, None)),
+            Ok(BearerStep::Done(token)) => {
+                let logged_in = LoggedIn {
+                    mechanism,
+                    user: token.user,
+                    has_token: false,
+                    lifetime: self.lifetime(session, Some(token.expires_at_ms)),
+                };
+                Ok((Vec::new(), Some(self.admit(logged_in)?)))
+            }
+            Err(Denied::Told(sentence)) => Err(LoginError::Denied {
+                sentence,
+                reason: self.refusal.clone(),
+            }),
+            Err(untold) => Err(self.denied(mechanism, untold)),
         }
     }
 
@@ -373,6 +403,21 @@ impl Authenticator {
                 }
             }
         }
+    }
+
+    /// The client is not told whether there is such a user; the log is, and names only one that there is.
+    fn with_user(&self, error: LoginError) -> LoginError {
+        let has_users = matches!(&self.stage, Stage::Tokens(tokens) if matches!(tokens.mechanism, Mechanism::Plain | Mechanism::Scram(_)));
+        let (sentence, reason) = match error {
+            LoginError::Denied { sentence, reason } if has_users => (sentence, reason),
+            error => return error,
+        };
+        let user = match &self.claimed {
+            Some(user) => format!("as user {user}"),
+            None => "as no user that this node knows for the mechanism".to_owned(),
+        };
+        let reason = Some(format!("{}, {user}", reason.as_ref().unwrap_or(&sentence)));
+        LoginError::Denied { sentence, reason }
     }
 
     /// Nobody becomes another by logging in again. Nor does anybody become the one who has not logged in: where nodes know each

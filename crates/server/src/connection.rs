@@ -21,12 +21,12 @@ use crate::dispatch::{Apis, Refused};
 use crate::frame_buffer::{FrameBuffer, InvalidFrame};
 use crate::handled::Handled;
 use crate::handshake::tell_of_login;
-use crate::listener::Strangers;
 use crate::login::{FrameUse, LoginSession};
 use crate::memory_pool::{MemoryPool, Taken};
 use crate::metrics::BufferedBytes;
 use crate::outgoing::Outgoing;
 use crate::request_time::{measure, measure_polls};
+use crate::strangers::Strangers;
 
 /// What a listener allows each of its connections.
 #[derive(Clone, Debug)]

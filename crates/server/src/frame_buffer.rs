@@ -39,9 +39,9 @@ impl InvalidFrame {
     pub(crate) fn other_protocol(self) -> Option<&'static str> {
         match &self.length.to_be_bytes() {
             // A record of a handshake, of any version of the protocol so far.
-            [0x16, 3, ..] => {
-                Some("the client speaks TLS, and this listener does not: it needs security.protocol=PLAINTEXT")
-            }
+            [0x16, 3, ..] => Some(
+                "the client speaks TLS, and this listener does not: it needs security.protocol=PLAINTEXT, or SASL_PLAINTEXT to log in",
+            ),
             b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" | b"PRI " => {
                 Some("the client speaks HTTP, which no listener does; metrics are at klamm.metrics.listeners")
             }

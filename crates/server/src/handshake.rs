@@ -12,8 +12,8 @@ use crate::audit::Audit;
 use crate::authenticator::LoginError;
 use crate::client::Client;
 use crate::dispatch::TLS;
-use crate::listener::Strangers;
 use crate::principal::Principal;
+use crate::strangers::{Repetition, Strangers};
 
 /// A connection that has not come to its first request.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +26,7 @@ pub(crate) enum Unauthenticated {
     #[error(transparent)]
     Io(std::io::Error),
     /// The peers do not come to terms, for a reason of TLS.
-    #[error(transparent)]
+    #[error("{}", klamm_tls::explain(.0))]
     Tls(std::io::Error),
     #[error(transparent)]
     Login(#[from] LoginError),
@@ -92,33 +92,40 @@ impl Unauthenticated {
             Self::Stopping | Self::Io(_) | Self::TooSlow => {
                 tracing::debug!(%peer, reason = %self, "connection ended");
             }
-            Self::Tls(_) => tracing::info!(
-                target: "org.apache.kafka.common.network.Selector",
-                listener = &*client.listener,
-                reason = %self,
-                "Failed authentication with {} (channelId={peer}) (SSL handshake failed)",
-                client.host
-            ),
+            Self::Tls(error) => {
+                let reason = self.to_string();
+                let repetition = strangers.note(peer, klamm_tls::advice(error).unwrap_or(&reason));
+                tell_of_failure(client, ("", "SSL handshake failed"), Some(&reason), repetition);
+            }
             Self::Login(error) => tell_of_login(error, client, "", strangers),
-            Self::NoRule(_) => tracing::info!(%peer, listener = &*client.listener, reason = %self, "connection closed"),
+            Self::NoRule(_) => strangers.tell(peer, self),
         }
     }
 }
 
 /// A login that failed; `again` is `re-` if the client had logged in before.
 pub(crate) fn tell_of_login(error: &LoginError, client: &Client, again: &str, strangers: &Strangers) {
-    let peer = client.peer;
     match error {
-        LoginError::Denied { sentence, reason } => tracing::info!(
-            target: "org.apache.kafka.common.network.Selector",
-            listener = &*client.listener,
-            reason,
-            "Failed {again}authentication with {} (channelId={peer}) ({sentence})",
-            client.host
-        ),
-        LoginError::Unexpected(_) => strangers.tell(&peer, error),
+        LoginError::Denied { sentence, reason } => {
+            let reason = reason.as_deref();
+            let repetition = strangers.note(client.peer, reason.unwrap_or(sentence));
+            tell_of_failure(client, (again, sentence), reason, repetition);
+        }
+        LoginError::Unexpected(_) => strangers.tell(client.peer, error),
     }
 }
 
+fn tell_of_failure(client: &Client, (again, sentence): (&str, &str), reason: Option<&str>, repetition: Repetition) {
+    let Client { host, peer, .. } = client;
+    let (listener, count) = (&*client.listener, repetition.count);
+    let line = format_args!("Failed {again}authentication with {host} (channelId={peer}) ({sentence})");
+    if repetition.is_told {
+        tracing::info!(target: SELECTOR, listener, reason, count, "{line}");
+    } else {
+        tracing::debug!(target: SELECTOR, listener, reason, count, "{line}");
+    }
+}
+
+const SELECTOR: &str = "org.apache.kafka.common.network.Selector";
 /// Clients give a server ten to thirty seconds.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);

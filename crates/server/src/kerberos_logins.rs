@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use klamm_config::keys;
 use klamm_io::Io;
 use klamm_sasl::{ContextError, KerberosLogin, KerberosStep, LocalNames, ServerExchange};
 use tokio::sync::Semaphore;
@@ -48,8 +49,16 @@ impl KerberosLogins {
 
     /// What a principal is called here. The error says why it is nobody.
     pub(crate) fn user(&self, principal: &str) -> Result<String, String> {
-        self.names.of(principal, &self.own_realm)
+        self.names
+            .of(principal, &self.own_realm)
+            .map_err(|reason| match &*self.own_realm {
+                "" => format!(
+                    "{reason}; see {RULES}, whose DEFAULT fits no principal, for krb5.conf names no default_realm"
+                ),
+                realm => format!("{reason}; see {RULES}, whose DEFAULT is for the realm {realm}"),
+            })
     }
 }
 
 const JUDGED_AT_A_TIME: usize = 2;
+const RULES: &str = keys::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES.name();

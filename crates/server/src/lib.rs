@@ -56,7 +56,8 @@ pub(crate) mod request_time;
 pub(crate) mod session;
 pub(crate) mod share_sessions;
 pub(crate) mod socket_server;
-pub(crate) mod token_access;
+pub(crate) mod strangers;
+mod token_access;
 pub(crate) mod token_logins;
 
 pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditWay};

@@ -1,10 +1,7 @@
 //! One listening socket: accepts connections as far as the quotas allow, deals them round to the network threads, as many
 //! of them as there are processors.
 
-use std::fmt::Display;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_io::{Accepted, Listener, NetworkThreads, TaskKind, Tasks, time};
@@ -17,6 +14,7 @@ use crate::dispatch::Apis;
 use crate::handshake::{begin, shake_hands};
 use crate::login::{SaslListener, log_in};
 use crate::metrics::ListenerMetrics;
+use crate::strangers::Strangers;
 
 /// What the acceptor of one listener needs.
 pub(crate) struct Acceptor {
@@ -34,22 +32,6 @@ pub(crate) struct Acceptor {
     /// None for a listener without; so is `sasl`.
     pub(crate) tls: Option<ListenerTls>,
     pub(crate) sasl: Option<Arc<SaslListener>>,
-}
-
-/// Clients of another protocol than the listener's. They try again and again, so each line in the log stands for as many
-/// as all lines before it.
-#[derive(Debug, Default)]
-pub(crate) struct Strangers(AtomicU64);
-
-impl Strangers {
-    pub(crate) fn tell(&self, peer: &SocketAddr, ended: &dyn Display) {
-        let count = self.0.fetch_add(1, Ordering::Relaxed) + 1;
-        if count.is_power_of_two() {
-            tracing::warn!(%peer, reason = %ended, count, "connection closed");
-        } else {
-            tracing::debug!(%peer, reason = %ended, count, "connection closed");
-        }
-    }
 }
 
 impl Acceptor {
@@ -141,7 +123,7 @@ impl Acceptor {
                 .serve(tasks, strangers.clone())
                 .await;
             match ended {
-                Ended::Frame(frame) if frame.other_protocol().is_some() => strangers.tell(&peer, &ended),
+                Ended::Frame(frame) if frame.other_protocol().is_some() => strangers.tell(peer, &ended),
                 // Told already, with who it was.
                 Ended::Login(_) => {}
                 Ended::Stopping | Ended::Expired | Ended::Idle | Ended::Excess | Ended::ByPeer | Ended::Io(_) => {

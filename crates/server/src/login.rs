@@ -98,10 +98,19 @@ impl SaslListener {
         let length_in_bounds = usize::try_from(length)
             .ok()
             .filter(|length| *length <= self.sasl.token_bytes_max);
-        length_in_bounds.ok_or_else(|| LoginError::Denied {
-            sentence: "Failing SASL authentication due to invalid receive size".to_owned(),
-            reason: Some(InvalidFrame { length }.to_string()),
-        })
+        length_in_bounds.ok_or_else(|| invalid_length(length, self.sasl.token_bytes_max))
+    }
+}
+
+/// The first bytes of another protocol look like a length, too.
+fn invalid_length(length: i32, bytes_max: usize) -> LoginError {
+    let frame = InvalidFrame { length };
+    LoginError::Denied {
+        sentence: "Failing SASL authentication due to invalid receive size".to_owned(),
+        reason: Some(match frame.other_protocol() {
+            Some(sentence) => sentence.to_owned(),
+            None => format!("{frame}, and sasl.server.max.receive.size is {bytes_max}"),
+        }),
     }
 }
 

@@ -24,6 +24,7 @@ use crate::listener::{Acceptor, HELD_OFF_MAX};
 use crate::login::SaslListener;
 use crate::memory_pool::MemoryPool;
 use crate::metrics::{ListenerMetrics, connections_max};
+use crate::strangers::Strangers;
 use crate::token_logins::TokenLogins;
 
 /// A listener that is bound and refuses connections.
@@ -199,6 +200,7 @@ impl SocketServer {
             tls: self.certificates.tls.listener(&name).cloned(),
             sasl: self.logins.get(&*name).cloned(),
             metrics: ListenerMetrics::new(&self.metrics, &name),
+            strangers: Arc::new(Strangers::new(name.clone(), self.certificates.io.clock.clone())),
             name,
             listener,
             apis,
@@ -210,7 +212,6 @@ impl SocketServer {
             quotas: quotas.clone(),
             threads: self.threads.clone(),
             tasks: self.tasks.clone(),
-            strangers: Arc::default(),
             held_off: Arc::new(Semaphore::new(HELD_OFF_MAX)),
         };
         acceptor.start();
