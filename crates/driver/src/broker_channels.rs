@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_client::{AskBrokers, ClientError, Connection, ConnectionConfig};
-use klamm_io::Io;
+use klamm_io::{Io, Seldom};
 use klamm_protocol::Request;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -24,6 +24,7 @@ struct Shared {
     connection: ConnectionConfig,
     /// At most one for each lane to a broker.
     channels: Mutex<BTreeMap<(NodeId, u8), Arc<Channel>>>,
+    distrust: Seldom,
 }
 
 /// Held while a connection is opened, so that one is enough for all who want it.
@@ -39,6 +40,7 @@ impl BrokerChannels {
             listener: listener.to_owned(),
             connection,
             channels: Mutex::default(),
+            distrust: Seldom::new(),
         }))
     }
 
@@ -77,7 +79,13 @@ impl Shared {
         {
             return Ok(connection.clone());
         }
-        let connection = Connection::open(&self.io, &address.0, address.1, self.connection.clone()).await?;
+        let connection = Connection::open(&self.io, &address.0, address.1, self.connection.clone()).await;
+        let connection = connection.inspect_err(|error| {
+            // Callers try again without a word, as after any failure.
+            if error.is_distrust() && self.distrust.is_due(self.io.clock.monotonic()) {
+                tracing::warn!(broker = %to, listener = self.listener, %error, "this broker and another do not come to terms");
+            }
+        })?;
         *open = Some((address, connection.clone()));
         Ok(connection)
     }

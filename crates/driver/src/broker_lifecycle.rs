@@ -452,11 +452,11 @@ impl Lifecycle {
                 false
             }
             Err(ClientError::Timeout(reason)) => {
-                self.obstacle.on_failure(reason);
                 info!(
-                    target: TARGET,
+                    target: TARGET, reason,
                     "{prefix} Unable to register the broker because the RPC got timed out before it could be sent."
                 );
+                self.obstacle.on_failure(reason);
                 false
             }
             Err(reason) => {
@@ -489,9 +489,9 @@ impl Lifecycle {
                 }
                 false
             }
-            Err(ClientError::Timeout(_)) => {
+            Err(ClientError::Timeout(reason)) => {
                 info!(
-                    target: TARGET,
+                    target: TARGET, reason,
                     "{prefix} Unable to send a heartbeat because the RPC got timed out before it could be sent."
                 );
                 false

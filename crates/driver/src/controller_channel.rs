@@ -200,7 +200,10 @@ impl Shared {
             let changed = tokio::select! {
                 biased;
                 changed = status.changed() => changed,
-                () = time::sleep_until(&*self.io.clock, deadline) => return Err(timed_out(None)),
+                () = time::sleep_until(&*self.io.clock, deadline) => {
+                    let reason = self.status.borrow().reason_without_leader();
+                    return Err(reason.map_or_else(|| timed_out(None), ClientError::Timeout));
+                }
             };
             // The quorum's task has ended: this node is stopping.
             changed.map_err(|_| ClientError::Closed)?;

@@ -203,9 +203,9 @@ async fn send(channel: &ControllerChannel, request: &ControllerRegistrationReque
             );
             false
         }
-        Err(ClientError::Timeout(_)) => {
+        Err(ClientError::Timeout(reason)) => {
             error!(
-                target: TARGET,
+                target: TARGET, reason,
                 "{prefix} RegistrationResponseHandler: channel manager timed out before sending the request."
             );
             false

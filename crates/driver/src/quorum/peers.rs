@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_client::{ClientError, ClientSecurity, Connection, ConnectionConfig};
-use klamm_io::{Io, TaskHandle, TaskKind, Tasks};
+use klamm_io::{Io, Seldom, TaskHandle, TaskKind, Tasks, time};
 use klamm_raft::message::{Failure, Request, Response};
 use klamm_raft::{Correlation, Endpoint, Event, Peer, RaftConfig};
 use klamm_types::{ErrorCode, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::wire::{self, Sender};
 
@@ -27,6 +27,7 @@ pub(super) struct Peers {
     sender: Sender,
     responses: mpsc::Sender<PeerResponse>,
     peers: BTreeMap<Peer, Line>,
+    refusals: Arc<Seldom>,
 }
 
 /// The connection to one node, and the task that uses it.
@@ -81,6 +82,7 @@ impl Peers {
             },
             responses: responses_in,
             peers: BTreeMap::new(),
+            refusals: Arc::default(),
         };
         (peers, responses)
     }
@@ -97,6 +99,7 @@ impl Peers {
         let connection = Arc::new(Mutex::new(None));
         let (io, config, sender) = (self.io.clone(), self.config.clone(), self.sender.clone());
         let (responses, line, at) = (self.responses.clone(), connection.clone(), endpoint.clone());
+        let (refusals, pause) = (self.refusals.clone(), REFUSAL_PAUSE.min(config.request_timeout / 4));
         let task = async move {
             let open = idle.filter(|connection| !connection.is_closed());
             let answer = ask(&io, open, &at, config, &sender, &request).await;
@@ -108,6 +111,16 @@ impl Peers {
                 .as_ref()
                 .err()
                 .and_then(|error| obstacle(error, &at, &sender.cluster_id));
+            if answer.as_ref().is_err_and(is_refusal) {
+                // With a leader nothing else tells of it.
+                if refusals.is_due(io.clock.monotonic()) {
+                    warn!(
+                        reason = obstacle,
+                        "this node and one of the quorum do not come to terms"
+                    );
+                }
+                time::sleep(pause).await;
+            }
             let (result, payload) = match answer {
                 Ok((connection, response, payload)) => {
                     *line.lock() = Some(connection);
@@ -166,6 +179,11 @@ fn is_there<T>(answer: &Result<T, ClientError>) -> Option<bool> {
     }
 }
 
+/// Whether it is about who one of the two is, which the next try does not change.
+fn is_refusal(error: &ClientError) -> bool {
+    error.is_distrust() || error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+}
+
 /// What an operator must mend before this node can join the quorum. A node that answers and leads nothing is no obstacle.
 fn obstacle(error: &ClientError, at: &Endpoint, cluster_id: &str) -> Option<String> {
     let at = format!("{}:{}", at.host, at.port);
@@ -186,6 +204,7 @@ fn obstacle(error: &ClientError, at: &Endpoint, cluster_id: &str) -> Option<Stri
         )),
         ClientError::UnsupportedVersion { .. } => Some(format!("{at} is no listener of a controller")),
         ClientError::Code { .. } | ClientError::Closed => None,
+        ClientError::Handshake { .. } | ClientError::Disconnected { .. } => Some(error.to_string()),
         error => Some(format!("{at}: {error}")),
     }
 }
@@ -205,3 +224,5 @@ fn failure(error: &ClientError) -> Failure {
 
 /// Answers that wait for the quorum's task; further ones wait where they came in.
 const RESPONSES_MAX: usize = 64;
+/// The quorum tries again fifty times a second, and each try costs the other node a handshake and a line in its log.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(500);

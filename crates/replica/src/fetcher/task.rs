@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_client::{Backoff, ClientError, Connection, ConnectionConfig};
 use klamm_config::keys;
-use klamm_io::{Monotonic, Tasks, time};
+use klamm_io::{Monotonic, Seldom, Tasks, time};
 use klamm_log::{EpochEndOffset, LogError};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
@@ -34,6 +34,8 @@ pub(super) struct Fetcher {
     patience: Duration,
     /// Whether the last fetch failed: an outage is told of once.
     has_failed: bool,
+    /// A leader that does not let this broker in is told of for as long as it lasts, also in the midst of an outage.
+    refusals: Seldom,
 }
 
 struct Place {
@@ -51,6 +53,8 @@ enum NoAnswer {
     /// Of this name, which `inter.broker.listener.name` demands here.
     NoListener(String),
     Failed(ClientError),
+    /// The leader does not take this broker for one.
+    NotAuthorized,
 }
 
 /// What a partition is left with after an answer.
@@ -75,6 +79,7 @@ impl Fetcher {
             interrupted_at: None,
             patience: PATIENCE,
             has_failed: false,
+            refusals: Seldom::new(),
         }
     }
 
@@ -150,7 +155,7 @@ impl Fetcher {
                 Ok(())
             }
             Err(why) => {
-                if !matches!(why, NoAnswer::NotRegistered) && !std::mem::replace(&mut self.has_failed, true) {
+                if self.is_news(&why) {
                     self.report(&why);
                 }
                 self.start_over();
@@ -258,6 +263,18 @@ impl Fetcher {
         self.session.restart();
     }
 
+    fn is_news(&mut self, why: &NoAnswer) -> bool {
+        match why {
+            NoAnswer::NotRegistered => false,
+            NoAnswer::Failed(error) if error.is_distrust() => self.is_refusal_due(),
+            _ => !std::mem::replace(&mut self.has_failed, true),
+        }
+    }
+
+    fn is_refusal_due(&self) -> bool {
+        self.refusals.is_due(self.manager.io.clock.monotonic())
+    }
+
     fn report(&self, why: &NoAnswer) {
         let FetcherId { leader, number } = self.id;
         let reason = match why {
@@ -265,6 +282,10 @@ impl Fetcher {
             NoAnswer::NoListener(name) => format!(
                 "Broker {leader} has no listener {name}, which is inter.broker.listener.name here: its records are not copied \
                  until it has one"
+            ),
+            NoAnswer::NotAuthorized => format!(
+                "Broker {leader} refuses this broker, whose user on the listener between brokers needs ClusterAction on the \
+                 cluster, by an ACL or by super.users: its records are not copied until then"
             ),
             NoAnswer::Failed(error) => format!("Error in response for fetch request: {error}"),
         };
@@ -380,6 +401,12 @@ impl Fetcher {
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return self.reset(partition, asked).await,
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+                if self.is_refusal_due() =>
+            {
+                self.report(&NoAnswer::NotAuthorized);
+                return Outcome::Pause;
+            }
             code => {
                 tracing::debug!(partition = %partition.name(), leader = %self.id.leader, %code, "not fetched");
                 return Outcome::Pause;

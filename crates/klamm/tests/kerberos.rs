@@ -1,0 +1,59 @@
+//! Logins by Kerberos that come to nothing, with the system's library and without a key distribution centre that answers.
+#![cfg(feature = "gssapi")]
+
+#[allow(dead_code)]
+mod process;
+
+use std::net::TcpListener;
+
+use process::{Node, free_ports, klamm};
+
+/// One key of `kafka/localhost@TEST`, in version 2 of MIT's format.
+fn key_table() -> Vec<u8> {
+    let name = b"\0\x02\0\x04TEST\0\x05kafka\0\x09localhost\0\0\0\x01";
+    // No time, the first version, AES-256.
+    let entry = [&name[..], b"\0\0\0\0\x01\0\x12\0\x20", &[7; 32]].concat();
+    [&[5, 2, 0, 0, 0, u8::try_from(entry.len()).unwrap()], &entry[..]].concat()
+}
+
+#[test]
+fn a_centre_that_is_silent_is_blamed_and_not_the_controller() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let write = |name: &str, content: &[u8]| {
+        std::fs::write(dir.path().join(name), content).unwrap();
+        dir.path().join(name)
+    };
+    let centre = TcpListener::bind("127.0.0.1:0").unwrap();
+    let realm = format!(
+        "[libdefaults]\n default_realm = TEST\n udp_preference_limit = 1\n[realms]\n TEST = {{\n  kdc = {}\n }}\n",
+        centre.local_addr().unwrap()
+    );
+    let text = format!(
+        "process.roles=controller\nnode.id=1\ncontroller.quorum.voters=1@localhost:{port}\nlog.dirs={}\n\
+         listeners=CONTROLLER://localhost:{port}\ncontroller.listener.names=CONTROLLER\n\
+         listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT\nsasl.kerberos.service.name=kafka\n\
+         listener.name.controller.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required \
+         useKeyTab=true keyTab=\"{}\" principal=\"kafka/localhost\";\n",
+        dir.path().join("data").display(),
+        write("keys", &key_table()).display(),
+    );
+    let file = write("server.properties", text.as_bytes());
+    let format = ["storage", "format", "-t", "NRKYJUxCS0SPNH2sUVRQLg", "-c"];
+    assert!(klamm().args(format).arg(&file).output().unwrap().status.success());
+    let mut server = klamm();
+    server.arg("server").arg(&file);
+    server.env("KRB5_CONFIG", write("krb5.conf", realm.as_bytes()));
+    let mut node = Node::start_until(&mut server, "channel manager timed out");
+    let mut said = node.start.clone();
+    // The second try does not take a second thread.
+    said += &node.read_until("channel manager timed out");
+    assert_eq!(node.stop().1, Some(0));
+    assert!(
+        said.contains("key distribution centre or identity provider has not answered"),
+        "{said}"
+    );
+    assert!(
+        said.contains("has not yet answered for a ticket to kafka@localhost"),
+        "{said}"
+    );
+}

@@ -1,0 +1,81 @@
+//! What two nodes write into their logs when one does not let the other in.
+
+#[allow(dead_code)]
+mod process;
+
+use std::path::Path;
+
+use process::{Node, free_ports, klamm};
+
+const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_node=\"a\" user_other=\"a\"";
+
+/// Node 1 is the controller, too. `logins` are those to brokers and to controllers.
+fn start(dir: &Path, (id, port): (u16, u16), controller_port: u16, logins: [(&str, &str); 2], awaited: &str) -> Node {
+    let (roles, more) = match id {
+        1 => (
+            "broker,controller",
+            format!(",CONTROLLER://127.0.0.1:{controller_port}"),
+        ),
+        _ => ("broker", String::new()),
+    };
+    let [to_brokers, to_controllers] =
+        logins.map(|(user, password)| format!("{PLAIN} username=\"{user}\" password=\"{password}\";"));
+    let text = format!(
+        "process.roles={roles}\nnode.id={id}\ncontroller.quorum.voters=1@127.0.0.1:{controller_port}\n\
+         listeners=BROKERS://127.0.0.1:{port}{more}\ncontroller.listener.names=CONTROLLER\n\
+         inter.broker.listener.name=BROKERS\nlog.dirs={}\n\
+         listener.security.protocol.map=BROKERS:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\nsasl.enabled.mechanisms=PLAIN\n\
+         sasl.mechanism.inter.broker.protocol=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
+         listener.name.brokers.plain.sasl.jaas.config={to_brokers}\n\
+         listener.name.controller.plain.sasl.jaas.config={to_controllers}\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:node\n",
+        dir.join(format!("data-{id}")).display(),
+    );
+    let file = dir.join(format!("server-{id}.properties"));
+    std::fs::write(&file, text).unwrap();
+    let format = ["storage", "format", "-t", "NRKYJUxCS0SPNH2sUVRQLg", "-c"];
+    assert!(klamm().args(format).arg(&file).output().unwrap().status.success());
+    Node::start_until(klamm().arg("server").arg(&file), awaited)
+}
+
+#[test]
+fn both_nodes_tell_of_a_wrong_password() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let mut first = start(dir.path(), (1, port), port + 1, [NODE, NODE], STARTED);
+    let second = start(
+        dir.path(),
+        (2, free_ports()),
+        port + 1,
+        [NODE, ("node", "b")],
+        "do not come to terms",
+    );
+    let told = first.read_until("count=2");
+    let (said, _) = (second.start.clone(), (second.stop(), first.stop()));
+    assert!(said.contains("Invalid username or password"), "{said}");
+    assert!(
+        told.contains("listener=\"CONTROLLER\"") && told.contains("as user node"),
+        "{told}"
+    );
+}
+
+#[test]
+fn a_follower_tells_that_it_lacks_cluster_action() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let first = start(dir.path(), (1, port), port + 1, [NODE, NODE], STARTED);
+    let mut second = start(dir.path(), (2, free_ports()), port + 1, [("other", "a"), NODE], STARTED);
+    let client = dir.path().join("client.properties");
+    let login = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={PLAIN} username=node password=a;"
+    );
+    std::fs::write(&client, login).unwrap();
+    let mut create = klamm();
+    create.args(["topics", "--create", "--topic", "t", "--replica-assignment", "1:2"]);
+    create.args(["--bootstrap-server", &format!("127.0.0.1:{port}"), "--command-config"]);
+    assert!(create.arg(&client).output().unwrap().status.success());
+    second.read_until("needs ClusterAction on the cluster");
+    second.stop();
+    first.stop();
+}
+
+const NODE: (&str, &str) = ("node", "a");
+const STARTED: &str = "Kafka Server started";
