@@ -382,14 +382,14 @@ fn read_partition(
 }
 
 /// The transactions within one partition's data that a committed reader must not see.
-struct Aborted {
+pub struct Aborted {
     /// By first offset.
     coming: VecDeque<(i64, i64)>,
     producers: BTreeSet<i64>,
 }
 
 impl Aborted {
-    fn new(data: &PartitionData, isolation: IsolationLevel) -> Self {
+    pub fn new(data: &PartitionData, isolation: IsolationLevel) -> Self {
         let mut coming: Vec<(i64, i64)> = match (isolation, &data.aborted_transactions) {
             (IsolationLevel::ReadCommitted, Some(aborted)) => {
                 aborted.iter().map(|a| (a.first_offset, a.producer_id)).collect()
@@ -403,7 +403,8 @@ impl Aborted {
         }
     }
 
-    fn hides(&mut self, batch: &Batch<'_>) -> bool {
+    /// Whether the batch is a marker, or of an aborted transaction. To be asked of each batch, in their order.
+    pub fn hides(&mut self, batch: &Batch<'_>) -> bool {
         while let Some((_, producer)) = self.coming.pop_front_if(|(first, _)| *first <= batch.last_offset().0) {
             self.producers.insert(producer);
         }

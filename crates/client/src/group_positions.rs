@@ -1,8 +1,12 @@
 //! Up to where groups have read: the offsets that they have committed, and of share groups those behind which all is done.
 
 use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use klamm_protocol::messages::{DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest};
+use klamm_protocol::messages::{
+    ConsumerProtocolAssignment, DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+};
+use klamm_protocol::{Decoder, Message};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::{AskBrokers, ClientError, Unread};
@@ -35,61 +39,110 @@ pub async fn group_positions<B: AskBrokers>(
     coordinator: i32,
     is_wanted: impl Fn(&str) -> bool + Send,
 ) -> Result<Vec<GroupPosition>, ClientError> {
-    let listed = brokers
-        .ask(coordinator, &ListGroupsRequest::default(), i16::MAX)
-        .await?;
+    let mut groups = listed_groups(brokers, coordinator).await?;
+    groups.retain(|group| is_wanted(&group.group_id));
+    positions_of(brokers, coordinator, &groups).await
+}
+
+/// All groups that `coordinator` has.
+pub async fn listed_groups<B: AskBrokers>(brokers: &B, coordinator: i32) -> Result<Vec<ListedGroup>, ClientError> {
+    let request = ListGroupsRequest::default();
+    let listed = brokers.ask(coordinator, &request, i16::MAX).await?;
     ClientError::check(listed.error_code, None)?;
-    let wanted = listed.groups.into_iter().filter(|group| is_wanted(&group.group_id));
-    let (shares, others): (Vec<_>, Vec<_>) = wanted.partition(|group| group.group_type.eq_ignore_ascii_case("share"));
+    Ok(listed.groups)
+}
+
+/// As [`group_positions`], of groups that `coordinator` has listed.
+pub async fn positions_of<B: AskBrokers>(
+    brokers: &B,
+    coordinator: i32,
+    groups: &[ListedGroup],
+) -> Result<Vec<GroupPosition>, ClientError> {
+    let (shares, others): (Vec<_>, Vec<_>) = groups
+        .iter()
+        .partition(|group| group.group_type.eq_ignore_ascii_case("share"));
     let mut positions = Vec::new();
     for groups in others.chunks(GROUPS_MAX) {
-        let of_group = |id: &String| OffsetFetchRequestGroup {
-            group_id: id.clone(),
-            topics: None,
-            ..Default::default()
-        };
-        let request = OffsetFetchRequest {
-            groups: groups.iter().map(|group| of_group(&group.group_id)).collect(),
-            ..Default::default()
-        };
-        let answer = brokers.ask(coordinator, &request, LAST_VERSION_BY_NAME).await?;
-        for group in answer.groups {
-            check_if_passing(group.error_code)?;
-            for topic in group.topics {
-                let committed = topic.partitions.iter().filter(|partition| partition.error_code == 0);
-                let read = committed.filter(|partition| partition.committed_offset >= 0);
-                positions.extend(read.map(|partition| GroupPosition {
-                    group: group.group_id.clone(),
-                    partition: TopicPartition::new(&topic.name, partition.partition_index),
-                    offset: partition.committed_offset,
-                    left: None,
-                }));
-            }
-        }
+        positions.extend(committed(brokers, coordinator, groups).await?);
     }
     for groups in shares.chunks(GROUPS_MAX) {
-        let of_group = |id: &String| DescribeShareGroupOffsetsRequestGroup {
-            group_id: id.clone(),
-            topics: None,
-            ..Default::default()
-        };
-        let request = DescribeShareGroupOffsetsRequest {
-            groups: groups.iter().map(|group| of_group(&group.group_id)).collect(),
-            ..Default::default()
-        };
-        let answer = brokers.ask(coordinator, &request, i16::MAX).await?;
-        for group in answer.groups {
-            check_if_passing(group.error_code)?;
-            for topic in group.topics {
-                let begun = topic.partitions.iter().filter(|partition| partition.error_code == 0);
-                let read = begun.filter(|partition| partition.start_offset >= 0);
-                positions.extend(read.map(|partition| GroupPosition {
-                    group: group.group_id.clone(),
-                    partition: TopicPartition::new(&topic.topic_name, partition.partition_index),
-                    offset: partition.start_offset,
-                    left: Some(partition.lag).filter(|lag| *lag >= 0),
-                }));
-            }
+        positions.extend(started(brokers, coordinator, groups).await?);
+    }
+    Ok(positions)
+}
+
+/// What the leader of a classic group has told a member; nothing that can be read is nothing assigned.
+pub fn assigned_partitions(assignment: &[u8]) -> Vec<TopicPartition> {
+    let mut d = Decoder::new(assignment);
+    let Ok(version) = d.i16() else {
+        return Vec::new();
+    };
+    let newest = *ConsumerProtocolAssignment::VALID_VERSIONS.end();
+    let assignment = ConsumerProtocolAssignment::decode(&mut d, version.min(newest)).unwrap_or_default();
+    let topics = assignment.assigned_partitions.iter();
+    topics
+        .flat_map(|topic| topic.partitions.iter().map(|p| TopicPartition::new(&topic.topic, *p)))
+        .collect()
+}
+
+async fn committed<B: AskBrokers>(
+    brokers: &B,
+    coordinator: i32,
+    groups: &[&ListedGroup],
+) -> Result<Vec<GroupPosition>, ClientError> {
+    let of_group = |group: &&ListedGroup| OffsetFetchRequestGroup {
+        group_id: group.group_id.clone(),
+        topics: None,
+        ..Default::default()
+    };
+    let request = OffsetFetchRequest {
+        groups: groups.iter().map(of_group).collect(),
+        ..Default::default()
+    };
+    let mut positions = Vec::new();
+    for group in brokers.ask(coordinator, &request, LAST_VERSION_BY_NAME).await?.groups {
+        check_if_passing(group.error_code)?;
+        for topic in group.topics {
+            let committed = topic.partitions.iter().filter(|partition| partition.error_code == 0);
+            let read = committed.filter(|partition| partition.committed_offset >= 0);
+            positions.extend(read.map(|partition| GroupPosition {
+                group: group.group_id.clone(),
+                partition: TopicPartition::new(&topic.name, partition.partition_index),
+                offset: partition.committed_offset,
+                left: None,
+            }));
+        }
+    }
+    Ok(positions)
+}
+
+/// Of share groups.
+async fn started<B: AskBrokers>(
+    brokers: &B,
+    coordinator: i32,
+    groups: &[&ListedGroup],
+) -> Result<Vec<GroupPosition>, ClientError> {
+    let of_group = |group: &&ListedGroup| DescribeShareGroupOffsetsRequestGroup {
+        group_id: group.group_id.clone(),
+        topics: None,
+        ..Default::default()
+    };
+    let request = DescribeShareGroupOffsetsRequest {
+        groups: groups.iter().map(of_group).collect(),
+        ..Default::default()
+    };
+    let mut positions = Vec::new();
+    for group in brokers.ask(coordinator, &request, i16::MAX).await?.groups {
+        check_if_passing(group.error_code)?;
+        for topic in group.topics {
+            let begun = topic.partitions.iter().filter(|partition| partition.error_code == 0);
+            let read = begun.filter(|partition| partition.start_offset >= 0);
+            positions.extend(read.map(|partition| GroupPosition {
+                group: group.group_id.clone(),
+                partition: TopicPartition::new(&topic.topic_name, partition.partition_index),
+                offset: partition.start_offset,
+                left: Some(partition.lag).filter(|lag| *lag >= 0),
+            }));
         }
     }
     Ok(positions)

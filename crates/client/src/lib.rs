@@ -29,11 +29,11 @@ mod unread;
 
 pub use client::{Client, ClientConfig, ClusterNode, Endpoint, EndpointKind, Target};
 pub use connection::{Connection, ConnectionConfig};
-pub use consumer::{ConsumedRecord, ConsumerConfig, IsolationLevel, PartitionConsumer, StartOffset};
+pub use consumer::{Aborted, ConsumedRecord, ConsumerConfig, IsolationLevel, PartitionConsumer, StartOffset};
 pub use coordinator::Coordinated;
 pub use error::ClientError;
 pub use group_consumer::{GroupConfig, GroupConsumer, GroupProtocol};
-pub use group_positions::{GroupPosition, group_positions};
+pub use group_positions::{GroupPosition, assigned_partitions, group_positions, listed_groups, positions_of};
 pub use klamm_sasl::ClientSasl;
 pub use klamm_tls::ClientTls;
 pub use layout::{Layout, PartitionLeader, TopicLayout};
@@ -46,4 +46,4 @@ pub use share_consumer::{
     AcknowledgeType, Acknowledged, AcknowledgementMode, AcquireMode, ShareConfig, ShareConsumer, SharedRecord,
 };
 pub use silence::OnSilence;
-pub use unread::{AllUnread, AskBrokers, ReadPosition, Unread, find_unread};
+pub use unread::{AllUnread, AskBrokers, ReadPosition, Unread, find_unread, list_at_leader};

@@ -15,7 +15,7 @@ use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use crate::layout::Layout;
 use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
-use crate::{Client, ClientError, Target};
+use crate::{Client, ClientError, IsolationLevel, Target};
 
 /// Whoever can ask any broker of a cluster.
 pub trait AskBrokers: Sync {
@@ -53,8 +53,8 @@ impl Unread {
     }
 }
 
-/// One answer, or the error of its partition.
-pub type AllUnread = BTreeMap<ReadPosition, Result<Unread, ErrorCode>>;
+/// By partition and offset: one answer, or the error of its partition.
+pub type AllUnread = BTreeMap<(TopicPartition, i64), Result<Unread, ErrorCode>>;
 
 impl AskBrokers for Client {
     async fn ask<R: Request + Sync>(
@@ -70,31 +70,49 @@ impl AskBrokers for Client {
 
 impl Client {
     /// What lies before these offsets, with one try for each leader.
-    pub async fn unread(
-        &self,
-        offsets: &BTreeSet<(TopicPartition, i64)>,
-    ) -> Result<BTreeMap<(TopicPartition, i64), Result<Unread, ErrorCode>>, ClientError> {
+    pub async fn unread(&self, offsets: &BTreeSet<(TopicPartition, i64)>) -> Result<AllUnread, ClientError> {
         let mut topics: Vec<String> = offsets.iter().map(|(tp, _)| tp.topic.to_string()).collect();
         topics.dedup();
         let mut layout = Layout::default();
         layout.learn(&self.metadata(Some(&topics)).await?);
-        let mut found = BTreeMap::new();
-        let mut by_leader: BTreeMap<i32, BTreeSet<ReadPosition>> = BTreeMap::new();
-        for (partition, offset) in offsets {
-            match layout.leader(&partition.topic, partition.partition.0) {
-                Some(leader) => drop(by_leader.entry(leader.node).or_default().insert(ReadPosition {
-                    partition: partition.clone(),
-                    topic_id: layout.topic(&partition.topic).map(|topic| topic.id).unwrap_or_default(),
-                    offset: *offset,
-                })),
-                None => drop(found.insert((partition.clone(), *offset), Err(ErrorCode::LEADER_NOT_AVAILABLE))),
-            }
-        }
-        for (leader, positions) in by_leader {
-            let of_leader = find_unread(self, leader, &positions).await?.into_iter();
-            found.extend(of_leader.map(|(position, unread)| ((position.partition, position.offset), unread)));
+        let place = |tp: &TopicPartition| {
+            Some((
+                layout.leader(&tp.topic, tp.partition.0)?.node,
+                layout.topic(&tp.topic)?.id,
+            ))
+        };
+        let mut found: AllUnread = offsets
+            .iter()
+            .map(|offset| (offset.clone(), Err(ErrorCode::LEADER_NOT_AVAILABLE)))
+            .collect();
+        for (leader, positions) in ReadPosition::by_leader(offsets.iter().map(|(tp, offset)| (tp, *offset)), place) {
+            found.extend(find_unread(self, leader, &positions).await?);
         }
         Ok(found)
+    }
+}
+
+impl ReadPosition {
+    /// `place` tells the leader of a partition and the id of its topic; a partition without them is left out.
+    pub fn by_leader<'a>(
+        offsets: impl Iterator<Item = (&'a TopicPartition, i64)>,
+        place: impl Fn(&TopicPartition) -> Option<(i32, Uuid)>,
+    ) -> BTreeMap<i32, BTreeSet<Self>> {
+        let mut by_leader: BTreeMap<i32, BTreeSet<Self>> = BTreeMap::new();
+        for (partition, offset) in offsets {
+            if let Some((leader, topic_id)) = place(partition) {
+                by_leader.entry(leader).or_default().insert(Self {
+                    partition: partition.clone(),
+                    topic_id,
+                    offset,
+                });
+            }
+        }
+        by_leader
+    }
+
+    fn key(&self) -> (TopicPartition, i64) {
+        (self.partition.clone(), self.offset)
     }
 }
 
@@ -105,12 +123,19 @@ pub async fn find_unread<B: AskBrokers>(
     positions: &BTreeSet<ReadPosition>,
 ) -> Result<AllUnread, ClientError> {
     let partitions: BTreeSet<&TopicPartition> = positions.iter().map(|position| &position.partition).collect();
-    let ends = list(brokers, leader, &partitions, LATEST_TIMESTAMP).await?;
+    let ends = list_at_leader(
+        brokers,
+        leader,
+        &partitions,
+        LATEST_TIMESTAMP,
+        IsolationLevel::ReadUncommitted,
+    )
+    .await?;
     let (mut found, mut searches) = (AllUnread::new(), VecDeque::new());
     for position in positions {
         let end = ends.get(&position.partition).copied();
         let end = end.unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
-        found.insert(position.clone(), end.map(|end| Unread { end, since: None }));
+        found.insert(position.key(), end.map(|end| Unread { end, since: None }));
         if let Ok(end) = end
             && position.offset < end
         {
@@ -136,7 +161,7 @@ pub async fn find_unread<B: AskBrokers>(
             match step {
                 Step::Found(since) => {
                     let unread = since.map(|since| Unread { end: search.end, since });
-                    found.insert(search.position.clone(), unread);
+                    found.insert(search.position.key(), unread);
                 }
                 // First in its request: there its batch comes, however long it is.
                 Step::TooLong => searches.push_front(search),
@@ -146,7 +171,14 @@ pub async fn find_unread<B: AskBrokers>(
         }
         if !deleted.is_empty() {
             let partitions = deleted.iter().map(|search| &search.position.partition).collect();
-            let starts = list(brokers, leader, &partitions, EARLIEST_TIMESTAMP).await?;
+            let starts = list_at_leader(
+                brokers,
+                leader,
+                &partitions,
+                EARLIEST_TIMESTAMP,
+                IsolationLevel::ReadUncommitted,
+            )
+            .await?;
             for mut search in deleted {
                 if let Some(Ok(start)) = starts.get(&search.position.partition) {
                     search.next = search.next.max(*start);
@@ -269,11 +301,13 @@ fn find<'a>(response: &'a FetchResponse, position: &ReadPosition) -> Option<&'a 
     partitions.find(|data| data.partition_index == position.partition.partition.0)
 }
 
-async fn list<B: AskBrokers>(
+/// The offsets of a timestamp, or of one of the constants, in partitions that `leader` leads; -1 where no record is that late.
+pub async fn list_at_leader<B: AskBrokers>(
     brokers: &B,
     leader: i32,
     partitions: &BTreeSet<&TopicPartition>,
     timestamp: i64,
+    isolation: IsolationLevel,
 ) -> Result<BTreeMap<TopicPartition, Result<i64, ErrorCode>>, ClientError> {
     let partitions: Vec<&TopicPartition> = partitions.iter().copied().collect();
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic);
@@ -291,6 +325,7 @@ async fn list<B: AskBrokers>(
     });
     let request = ListOffsetsRequest {
         replica_id: -1,
+        isolation_level: isolation as i8,
         topics: topics.collect(),
         ..ListOffsetsRequest::default()
     };

@@ -180,7 +180,7 @@ async fn check(leader: &Leader, expected: &[Expected]) {
     let mut found = find_unread(leader, LEADER, &positions).await.unwrap();
     for (partition, offset, expected) in expected {
         let expected = expected.map(|(end, since)| Unread { end, since });
-        let found = found.remove(&at(*partition, *offset)).unwrap();
+        let found = found.remove(&(at(*partition, *offset).partition, *offset)).unwrap();
         assert_eq!(found, expected, "partition {partition} at {offset}");
     }
 }

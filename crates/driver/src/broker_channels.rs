@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use klamm_client::{AskBrokers, ClientError, Connection, ConnectionConfig};
+use klamm_client::{
+    AllUnread, AskBrokers, ClientError, Connection, ConnectionConfig, GroupPosition, ReadPosition, find_unread,
+};
 use klamm_io::{Io, Seldom};
 use klamm_protocol::Request;
-use klamm_types::NodeId;
+use klamm_types::{NodeId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use crate::publisher::MetadataCache;
@@ -53,6 +55,31 @@ impl BrokerChannels {
     /// answer waits for a commit.
     pub async fn send_by<R: Request>(&self, lane: u8, to: NodeId, request: &R) -> Result<R::Response, ClientError> {
         self.0.connection(to, lane).await?.send(request).await
+    }
+
+    /// The leader of a partition and the id of its topic, by the newest metadata; nothing while it has no leader.
+    pub fn leader_of(&self, partition: &TopicPartition) -> Option<(NodeId, Uuid)> {
+        let published = self.0.metadata.load();
+        let topic = published.image.topics.named(&partition.topic)?;
+        let registration = topic
+            .partition(partition.partition)
+            .filter(|found| found.has_leader())?;
+        Some((registration.leader, topic.id))
+    }
+
+    /// What lies before groups that have read so far. Partitions whose leader does not tell are left out.
+    pub async fn unread(&self, read: &[GroupPosition]) -> AllUnread {
+        let offsets = read.iter().map(|read| (&read.partition, read.offset));
+        let place = |partition: &TopicPartition| self.leader_of(partition).map(|(leader, id)| (leader.0, id));
+        let mut unread = AllUnread::new();
+        for (leader, positions) in ReadPosition::by_leader(offsets, place) {
+            match find_unread(self, leader, &positions).await {
+                Ok(found) => unread.extend(found),
+                // Its partitions will have another leader soon.
+                Err(error) => tracing::debug!(leader, %error, "a leader does not tell how far its logs go"),
+            }
+        }
+        unread
     }
 }
 

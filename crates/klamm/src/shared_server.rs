@@ -89,7 +89,7 @@ impl SharedServer {
     pub(crate) fn group_lags(&self) -> Arc<GroupLags> {
         let node_id = self.config.node_id();
         let brokers = self.broker_channels(&format!("broker-{node_id}-group-lags"));
-        let lags = Arc::new(GroupLags::new(&self.io, node_id, self.metadata.clone(), brokers));
+        let lags = Arc::new(GroupLags::new(&self.io, node_id, brokers));
         self.io.metrics.register(&lags);
         lags
     }

@@ -4,21 +4,20 @@
 //! how far their logs go and when the first unread record came. The names are those of kafka_exporter and KMinion, so that their
 //! dashboards work unchanged, and one more for seconds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_client::{ClientError, GroupPosition, ReadPosition, Unread, find_unread, group_positions};
-use klamm_driver::{BrokerChannels, MetadataCache};
+use klamm_client::{ClientError, GroupPosition, Unread, group_positions};
+use klamm_driver::BrokerChannels;
 use klamm_io::metrics::{Collect, Labels, Metric, Sample};
 use klamm_io::{Io, Monotonic, time};
-use klamm_types::{NodeId, TopicPartition};
+use klamm_types::NodeId;
 use parking_lot::Mutex;
 
 #[derive(Debug)]
 pub struct GroupLags {
     io: Io,
     node_id: NodeId,
-    metadata: MetadataCache,
     brokers: BrokerChannels,
     latest: Mutex<Vec<GroupLag>>,
     /// When it was looked up last; held while it is.
@@ -28,17 +27,15 @@ pub struct GroupLags {
 #[derive(Debug)]
 struct GroupLag {
     read: GroupPosition,
-    records: i64,
-    seconds: i64,
+    unread: Unread,
 }
 
 impl GroupLags {
     /// `brokers` leads to them by the listener between brokers.
-    pub fn new(io: &Io, node_id: NodeId, metadata: MetadataCache, brokers: BrokerChannels) -> Self {
+    pub fn new(io: &Io, node_id: NodeId, brokers: BrokerChannels) -> Self {
         Self {
             io: io.clone(),
             node_id,
-            metadata,
             brokers,
             latest: Mutex::default(),
             looked_at: tokio::sync::Mutex::default(),
@@ -69,44 +66,10 @@ impl GroupLags {
 
     async fn look(&self) -> Result<Vec<GroupLag>, ClientError> {
         let read = group_positions(&self.brokers, self.node_id.0, |_| true).await?;
-        let mut by_leader: BTreeMap<NodeId, BTreeSet<ReadPosition>> = BTreeMap::new();
-        {
-            let published = self.metadata.load();
-            for GroupPosition { partition, offset, .. } in &read {
-                let topic = published.image.topics.named(&partition.topic);
-                let Some((topic, registration)) =
-                    topic.and_then(|topic| Some((topic, topic.partitions.get(&partition.partition)?)))
-                else {
-                    continue;
-                };
-                by_leader.entry(registration.leader).or_default().insert(ReadPosition {
-                    partition: partition.clone(),
-                    topic_id: topic.id,
-                    offset: *offset,
-                });
-            }
-        }
-        let mut unread: BTreeMap<(TopicPartition, i64), Unread> = BTreeMap::new();
-        for (leader, positions) in by_leader {
-            match find_unread(&self.brokers, leader.0, &positions).await {
-                Ok(found) => unread.extend(
-                    found
-                        .into_iter()
-                        .filter_map(|(position, unread)| Some(((position.partition, position.offset), unread.ok()?))),
-                ),
-                // Its partitions will have another leader soon.
-                Err(error) => tracing::debug!(%leader, %error, "a leader does not tell how far its logs go"),
-            }
-        }
-        let now = self.io.clock.wall().0;
+        let unread = self.brokers.unread(&read).await;
         let lag = |read: GroupPosition| {
-            let unread = unread.get(&(read.partition.clone(), read.offset))?;
-            let (records, seconds) = read.lag(unread, now);
-            Some(GroupLag {
-                records,
-                seconds: seconds as i64,
-                read,
-            })
+            let unread = (*unread.get(&(read.partition.clone(), read.offset))?).ok()?;
+            Some(GroupLag { read, unread })
         };
         Ok(read.into_iter().filter_map(lag).collect())
     }
@@ -116,9 +79,10 @@ impl Collect for GroupLags {
     fn collect(&self, samples: &mut Vec<Sample>) {
         /// Of records behind, and of offsets.
         type Sums = (i64, i64);
-        let latest = self.latest.lock();
+        let (latest, now) = (self.latest.lock(), self.io.clock.wall().0);
         let mut sums: BTreeMap<(&str, &str), Sums> = BTreeMap::new();
-        for GroupLag { read, records, seconds } in &*latest {
+        for GroupLag { read, unread } in &*latest {
+            let (records, seconds) = read.lag(unread, now);
             let (group, topic) = (read.group.as_str(), read.partition.topic.as_str());
             let partition = read.partition.partition.to_string();
             let labels = |names: [&'static str; 3]| -> Labels {
@@ -126,10 +90,10 @@ impl Collect for GroupLags {
                 names.into_iter().zip(values).collect()
             };
             let mut gauge = |metric, names, value| samples.push(Sample::gauge(metric, labels(names), value));
-            gauge(&LAG, EXPORTER, *records);
-            gauge(&LAG_SECONDS, EXPORTER, *seconds);
+            gauge(&LAG, EXPORTER, records);
+            gauge(&LAG_SECONDS, EXPORTER, seconds.round() as i64);
             gauge(&OFFSET, EXPORTER, read.offset);
-            gauge(&KMINION_LAG, KMINION, *records);
+            gauge(&KMINION_LAG, KMINION, records);
             let sum = sums.entry((group, topic)).or_default();
             *sum = (sum.0 + records, sum.1 + read.offset);
         }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{ClientError, ClusterNode, Coordinated, Target};
+use klamm_client::{ClientError, ClusterNode, Coordinated, Target, assigned_partitions};
 use klamm_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use klamm_protocol::messages::consumer_group_describe_response as consumer_response;
-use klamm_protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use klamm_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use klamm_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use klamm_protocol::messages::describe_groups_response as classic_response;
@@ -19,7 +18,6 @@ use klamm_protocol::messages::offset_delete_request::{
 };
 use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use klamm_protocol::messages::offset_fetch_response::OffsetFetchResponse;
-use klamm_protocol::{Decoder, Message};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin::Admin;
@@ -142,7 +140,7 @@ impl Admin {
             instance_id: member.group_instance_id,
             client_id: member.client_id,
             host: member.client_host,
-            assignment: assigned(&member.member_assignment),
+            assignment: assigned_partitions(&member.member_assignment),
             target_assignment: Vec::new(),
             epoch: None,
             is_upgraded: None,
@@ -335,20 +333,6 @@ fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
     first.into_iter().chain(letters).collect()
-}
-
-/// What the leader of a classic group has told a member; nothing that can be read is nothing assigned.
-fn assigned(bytes: &[u8]) -> Vec<TopicPartition> {
-    let mut d = Decoder::new(bytes);
-    let Ok(version) = d.i16() else {
-        return Vec::new();
-    };
-    let newest = *ConsumerProtocolAssignment::VALID_VERSIONS.end();
-    let assignment = ConsumerProtocolAssignment::decode(&mut d, version.min(newest)).unwrap_or_default();
-    let topics = assignment.assigned_partitions.iter();
-    topics
-        .flat_map(|topic| topic.partitions.iter().map(|p| TopicPartition::new(&topic.topic, *p)))
-        .collect()
 }
 
 fn of_consumer_group(coordinator: ClusterNode, group: consumer_response::DescribedGroup) -> GroupDescription {
