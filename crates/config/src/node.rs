@@ -8,11 +8,12 @@ use klamm_types::NodeId;
 use crate::classes;
 use crate::definition::Key;
 use crate::error::{ConfigError, ConfigErrors};
+use crate::http_listeners::{self, ConsoleListener, parse_console_listeners, parse_metrics_listeners};
 use crate::keys::{self, Scope};
 use crate::listeners::{ListenerTexts, Listeners};
 use crate::node_rules;
 use crate::properties::Properties;
-use crate::quorum_voters::{HostPort, parse_bootstrap_servers, parse_host_port, parse_voters};
+use crate::quorum_voters::{HostPort, parse_bootstrap_servers, parse_voters};
 use crate::value::ConfigValue;
 use crate::values::Values;
 
@@ -25,6 +26,7 @@ pub struct NodeConfig {
     voters: BTreeMap<NodeId, HostPort>,
     bootstrap_servers: Vec<HostPort>,
     metrics_listeners: Vec<HostPort>,
+    console_listeners: Vec<ConsoleListener>,
     warnings: Vec<String>,
 }
 
@@ -55,6 +57,7 @@ impl NodeConfig {
         let bootstrap_servers =
             parse_bootstrap_servers(&values.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)).map_err(one)?;
         let metrics_listeners = parse_metrics_listeners(&values.get(keys::KLAMM_METRICS_LISTENERS)).map_err(one)?;
+        let console_listeners = parse_console_listeners(&values.get(keys::KLAMM_CONSOLE_LISTENERS)).map_err(one)?;
         let listeners = parse_listeners(&properties, &values, &voters).map_err(one)?;
         let mut config = Self {
             properties,
@@ -63,10 +66,12 @@ impl NodeConfig {
             voters,
             bootstrap_servers,
             metrics_listeners,
+            console_listeners,
             warnings: Vec::new(),
         };
         let mut errors = classes::unknown_classes(&config.properties);
         errors.extend(node_rules::broken_rules(&config));
+        errors.extend(http_listeners::missing_login(&config));
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }
@@ -131,6 +136,16 @@ impl NodeConfig {
     /// Where metrics are served over HTTP; nowhere unless `klamm.metrics.listeners` says so.
     pub fn metrics_listeners(&self) -> &[HostPort] {
         &self.metrics_listeners
+    }
+
+    /// Where the console is served: what `klamm.console.listeners` says, on a broker.
+    pub fn console_listeners(&self) -> &[ConsoleListener] {
+        if self.is_broker() { &self.console_listeners } else { &[] }
+    }
+
+    /// Whether metrics can be read, at a listener of their own or at the console.
+    pub fn serves_metrics(&self) -> bool {
+        !self.metrics_listeners.is_empty() || !self.console_listeners().is_empty()
     }
 
     /// `log.dirs`, else `log.dir`; never empty.
@@ -211,6 +226,7 @@ impl NodeConfig {
             }
         }
         warnings.extend(node_rules::warnings(self));
+        warnings.extend(http_listeners::warning(self));
         warnings
     }
 }
@@ -240,23 +256,6 @@ fn populate_node_id(properties: &mut Properties) {
         (Some(id), None) => properties.set("node.id", id),
         _ => {}
     }
-}
-
-/// A connection may read all of them: without a host only this machine's may.
-fn parse_metrics_listeners(entries: &[String]) -> Result<Vec<HostPort>, ConfigError> {
-    let key = keys::KLAMM_METRICS_LISTENERS.name();
-    let parse = |entry: &String| {
-        let parsed = parse_host_port(entry)
-            .ok_or_else(|| ConfigError::invalid(key, entry, "Each entry should be in the form host:port"))?;
-        parsed.map(|address| match address.host.is_empty() {
-            true => HostPort {
-                host: "127.0.0.1".to_owned(),
-                ..address
-            },
-            false => address,
-        })
-    };
-    entries.iter().map(parse).collect()
 }
 
 fn parse_listeners(

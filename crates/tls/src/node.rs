@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_config::{NodeConfig, Properties, SecurityProtocol};
+use klamm_config::{CONSOLE_LISTENER, NodeConfig, Properties, SecurityProtocol};
 use klamm_io::Io;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -56,15 +56,19 @@ impl NodeTls {
             ..Parts::default()
         };
         let of = |listener: &str, error: TlsError| TlsError::new(format!("Listener {listener}: {error}"));
-        for endpoint in config.listeners().bound() {
-            if endpoint.security_protocol.has_tls() {
-                if endpoint.security_protocol.has_sasl() {
-                    parts.with_sasl.insert(endpoint.listener.clone());
-                }
-                let settings = parts.settings(properties, &endpoint.listener);
-                let loaded = ListenerTls::load(io, &settings).map_err(|error| of(&endpoint.listener, error))?;
-                parts.listeners.insert(endpoint.listener.clone(), loaded);
+        let bound = config.listeners().bound().iter();
+        let of_kafka = bound
+            .filter(|endpoint| endpoint.security_protocol.has_tls())
+            .map(|endpoint| (endpoint.listener.as_str(), endpoint.security_protocol.has_sasl()));
+        // Its users log in with passwords, as those of a listener with SASL do.
+        let has_https = config.console_listeners().iter().any(|listener| listener.has_tls);
+        for (listener, has_login) in of_kafka.chain(has_https.then_some((CONSOLE_LISTENER, true))) {
+            if has_login {
+                parts.with_sasl.insert(listener.to_owned());
             }
+            let settings = parts.settings(properties, listener);
+            let loaded = ListenerTls::load(io, &settings).map_err(|error| of(listener, error))?;
+            parts.listeners.insert(listener.to_owned(), loaded);
         }
         for listener in client_listeners(config) {
             let settings = SslSettings::of_listener(properties, &listener);

@@ -38,6 +38,10 @@ keys! {
     CONTROLLER_QUOTA_WINDOW_NUM: i32 = low("controller.quota.window.num", "11").at_least(1);
     /// Length of a sample of the quota of metadata changes.
     CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS: i32 = low("controller.quota.window.size.seconds", "1").at_least(1);
-    /// Addresses at which metrics are served over HTTP, as host:port; without a host on the loopback only.
+    /// Addresses at which metrics and health are served over HTTP, as host:port; without a host on the loopback only.
     KLAMM_METRICS_LISTENERS: Vec<String> = low("klamm.metrics.listeners", "").set_of(&[]).internal();
+    /// Addresses at which a broker serves its console, as host:port or https://host:port; without a host on the loopback only.
+    KLAMM_CONSOLE_LISTENERS: Vec<String> = low("klamm.console.listeners", "").set_of(&[]).internal();
+    /// Users who may log in to the console, with their SCRAM passwords, and do there all that the broker may.
+    KLAMM_CONSOLE_USERS: Vec<String> = low("klamm.console.users", "").set_of(&[]).internal();
 }

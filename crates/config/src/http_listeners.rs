@@ -1,0 +1,143 @@
+//! Where a node speaks HTTP: `klamm.metrics.listeners` and `klamm.console.listeners`, and when the console needs a login.
+//!
+//! An address without a host is the loopback's, unlike those of Kafka's listeners: what is served there needs no login.
+
+use std::net::IpAddr;
+
+use crate::error::ConfigError;
+use crate::keys;
+use crate::listeners::SecurityProtocol;
+use crate::node::NodeConfig;
+use crate::quorum_voters::{HostPort, parse_host_port};
+
+/// One address of the console.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsoleListener {
+    pub address: HostPort,
+    /// With the `ssl.*` keys of the listener [`CONSOLE_LISTENER`].
+    pub has_tls: bool,
+}
+
+/// What the console is called where listeners have names: `listener.name.console.ssl.keystore.location`.
+pub const CONSOLE_LISTENER: &str = "CONSOLE";
+
+/// Whether only this machine can be meant by a host, which has no brackets.
+pub fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+pub(crate) fn parse_metrics_listeners(entries: &[String]) -> Result<Vec<HostPort>, ConfigError> {
+    let key = keys::KLAMM_METRICS_LISTENERS.name();
+    entries.iter().map(|entry| parse_address(key, entry)).collect()
+}
+
+pub(crate) fn parse_console_listeners(entries: &[String]) -> Result<Vec<ConsoleListener>, ConfigError> {
+    let key = keys::KLAMM_CONSOLE_LISTENERS.name();
+    let parse = |entry: &String| {
+        let scheme = entry.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        let has_tls = match scheme.as_deref() {
+            None | Some("http") => false,
+            Some("https") => true,
+            Some(_) => return Err(ConfigError::invalid(key, entry, "The scheme should be http or https")),
+        };
+        let address = parse_address(key, entry)?;
+        Ok(ConsoleListener { address, has_tls })
+    };
+    entries.iter().map(parse).collect()
+}
+
+fn parse_address(key: &str, entry: &str) -> Result<HostPort, ConfigError> {
+    let malformed = || ConfigError::invalid(key, entry, "Each entry should be in the form host:port");
+    let mut address = parse_host_port(entry).ok_or_else(malformed)??;
+    if address.host.is_empty() {
+        "127.0.0.1".clone_into(&mut address.host);
+    }
+    Ok(address)
+}
+
+/// The console acts with the broker's rights. Without a login they would be those of every machine that reaches it, and on a
+/// secured node those of every user of its machine.
+pub(crate) fn missing_login(config: &NodeConfig) -> Option<ConfigError> {
+    let listeners = config.console_listeners();
+    if listeners.is_empty() || !config.get(keys::KLAMM_CONSOLE_USERS).is_empty() {
+        return None;
+    }
+    let mut endpoints = config.listeners().bound().iter();
+    let is_secured = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty()
+        || endpoints.any(|endpoint| endpoint.security_protocol != SecurityProtocol::Plaintext);
+    let why = match listeners.iter().find(|listener| !is_loopback(&listener.address.host)) {
+        Some(open) => format!("other machines can reach {}", open.address),
+        None if is_secured => "this node is secured, and every user of its machine can reach the loopback".to_owned(),
+        None => return None,
+    };
+    Some(ConfigError::new(format!(
+        "klamm.console.listeners needs a login, since {why}. Name its users in klamm.console.users; they log in with their SCRAM \
+         passwords (docs/console.md)."
+    )))
+}
+
+/// What is legal and yet probably not meant.
+pub(crate) fn warning(config: &NodeConfig) -> Option<String> {
+    if !config.is_broker() && !config.get(keys::KLAMM_CONSOLE_LISTENERS).is_empty() {
+        return Some("klamm.console.listeners has no effect here: only brokers serve the console.".to_owned());
+    }
+    let mut listeners = config.console_listeners().iter();
+    let open = &listeners
+        .find(|one| !one.has_tls && !is_loopback(&one.address.host))?
+        .address;
+    Some(format!(
+        "Passwords for the console at {open} cross the network as they are. Unless a proxy with TLS stands before it, say \
+         https://{open} in klamm.console.listeners."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Properties;
+
+    /// The console's addresses and the warnings, or the error.
+    fn check(more: &str, expected: &str) {
+        let text = format!(
+            "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+             listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.quorum.voters=1@localhost:9093\n{more}"
+        );
+        let told = match NodeConfig::from_properties(&Properties::parse_text(&text).unwrap(), &[]) {
+            Ok(config) => {
+                let shown = |one: &ConsoleListener| format!("{} tls={}", one.address, one.has_tls);
+                let listeners: Vec<String> = config.console_listeners().iter().map(shown).collect();
+                format!("{listeners:?} {:?}", config.warnings())
+            }
+            Err(errors) => errors.to_string(),
+        };
+        assert!(told.contains(expected), "{more}\n{told}");
+    }
+
+    #[test]
+    fn the_console_has_no_login_only_where_nothing_else_has_one() {
+        const OPEN: &str = "needs a login, since other machines can reach";
+        check("klamm.console.listeners=:9080", r#"["127.0.0.1:9080 tls=false"] []"#);
+        check("klamm.console.listeners=http://[::1]:1", r#"["[::1]:1 tls=false"] []"#);
+        check("klamm.console.listeners=0.0.0.0:9080", OPEN);
+        check("klamm.console.listeners=:1,https://[::]:2", OPEN);
+        check("klamm.console.listeners=localhost.example.com:1", OPEN);
+        check(
+            "klamm.console.listeners=:9080\nauthorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "needs a login, since this node is secured",
+        );
+        check(
+            "klamm.console.listeners=:9080\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
+            "needs a login, since this node is secured",
+        );
+        check(
+            "klamm.console.listeners=https://0.0.0.0:9080\nklamm.console.users=alice",
+            r#"["0.0.0.0:9080 tls=true"] []"#,
+        );
+        check(
+            "klamm.console.listeners=0.0.0.0:9080\nklamm.console.users=alice",
+            "cross the network as they are",
+        );
+        check("klamm.console.listeners=SSL://:9080", "should be http or https");
+        check("klamm.console.listeners=9080", "in the form host:port");
+    }
+}

@@ -1,0 +1,58 @@
+//! Settings of security that are legal, and yet protect nothing or keep a quorum from forming.
+
+use crate::keys;
+use crate::listeners::SecurityProtocol;
+use crate::node::{JAVA_KEYS, NodeConfig};
+
+/// Controllers that only ACLs let vote for each other: those are known once one is elected, and not before.
+pub(crate) fn nameless_voters(config: &NodeConfig) -> Option<String> {
+    let listeners = config.listeners();
+    let listener = listeners.controller_names().first()?;
+    let is_nameless = listeners.protocol_of(listener) == Some(SecurityProtocol::Plaintext);
+    let voters = config.voters().len().max(config.bootstrap_servers().len());
+    let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
+    let super_users = config.properties().get("super.users").unwrap_or_default();
+    let is_super = super_users.split(';').any(|user| user.trim() == "User:ANONYMOUS");
+    (config.is_controller() && is_nameless && voters > 1 && has_authorizer && !is_super).then(|| {
+        format!(
+            "Controllers know of ACLs only once one of them is elected, and on {listener} nobody has a name: after all of them \
+             were stopped none will be. Have them log in as one of super.users, or name User:ANONYMOUS in super.users."
+        )
+    })
+}
+
+/// Keys of TLS and SASL where no listener has either: said once, since they look like protection.
+pub(crate) fn idle_security(config: &NodeConfig) -> Option<String> {
+    let listeners = config.listeners();
+    let own = listeners.bound().iter().map(|endpoint| endpoint.security_protocol);
+    // A broker has no listener of controllers, but connects to theirs.
+    let of_controllers = listeners
+        .controller_names()
+        .first()
+        .and_then(|name| listeners.protocol_of(name));
+    let has_https = config.console_listeners().iter().any(|listener| listener.has_tls);
+    if has_https
+        || own
+            .chain(of_controllers)
+            .any(|protocol| protocol != SecurityProtocol::Plaintext)
+    {
+        return None;
+    }
+    let is_security = |key: &str| {
+        if JAVA_KEYS.contains(&key) {
+            // Said already.
+            return false;
+        }
+        let of_listener = key.strip_prefix("listener.name.");
+        let key = of_listener
+            .and_then(|rest| rest.split_once('.'))
+            .map_or(key, |(_, key)| key);
+        key.starts_with("ssl.") || key.starts_with("sasl.") || key.contains(".sasl.")
+    };
+    let keys = config.properties().iter().map(|property| property.key.as_str());
+    let keys: Vec<&str> = keys.filter(|key| is_security(key)).collect();
+    (!keys.is_empty()).then(|| {
+        let keys = keys.join(", ");
+        format!("No listener has TLS or SASL, so these configurations have no effect: {keys}")
+    })
+}
