@@ -87,6 +87,11 @@ pub enum Reading {
     Gauge(i64),
     /// A handle: its quantiles are computed when asked for.
     Histogram(Histogram),
+    /// How many things were timed since the start, and the microseconds that the recent ones took.
+    Times {
+        count: u64,
+        recent: Box<Tally>,
+    },
 }
 
 macro_rules! registered {
@@ -318,16 +323,58 @@ impl Histogram {
 
     /// The value that `quantile` (0 to 1) of what was recorded does not exceed; 0 if nothing was.
     pub fn quantile(&self, quantile: f64) -> u64 {
-        let rank = (self.count() as f64 * quantile.clamp(0.0, 1.0)).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        for (bucket, count) in self.0.counts.iter().enumerate() {
-            seen += count.load(Ordering::Relaxed);
-            if seen >= rank {
-                return highest_of(bucket);
-            }
-        }
-        0
+        let counts = self.0.counts.iter().map(|count| count.load(Ordering::Relaxed));
+        quantile_of(counts, self.count(), quantile)
     }
+}
+
+/// A histogram as a value, for an owner that has a lock anyway. Tallies can be added and subtracted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tally([u64; TALLY_BUCKETS]);
+
+impl Default for Tally {
+    fn default() -> Self {
+        Self([0; TALLY_BUCKETS])
+    }
+}
+
+impl Tally {
+    /// Notes `value` as often as `times` says. Values over 2³² count as that.
+    pub fn record(&mut self, value: u64, times: u64) {
+        self.0[bucket_of(value).min(TALLY_BUCKETS - 1)] += times;
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own += other);
+    }
+
+    /// What was recorded since this tally was `earlier`.
+    pub fn since(&self, earlier: &Self) -> Self {
+        Self(std::array::from_fn(|bucket| {
+            self.0[bucket].saturating_sub(earlier.0[bucket])
+        }))
+    }
+
+    pub fn count(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    /// As [`Histogram::quantile`].
+    pub fn quantile(&self, quantile: f64) -> u64 {
+        quantile_of(self.0.iter().copied(), self.count(), quantile)
+    }
+}
+
+fn quantile_of(counts: impl Iterator<Item = u64>, total: u64, quantile: f64) -> u64 {
+    let rank = (total as f64 * quantile.clamp(0.0, 1.0)).ceil().max(1.0) as u64;
+    let mut seen = 0;
+    for (bucket, count) in counts.enumerate() {
+        seen += count;
+        if seen >= rank {
+            return highest_of(bucket);
+        }
+    }
+    0
 }
 
 /// Values below 4 have a bucket each; then the two bits after the leading one choose among four.
@@ -348,6 +395,7 @@ fn highest_of(bucket: usize) -> u64 {
 }
 
 const BUCKETS: usize = 63 * 4;
+const TALLY_BUCKETS: usize = 31 * 4;
 
 #[cfg(test)]
 mod tests {

@@ -11,21 +11,21 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::metrics::Gauge;
 use klamm_io::{Arrivals, Dozing, Progress, Share, Stream, Tasks, note_replication, time};
 
 use crate::authenticator::LoginError;
 use crate::client::Client;
 use crate::connection_quotas::{ConnectionUse, Counted};
-use crate::dispatch::{Apis, Refused};
+use crate::dispatch::{Apis, Refused, api_of};
 use crate::frame_buffer::{FrameBuffer, InvalidFrame};
 use crate::handled::Handled;
 use crate::handshake::tell_of_login;
 use crate::login::{FrameUse, LoginSession};
 use crate::memory_pool::{MemoryPool, Taken};
-use crate::metrics::BufferedBytes;
+use crate::metrics::{BufferedBytes, ListenerMetrics};
 use crate::outgoing::Outgoing;
-use crate::request_time::{measure, measure_polls};
+use crate::request_phases::PhaseTimer;
+use crate::request_time::{Stopwatch, measure, measure_polls};
 use crate::strangers::Strangers;
 
 /// What a listener allows each of its connections.
@@ -78,6 +78,7 @@ pub(crate) struct Connection {
     counted: Counted,
     arrivals: Arrivals,
     share: Share,
+    phases: PhaseTimer,
 }
 
 /// When waiting for the peer is over: the node stops, or nothing moved for `connections.max.idle.ms`, in either direction.
@@ -100,7 +101,7 @@ impl Connection {
         (stream, login): (Stream, Option<Box<LoginSession>>),
         (apis, client): (Apis, Client),
         limits: ConnectionLimits,
-        buffered: Gauge,
+        metrics: &ListenerMetrics,
         counted: Counted,
     ) -> Self {
         let received = FrameBuffer::new(limits.frame_bytes_max);
@@ -112,11 +113,12 @@ impl Connection {
             limits,
             received,
             outgoing: Outgoing::default(),
-            buffered: BufferedBytes::new(buffered),
+            buffered: BufferedBytes::new(metrics.buffer_bytes.clone()),
             coming: None,
             counted,
             arrivals: Arrivals::default(),
             share: Share::default(),
+            phases: PhaseTimer::new(metrics.request_phases.as_ref()),
         }
     }
 
@@ -232,6 +234,7 @@ impl Connection {
             count = self.stream.read_now(self.received.space_left());
             self.received.received(count);
         }
+        self.phases.arrived();
     }
 
     /// Answers every whole frame that is here, and writes the answers.
@@ -291,6 +294,7 @@ impl Connection {
             let mut handled = measure(watch.as_deref_mut(), || self.handle(place, &mut taken))?;
             // Borrowed, so that there is room for one reply, not for two.
             while let Handled::Later(reply) = &mut handled {
+                self.phases.waits();
                 if !reply.is_at_work() {
                     // It may wait for requests of other brokers, which need memory, too.
                     taken.give_back();
@@ -309,11 +313,7 @@ impl Connection {
                 };
                 handled = next;
             }
-            if let Some(mut watch) = watch {
-                watch.add(self.outgoing.take_work());
-                self.apis.charge_time(&self.client, &watch, &mut self.outgoing);
-            }
-            let mute_ms = self.outgoing.take_mute_ms();
+            let mute_ms = self.book_time(watch);
             if mute_ms > 0 {
                 drop(taken);
                 Box::pin(self.stay_mute(mute_ms, patience)).await?;
@@ -328,6 +328,17 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// A request is answered; for how many milliseconds its client is held back.
+    fn book_time(&mut self, watch: Option<Box<Stopwatch>>) -> i32 {
+        if let Some(mut watch) = watch {
+            watch.add(self.outgoing.take_work());
+            self.apis.charge_time(&self.client, &watch, &mut self.outgoing);
+        }
+        let mute_ms = self.outgoing.take_mute_ms();
+        self.phases.replied(mute_ms);
+        mute_ms
     }
 
     /// While a request waits, others may need the memory.
@@ -397,6 +408,7 @@ impl Connection {
     /// Has a frame answered, and with it those behind it that are better answered together.
     fn handle(&mut self, place: Range<usize>, taken: &mut Taken) -> Result<Handled, Refused> {
         let frame = self.received.frame(place.clone());
+        self.phases.begin(api_of(frame));
         if self.apis.joins(frame) && !self.apis.is_held_to_rate(&self.client, frame) {
             let apis = &self.apis;
             let mut places = self.received.joined_frames(|frame| apis.joins(frame));
@@ -404,19 +416,27 @@ impl Connection {
                 taken.add(places.iter().map(Range::len).sum());
                 places.insert(0, place);
                 let frames = self.received.frames(&places);
-                return apis.handle_joined(&mut self.client, frames, &mut self.outgoing);
+                let handled = apis.handle_joined(&mut self.client, frames, &mut self.outgoing);
+                self.phases.handled(places.len(), false);
+                return handled;
             }
         }
         let frame = self.received.frame(place);
         if self.apis.replicates(frame) {
             note_replication();
+            self.outgoing.note_follower();
         }
-        self.apis.handle(&mut self.client, frame, &mut self.outgoing)
+        let handled = self.apis.handle(&mut self.client, frame, &mut self.outgoing);
+        self.phases.handled(1, self.outgoing.take_is_for_follower());
+        handled
     }
 
     /// Writes all replies; gives up on a peer that takes none of them for too long.
     async fn flush<F: Future<Output = Ended>>(&mut self, patience: &mut Patience<'_, F>) -> Result<(), Ended> {
+        self.phases.sending();
         if self.outgoing.is_empty() {
+            // A produce with acks=0 ends here.
+            self.phases.sent();
             return Ok(());
         }
         let ended = tokio::select! {
@@ -443,6 +463,7 @@ impl Connection {
         };
         let sent = self.stream.send_watched(parts, progress).await;
         self.outgoing.clear();
+        self.phases.sent();
         sent
     }
 
@@ -455,6 +476,7 @@ impl Connection {
     fn give_buffers_back(&mut self) {
         self.received.rest();
         self.outgoing.rest();
+        self.phases.rest();
         self.buffered.set(self.received.capacity());
     }
 }

@@ -52,6 +52,7 @@ pub(crate) mod prometheus;
 pub(crate) mod quota_meter;
 pub(crate) mod readiness;
 pub(crate) mod repetition;
+pub(crate) mod request_phases;
 pub(crate) mod request_time;
 pub(crate) mod session;
 pub(crate) mod share_sessions;

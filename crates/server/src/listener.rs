@@ -118,8 +118,8 @@ impl Acceptor {
                     }
                 }
             }
-            let (peer, buffered) = (client.peer, metrics.buffer_bytes.clone());
-            let ended = Connection::new((stream, session), (apis, client), limits, buffered, counted)
+            let peer = client.peer;
+            let ended = Connection::new((stream, session), (apis, client), limits, &metrics, counted)
                 .serve(tasks, strangers.clone())
                 .await;
             match ended {

@@ -3,8 +3,10 @@
 //! A connection moves a gauge when it opens and when its buffer grows; a request moves one counter. All else is looked
 //! up when metrics are collected.
 
+use std::sync::Arc;
+
 use klamm_io::Metrics;
-use klamm_io::metrics::{Collect, Counter, Gauge, Labels, Metric, Sample};
+use klamm_io::metrics::{Collect, Counter, Gauge, Labels, Metric, Reading, Sample};
 use klamm_metadata::QuotaHolder;
 use klamm_protocol::ApiKey;
 
@@ -14,6 +16,7 @@ use crate::certificates::Certificates;
 use crate::client_quotas::QuotaKind;
 use crate::controller_node::ControllerNode;
 use crate::memory_pool;
+use crate::request_phases::{PHASES, RequestPhases};
 use crate::token_logins::TokenLogins;
 
 /// How often each API was asked, on all listeners together.
@@ -35,6 +38,8 @@ pub(crate) struct BrokerMetrics {
 pub(crate) struct ListenerMetrics {
     pub(crate) connections: Gauge,
     pub(crate) buffer_bytes: Gauge,
+    /// Of all listeners together; nothing on a node whose metrics cannot be read.
+    pub(crate) request_phases: Option<Arc<RequestPhases>>,
 }
 
 /// The bytes that one connection adds to a gauge; none when it is dropped.
@@ -79,11 +84,12 @@ impl BrokerMetrics {
 }
 
 impl ListenerMetrics {
-    pub(crate) fn new(metrics: &Metrics, listener: &str) -> Self {
+    pub(crate) fn new(metrics: &Metrics, listener: &str, request_phases: Option<Arc<RequestPhases>>) -> Self {
         let gauge = |metric| metrics.gauge(metric, vec![("listener", listener.to_owned())]);
         Self {
             connections: gauge(&CONNECTIONS),
             buffer_bytes: gauge(&CONNECTION_BUFFER_BYTES),
+            request_phases,
         }
     }
 }
@@ -135,6 +141,30 @@ impl Collect for Certificates {
             let labels = vec![("listener", listener.to_owned())];
             let left = (tls.expiry().0 - now.0) / 1000;
             samples.push(Sample::gauge(&CERTIFICATE_EXPIRY, labels, left));
+        }
+    }
+}
+
+impl Collect for RequestPhases {
+    fn collect(&self, samples: &mut Vec<Sample>) {
+        static OF_PHASES: [&Metric; PHASES] = [
+            &REQUEST_QUEUE_TIME,
+            &LOCAL_TIME,
+            &REMOTE_TIME,
+            &RESPONSE_QUEUE_TIME,
+            &RESPONSE_SEND_TIME,
+            &TOTAL_TIME,
+            &THROTTLE_TIME,
+        ];
+        for (request, count, phases) in self.recent() {
+            samples.extend(OF_PHASES.into_iter().zip(phases).map(|(metric, recent)| Sample {
+                metric,
+                labels: vec![("request", request.to_owned())],
+                reading: Reading::Times {
+                    count,
+                    recent: Box::new(recent),
+                },
+            }));
         }
     }
 }
@@ -238,6 +268,20 @@ macro_rules! metrics {
 metrics! {
     REQUESTS "kafka_network_requestmetrics_requests_total"
         Some("kafka.network:type=RequestMetrics,name=RequestsPerSec"), "Requests that were answered or are being so";
+    TOTAL_TIME "kafka_network_requestmetrics_totaltimems"
+        Some("kafka.network:type=RequestMetrics,name=TotalTimeMs"), "From reading a request to sending its response";
+    REQUEST_QUEUE_TIME "kafka_network_requestmetrics_requestqueuetimems"
+        Some("kafka.network:type=RequestMetrics,name=RequestQueueTimeMs"), "From reading a request to its handler";
+    LOCAL_TIME "kafka_network_requestmetrics_localtimems"
+        Some("kafka.network:type=RequestMetrics,name=LocalTimeMs"), "In the handler of a request";
+    REMOTE_TIME "kafka_network_requestmetrics_remotetimems"
+        Some("kafka.network:type=RequestMetrics,name=RemoteTimeMs"), "Waiting for replicas, records or a disk";
+    RESPONSE_QUEUE_TIME "kafka_network_requestmetrics_responsequeuetimems"
+        Some("kafka.network:type=RequestMetrics,name=ResponseQueueTimeMs"), "From a response to its sending";
+    RESPONSE_SEND_TIME "kafka_network_requestmetrics_responsesendtimems"
+        Some("kafka.network:type=RequestMetrics,name=ResponseSendTimeMs"), "Sending a response";
+    THROTTLE_TIME "kafka_network_requestmetrics_throttletimems"
+        Some("kafka.network:type=RequestMetrics,name=ThrottleTimeMs"), "For how long a quota holds a client back";
     CONNECTIONS "kafka_server_socket_server_metrics_connection_count"
         Some("kafka.server:type=socket-server-metrics,name=connection-count"), "Connections that are open";
     CONNECTIONS_MAX "klamm_connections_max" None, "Connections that may be open: max.connections";
@@ -351,7 +395,7 @@ mod tests {
     #[test]
     fn a_connection_takes_its_bytes_along() {
         let metrics = Metrics::default();
-        let listener = ListenerMetrics::new(&metrics, "PLAINTEXT");
+        let listener = ListenerMetrics::new(&metrics, "PLAINTEXT", None);
         let mut first = BufferedBytes::new(listener.buffer_bytes.clone());
         let mut second = BufferedBytes::new(listener.buffer_bytes.clone());
         first.set(100);

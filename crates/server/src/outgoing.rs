@@ -35,6 +35,8 @@ pub(crate) struct Outgoing {
     throttle_time_at: Option<usize>,
     /// For how long nothing more is read from the connection once the replies are sent.
     mute_ms: i32,
+    /// Whether the request that was handled last is a follower's fetch, whose times are told apart from those of consumers.
+    is_for_follower: bool,
     /// What threads other than the connection's have done for the request.
     work: Duration,
 }
@@ -119,6 +121,14 @@ impl Outgoing {
 
     pub(crate) fn take_mute_ms(&mut self) -> i32 {
         std::mem::take(&mut self.mute_ms)
+    }
+
+    pub(crate) fn note_follower(&mut self) {
+        self.is_for_follower = true;
+    }
+
+    pub(crate) fn take_is_for_follower(&mut self) -> bool {
+        std::mem::take(&mut self.is_for_follower)
     }
 
     /// Nobody is held back for what was replied so far.

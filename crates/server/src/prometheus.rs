@@ -2,9 +2,9 @@
 //!
 //! A histogram is shown as the JMX exporter shows Kafka's: a gauge with quantiles, and a count.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
-use klamm_io::metrics::{Histogram, Reading, Sample};
+use klamm_io::metrics::{Reading, Sample};
 
 /// `Content-Type` of [`render`].
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -19,7 +19,7 @@ pub(crate) fn render(samples: &[Sample]) -> String {
             before = metric.name;
             let kind = match sample.reading {
                 Reading::Counter(_) => "counter",
-                Reading::Gauge(_) | Reading::Histogram(_) => "gauge",
+                Reading::Gauge(_) | Reading::Histogram(_) | Reading::Times { .. } => "gauge",
             };
             line(
                 &mut text,
@@ -31,20 +31,30 @@ pub(crate) fn render(samples: &[Sample]) -> String {
         match &sample.reading {
             Reading::Counter(value) => line(&mut text, format_args!("{}{labels} {value}", metric.name)),
             Reading::Gauge(value) => line(&mut text, format_args!("{}{labels} {value}", metric.name)),
-            Reading::Histogram(histogram) => quantiles(&mut text, sample, histogram),
+            Reading::Histogram(histogram) => {
+                quantiles(&mut text, sample, histogram.count(), |quantile| {
+                    histogram.quantile(quantile)
+                });
+            }
+            // In milliseconds, as Kafka's, but with their fractions.
+            Reading::Times { count, recent } => {
+                quantiles(&mut text, sample, *count, |quantile| {
+                    recent.quantile(quantile) as f64 / 1000.0
+                });
+            }
         }
     }
     text
 }
 
-fn quantiles(text: &mut String, sample: &Sample, histogram: &Histogram) {
+fn quantiles<V: Display>(text: &mut String, sample: &Sample, count: u64, value_at: impl Fn(f64) -> V) {
     let name = sample.metric.name;
     for (shown, quantile) in QUANTILES {
         let labels = labels(sample, Some(shown));
-        line(text, format_args!("{name}{labels} {}", histogram.quantile(quantile)));
+        line(text, format_args!("{name}{labels} {}", value_at(quantile)));
     }
     let labels = labels(sample, None);
-    line(text, format_args!("{name}_count{labels} {}", histogram.count()));
+    line(text, format_args!("{name}_count{labels} {count}"));
 }
 
 fn line(text: &mut String, line: std::fmt::Arguments<'_>) {

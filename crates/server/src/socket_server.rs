@@ -24,6 +24,7 @@ use crate::listener::{Acceptor, HELD_OFF_MAX};
 use crate::login::SaslListener;
 use crate::memory_pool::MemoryPool;
 use crate::metrics::{ListenerMetrics, connections_max};
+use crate::request_phases::RequestPhases;
 use crate::strangers::Strangers;
 use crate::token_logins::TokenLogins;
 
@@ -50,6 +51,7 @@ pub struct SocketServer {
     tasks: Tasks,
     metrics: Metrics,
     connections_max: Gauge,
+    request_phases: Option<Arc<RequestPhases>>,
     certificates: Arc<Certificates>,
     /// By listener.
     logins: BTreeMap<String, Arc<SaslListener>>,
@@ -148,6 +150,7 @@ impl SocketServer {
             controller_memory: MemoryPool::new("controller", config.get(keys::QUEUED_MAX_REQUEST_BYTES)),
             tasks,
             connections_max: connections_max(&io.metrics, config.get(keys::MAX_CONNECTIONS)),
+            request_phases: config.serves_metrics().then(|| RequestPhases::start(io)),
             metrics: io.metrics.clone(),
             certificates: Certificates::start(io, tls),
             logins: logins(io, config, (&sasl, &oauth)),
@@ -199,7 +202,7 @@ impl SocketServer {
         let acceptor = Acceptor {
             tls: self.certificates.tls.listener(&name).cloned(),
             sasl: self.logins.get(&*name).cloned(),
-            metrics: ListenerMetrics::new(&self.metrics, &name),
+            metrics: ListenerMetrics::new(&self.metrics, &name, self.request_phases.clone()),
             strangers: Arc::new(Strangers::new(name.clone(), self.certificates.io.clock.clone())),
             name,
             listener,

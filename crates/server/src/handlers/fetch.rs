@@ -81,6 +81,9 @@ enum Finding {
 pub(crate) fn handle(session: &Session<'_>, body: &[u8], out: &mut Outgoing) -> Result<Handled, Refused> {
     let call = session.call;
     let request = FetchRequestRef::decode(&mut Decoder::new(body), call.version)?;
+    if follower(&request).is_some() {
+        out.note_follower();
+    }
     let fetch = match begin(session, &request) {
         Ok(fetch) => fetch,
         Err(error) => {

@@ -69,6 +69,7 @@ pub(crate) fn measured(node: &Node, name: &str) -> i64 {
         Reading::Counter(value) => i64::try_from(*value).unwrap(),
         Reading::Gauge(value) => *value,
         Reading::Histogram(histogram) => i64::try_from(histogram.count()).unwrap(),
+        Reading::Times { count, .. } => i64::try_from(*count).unwrap(),
     });
     values.sum()
 }

@@ -1,0 +1,303 @@
+//! How long requests take, by API and phase: `TotalTimeMs` and its parts, as Kafka's `RequestMetrics` has them.
+//!
+//! ```text
+//! read ─ RequestQueue ─ handler ─ Local ─ returns ─ Remote ─ reply ─ ResponseQueue ─ write ─ ResponseSend ─ written
+//! ```
+//! A connection notes these moments, and books them when its replies have left. Each thread books under a lock of its own.
+//! Quantiles are those of the last one to two minutes, as far as metrics are read that often.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use klamm_io::metrics::Tally;
+use klamm_io::{Clock, Io, Monotonic};
+use klamm_protocol::ApiKey;
+use parking_lot::Mutex;
+
+/// Of all connections of a node.
+#[derive(Debug)]
+pub(crate) struct RequestPhases {
+    clock: Arc<dyn Clock>,
+    stripes: [Stripe; STRIPES],
+    window: Mutex<Window>,
+}
+
+/// On cache lines of its own.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Stripe(Mutex<BTreeMap<Kind, Box<Phases>>>);
+
+/// Microseconds in the order of the picture above, then the total, then what quotas have held back.
+type Phases = [Tally; PHASES];
+pub(crate) const PHASES: usize = 7;
+/// An API, and whether it is a follower that asks.
+type Kind = (ApiKey, bool);
+/// By the label `request`.
+type Totals = BTreeMap<&'static str, Phases>;
+
+/// The totals at two earlier readings; quantiles are of what came after the older one.
+#[derive(Debug, Default)]
+struct Window {
+    older: Totals,
+    newer: Totals,
+    newer_at: Monotonic,
+}
+
+/// One connection's; does nothing on a node whose metrics cannot be read.
+pub(crate) struct PhaseTimer(Option<Box<Timer>>);
+
+struct Timer {
+    book: Arc<RequestPhases>,
+    /// When the next request was there to be handled.
+    arrived: Monotonic,
+    /// The one that is being answered.
+    current: Option<Timed>,
+    /// Those whose replies have not left: at most those of one read.
+    unsent: Vec<Timed>,
+    sending: Monotonic,
+}
+
+/// A request, or several that were handled together.
+struct Timed {
+    kind: Kind,
+    count: u32,
+    throttle_ms: u32,
+    has_waited: bool,
+    arrived: Monotonic,
+    begun: Monotonic,
+    handled: Monotonic,
+    replied: Monotonic,
+}
+
+impl RequestPhases {
+    pub(crate) fn start(io: &Io) -> Arc<Self> {
+        let phases = Arc::new(Self {
+            clock: io.clock.clone(),
+            stripes: Default::default(),
+            window: Mutex::default(),
+        });
+        io.metrics.register(&phases);
+        phases
+    }
+
+    /// For each kind of request that has come: its name, how many came, and the phases of the recent ones.
+    pub(crate) fn recent(&self) -> Vec<(&'static str, u64, Phases)> {
+        let totals = self.totals();
+        let (mut window, now) = (self.window.lock(), self.clock.monotonic());
+        if now.since(window.newer_at) >= WINDOW {
+            window.older = std::mem::replace(&mut window.newer, totals.clone());
+            window.newer_at = now;
+        }
+        let recent = |(request, phases): (&'static str, Phases)| {
+            let count = phases[0].count();
+            match window.older.get(request) {
+                Some(older) => (request, count, std::array::from_fn(|at| phases[at].since(&older[at]))),
+                None => (request, count, phases),
+            }
+        };
+        totals.into_iter().map(recent).collect()
+    }
+
+    fn totals(&self) -> Totals {
+        let mut totals = Totals::new();
+        for stripe in &self.stripes {
+            for ((api, is_follower), phases) in &*stripe.0.lock() {
+                // Kafka counts a fetch twice too.
+                let of_fetch = if *is_follower { "FetchFollower" } else { "FetchConsumer" };
+                for request in [api.name()]
+                    .into_iter()
+                    .chain((*api == ApiKey::Fetch).then_some(of_fetch))
+                {
+                    let total = totals.entry(request).or_default();
+                    total
+                        .iter_mut()
+                        .zip(&**phases)
+                        .for_each(|(total, phase)| total.add(phase));
+                }
+            }
+        }
+        totals
+    }
+
+    fn record(&self, requests: impl Iterator<Item = Timed>, sending: Monotonic, sent: Monotonic) {
+        let mut stripe = self.stripes[STRIPE.with(|stripe| *stripe)].0.lock();
+        for one in requests {
+            let micros = |from: Monotonic, to: Monotonic| to.0.saturating_sub(from.0) / 1000;
+            let times = [
+                micros(one.arrived, one.begun),
+                micros(one.begun, one.handled),
+                micros(one.handled, one.replied),
+                micros(one.replied, sending),
+                micros(sending.max(one.replied), sent),
+                micros(one.arrived, sent),
+                u64::from(one.throttle_ms) * 1000,
+            ];
+            for (phase, time) in stripe.entry(one.kind).or_default().iter_mut().zip(times) {
+                phase.record(time, one.count.into());
+            }
+        }
+    }
+}
+
+impl PhaseTimer {
+    pub(crate) fn new(book: Option<&Arc<RequestPhases>>) -> Self {
+        Self(book.map(|book| {
+            Box::new(Timer {
+                book: book.clone(),
+                arrived: Monotonic::default(),
+                current: None,
+                unsent: Vec::new(),
+                sending: Monotonic::default(),
+            })
+        }))
+    }
+
+    /// Bytes were read.
+    pub(crate) fn arrived(&mut self) {
+        if let Some(timer) = &mut self.0 {
+            timer.arrived = timer.now();
+        }
+    }
+
+    /// A request goes to its handler.
+    pub(crate) fn begin(&mut self, api: Option<ApiKey>) {
+        let Some(timer) = &mut self.0 else { return };
+        let now = timer.now();
+        timer.current = api.map(|api| Timed {
+            kind: (api, false),
+            count: 1,
+            throttle_ms: 0,
+            has_waited: false,
+            arrived: timer.arrived,
+            begun: now,
+            handled: now,
+            replied: now,
+        });
+    }
+
+    /// The handler has returned, for `count` requests.
+    pub(crate) fn handled(&mut self, count: usize, is_follower: bool) {
+        let Some(timer) = &mut self.0 else { return };
+        let now = timer.now();
+        if let Some(current) = &mut timer.current {
+            (current.handled, current.replied) = (now, now);
+            (current.count, current.kind.1) = (u32::try_from(count).unwrap_or(u32::MAX), is_follower);
+        }
+    }
+
+    /// The reply comes later.
+    pub(crate) fn waits(&mut self) {
+        if let Some(current) = self.0.as_mut().and_then(|timer| timer.current.as_mut()) {
+            current.has_waited = true;
+        }
+    }
+
+    /// The reply is among the outgoing ones, and its client is held back for `throttle_ms` after it.
+    pub(crate) fn replied(&mut self, throttle_ms: i32) {
+        let Some(timer) = &mut self.0 else { return };
+        let Some(mut current) = timer.current.take() else {
+            return;
+        };
+        current.throttle_ms = u32::try_from(throttle_ms).unwrap_or(0);
+        if current.has_waited {
+            current.replied = timer.now();
+        }
+        if current.has_waited || throttle_ms > 0 {
+            // Kafka does not read the next request earlier, so what it waits behind this one is not its time.
+            timer.arrived = current.replied.plus(Duration::from_millis(current.throttle_ms.into()));
+        }
+        timer.unsent.push(current);
+    }
+
+    /// The replies begin to leave.
+    pub(crate) fn sending(&mut self) {
+        if let Some(timer) = self.0.as_mut().filter(|timer| !timer.unsent.is_empty()) {
+            timer.sending = timer.now();
+        }
+    }
+
+    pub(crate) fn sent(&mut self) {
+        if let Some(timer) = self.0.as_mut().filter(|timer| !timer.unsent.is_empty()) {
+            let now = timer.now();
+            timer.book.record(timer.unsent.drain(..), timer.sending, now);
+        }
+    }
+
+    /// Gives the memory back of a connection that is idle, or waits.
+    pub(crate) fn rest(&mut self) {
+        if let Some(timer) = &mut self.0 {
+            timer.unsent.shrink_to_fit();
+        }
+    }
+}
+
+impl Timer {
+    fn now(&self) -> Monotonic {
+        self.book.clock.monotonic()
+    }
+}
+
+thread_local! {
+    static STRIPE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % STRIPES;
+}
+
+/// That have booked a request.
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+const STRIPES: usize = 8;
+const WINDOW: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::{sim, time};
+
+    use super::*;
+
+    async fn pass(ms: u64) {
+        time::sleep(Duration::from_millis(ms)).await;
+    }
+
+    /// The medians of the phases in milliseconds, which are at most a quarter too high, and the count.
+    fn check(book: &RequestPhases, request: &str, expected: [u64; PHASES], count: u64) {
+        let recent = book.recent();
+        let (_, counted, phases) = recent.iter().find(|(name, ..)| *name == request).unwrap();
+        let medians = phases.each_ref().map(|phase| phase.quantile(0.5) / 1000);
+        let fits = |(found, expected): (&u64, u64)| (expected..=expected + expected / 4).contains(found);
+        assert!(medians.iter().zip(expected).all(fits), "{request}: {medians:?}");
+        assert_eq!(*counted, count);
+    }
+
+    #[test]
+    fn each_phase_has_its_time_and_old_requests_are_forgotten() {
+        sim::run(1, |simulation| async move {
+            let book = RequestPhases::start(&simulation.host("node").io());
+            let mut timer = PhaseTimer::new(Some(&book));
+            timer.arrived();
+            pass(10).await;
+            timer.begin(Some(ApiKey::Fetch));
+            pass(20).await;
+            timer.handled(1, true);
+            timer.waits();
+            pass(500).await;
+            timer.replied(0);
+            // These came with the fetch, and are not charged for its wait.
+            timer.begin(Some(ApiKey::Produce));
+            pass(40).await;
+            timer.handled(3, false);
+            timer.replied(1000);
+            timer.sending();
+            pass(80).await;
+            timer.sent();
+            check(&book, "Fetch", [10, 20, 500, 40, 80, 650, 0], 1);
+            check(&book, "FetchFollower", [10, 20, 500, 40, 80, 650, 0], 1);
+            check(&book, "Produce", [0, 40, 0, 0, 80, 120, 1000], 3);
+            assert!(book.recent().iter().all(|(name, ..)| *name != "FetchConsumer"));
+
+            pass(61_000).await;
+            check(&book, "Produce", [0, 40, 0, 0, 80, 120, 1000], 3);
+            pass(61_000).await;
+            check(&book, "Produce", [0; PHASES], 3);
+        });
+    }
+}
