@@ -37,7 +37,7 @@ pub use moves::{MoveError, MovingReplica};
 pub use partition::{
     Append, Appended, Commit, FetchAnswer, Follower, FollowerStep, Isolation, IsrChange, Leader, LogEnds, Moved,
     OffsetQuery, Partition, PartitionConfig, PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, Submission,
-    WantedIsr,
+    Traffic, WantedIsr,
 };
 pub use readiness::Lead;
 pub use reading::{ReadLimits, Reading};

@@ -78,6 +78,18 @@ impl Collect for ReplicaManager {
 }
 
 impl ReplicaManager {
+    /// What went in and out of the partitions here since they were opened, of the topics that had any.
+    pub fn traffic_by_topic(&self) -> BTreeMap<TopicName, Traffic> {
+        let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
+        for partition in self.table.all() {
+            let traffic = partition.traffic();
+            if traffic != Traffic::default() {
+                topics.entry(partition.name().topic.clone()).or_default().add(traffic);
+            }
+        }
+        topics
+    }
+
     fn tell_directories(&self, samples: &mut Vec<Sample>) {
         let cordoned = self.cordoned_directories();
         let used = self.directories().iter().map(|directory| {

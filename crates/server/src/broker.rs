@@ -9,6 +9,7 @@ use klamm_replica::ReplicaManager;
 use klamm_tls::NodeTls;
 use klamm_types::NodeId;
 
+use crate::activity::TrafficMeter;
 use crate::audit::Audit;
 use crate::authorization::Authorization;
 use crate::client_quotas::QuotaKeeper;
@@ -51,6 +52,8 @@ pub struct Broker {
     pub(crate) audit: Audit,
     pub(crate) metrics: BrokerMetrics,
     pub(crate) tls: NodeTls,
+    /// Nothing on a broker without a console.
+    pub(crate) traffic: Option<Arc<TrafficMeter>>,
 }
 
 /// What a broker is made of.
@@ -97,6 +100,7 @@ impl Broker {
         let slots = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
         let metrics = io.metrics.clone();
         let quotas = QuotaKeeper::new(&io, &config, metadata.clone());
+        let traffic = (!config.console_listeners().is_empty()).then(|| TrafficMeter::start(&io, replicas.clone()));
         let resources = Resources::new(&io, &config, metadata, replicas, coordinators, controller.clone());
         let broker = Arc::new(Self {
             metrics: BrokerMetrics::new(&metrics),
@@ -113,6 +117,7 @@ impl Broker {
             creates_topics: config.get(keys::AUTO_CREATE_TOPICS_ENABLE),
             partitions_per_response_max: config.get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT),
             quotas,
+            traffic,
             io,
             cluster_id,
             resources,
@@ -135,9 +140,9 @@ impl Broker {
 }
 
 /// Holds audit events. Clients read it like any other; only nodes write to it.
-pub(crate) const AUDIT_TOPIC: &str = "__klamm_audit";
+pub const AUDIT_TOPIC: &str = "__klamm_audit";
 /// Topics that brokers keep for themselves.
-pub(crate) const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// A fetch session that was not used for this long makes room for another (`FetchSession` in Kafka).
 const SESSION_EVICTION_MS: i64 = 120_000;

@@ -6,6 +6,7 @@
 // Each `pub(crate)`, since tests compile the crate once more with something that must not compile.
 pub(crate) mod access;
 mod acl_codes;
+pub(crate) mod activity;
 pub(crate) mod address_rates;
 #[cfg(test)]
 mod api_reference;
@@ -61,9 +62,10 @@ pub(crate) mod strangers;
 mod token_access;
 pub(crate) mod token_logins;
 
+pub use activity::{Activity, AskedChange, Rates, TRAFFIC_PERIOD};
 pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditWay};
 pub use authorization::Authorization;
-pub use broker::{Broker, BrokerParts};
+pub use broker::{AUDIT_TOPIC, Broker, BrokerParts, INTERNAL_TOPICS};
 pub use connection_quotas::ConnectionQuotas;
 pub use controller_node::{ControllerNode, ControllerParts};
 pub use dispatch::Apis;

@@ -109,8 +109,10 @@ task_kinds! {
     LoadBar "load-bar" Abort Log;
     /// Re-reads sealed segments.
     Scrubber "scrubber" Wait Log;
-    /// Serves metrics and health over HTTP.
+    /// Serves metrics, health and the console over HTTP.
     Http "http" Abort Log;
+    /// Gathers what the console shows: traffic, lag, sizes, changes.
+    Survey "survey" Abort Log;
     /// Waits for signals from the operating system.
     Signals "signals" Abort StopNode;
     /// A client or a fault of a simulation or a test.

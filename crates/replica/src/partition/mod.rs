@@ -86,11 +86,12 @@ struct State {
 
 /// What went in and out since the partition was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Traffic {
-    pub(crate) messages_in: u64,
-    pub(crate) bytes_in: u64,
+pub struct Traffic {
+    /// From producers.
+    pub messages_in: u64,
+    pub bytes_in: u64,
     /// To consumers.
-    pub(crate) bytes_out: u64,
+    pub bytes_out: u64,
     /// From leaders, and to followers.
     pub(crate) copied_in: u64,
     pub(crate) copied_out: u64,

@@ -14,18 +14,20 @@ mod outlet;
 mod topic;
 mod watched_call;
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use klamm_audit::{Change, Event, Login, Noted, Refusal, Repetitions, Writer};
-use klamm_config::{NodeConfig, keys};
+use klamm_config::{CONSOLE_LISTENER, NodeConfig, keys};
 use klamm_io::Io;
 use klamm_protocol::ApiKey;
 use klamm_types::{ErrorCode, Timestamp};
 use parking_lot::Mutex;
 
+use crate::activity::AskedChange;
 use crate::client::Client;
 
 pub(crate) use outlet::{Outlet, WAITING_BYTES_MAX};
@@ -47,6 +49,8 @@ pub(crate) struct Shared {
     /// When this node began to count its events.
     began: Timestamp,
     count: AtomicU64,
+    /// On a broker with a console: the last changes that it has passed on to the controller, oldest first.
+    asked: Option<Mutex<VecDeque<AskedChange>>>,
 }
 
 /// `klamm.audit.events`
@@ -91,11 +95,12 @@ impl Audit {
         let has_topic = config.get(keys::KLAMM_AUDIT_TOPIC_ENABLE);
         let topic = has_topic.then(|| Arc::new(Outlet::new(TOPIC)));
         let outlets: Vec<_> = file.clone().into_iter().chain(topic).collect();
-        if outlets.is_empty() {
+        let has_console = !config.console_listeners().is_empty();
+        if outlets.is_empty() && !has_console {
             return Ok(Self::default());
         }
         let events = config.get(keys::KLAMM_AUDIT_EVENTS);
-        let wants = |name: &str| events.iter().any(|event| event == name);
+        let wants = |name: &str| !outlets.is_empty() && events.iter().any(|event| event == name);
         let shared = Arc::new(Shared {
             io: io.clone(),
             writer: Writer {
@@ -114,6 +119,7 @@ impl Audit {
             outlets,
             began: io.clock.wall(),
             count: AtomicU64::new(0),
+            asked: has_console.then(Mutex::default),
         });
         io.metrics.register(&shared);
         if let (Some(outlet), Some(path)) = (file, path) {
@@ -140,14 +146,40 @@ impl Audit {
 
     /// `principal` is who the client has proved to be, or who it wanted to be.
     pub(crate) fn note_login(&self, client: &Client, principal: Option<&str>, login: &Login<'_>) {
-        let Some(shared) = self.0.as_ref().filter(|shared| shared.wanted.logins) else {
-            return;
-        };
         let asker = Asker {
             principal,
             peer: client.peer,
             listener: &client.listener,
             client_id: None,
+        };
+        self.note_login_of(&asker, login);
+    }
+
+    /// A login at the console, as `user`; `failure` says why it was refused.
+    pub fn note_console_login(&self, peer: SocketAddr, user: &str, failure: Option<&str>) {
+        let asker = Asker {
+            principal: Some(&format!("User:{user}")),
+            peer,
+            listener: CONSOLE_LISTENER,
+            client_id: None,
+        };
+        let login = Login {
+            mechanism: "password",
+            is_renewal: false,
+            failure,
+        };
+        self.note_login_of(&asker, &login);
+    }
+
+    /// The last changes that this broker has passed on to the controller, oldest first.
+    pub(crate) fn asked_changes(&self) -> Vec<AskedChange> {
+        let asked = self.0.as_ref().and_then(|shared| shared.asked.as_ref());
+        asked.map_or_else(Vec::new, |asked| asked.lock().iter().cloned().collect())
+    }
+
+    fn note_login_of(&self, asker: &Asker<'_>, login: &Login<'_>) {
+        let Some(shared) = self.0.as_ref().filter(|shared| shared.wanted.logins) else {
+            return;
         };
         let event = asker.tell(|client| shared.writer.login(client, login));
         match login.failure {
@@ -174,6 +206,15 @@ impl Shared {
             None | Some(ErrorCode::NONE) => self.write(event),
             Some(_) => self.write_seldom(event),
         }
+    }
+
+    fn remember(&self, asker: &Asker<'_>, change: &Change) {
+        let Some(asked) = &self.asked else { return };
+        let mut asked = asked.lock();
+        if asked.len() == AskedChange::KEPT_MAX {
+            asked.pop_front();
+        }
+        asked.push_back(AskedChange::new(self.io.clock.wall(), asker, change));
     }
 
     /// A client that connects anew for each request, or tries again for hours, fills no disk. None is lost, however many clients

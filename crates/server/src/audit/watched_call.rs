@@ -1,6 +1,6 @@
 //! A request that changes something, from its arrival to its response: only both together say what was changed.
 //!
-//! Only with events switched on, and only of such requests, a copy is kept.
+//! Only with events or the console switched on, and only of such requests, a copy is kept.
 
 use std::sync::Arc;
 
@@ -21,8 +21,15 @@ pub(crate) struct WatchedCall {
     shared: Arc<Shared>,
     call: OwnedCall,
     body: Vec<u8>,
-    /// The one kind of thing that is changed here; all kinds if there is none.
-    only: Option<&'static str>,
+    decider: Decider,
+}
+
+/// Which node decides what a request changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Decider {
+    ThisNode,
+    /// It writes the events; this broker only remembers who has asked. But a broker keeps the levels of its log for itself.
+    Controller,
 }
 
 impl Audit {
@@ -34,24 +41,29 @@ impl Audit {
         out: &mut Outgoing,
         answer: impl FnOnce(&mut [u8], &mut Outgoing) -> Result<Handled, Refused>,
     ) -> Result<Handled, Refused> {
-        let watched = match (api_table::row(call.api).is_forwardable, call.api) {
-            (false, _) => self.watched(call, body, None),
-            // A broker keeps the levels of its log for itself.
-            (true, ApiKey::IncrementalAlterConfigs) => self.watched(call, body, Some(BROKER_LOGGER)),
-            (true, _) => None,
+        let decider = match api_table::row(call.api).is_forwardable {
+            true => Decider::Controller,
+            false => Decider::ThisNode,
         };
+        let watched = self.watched(call, body, decider);
         let start = out.size();
         let handled = answer(body, out)?;
         Ok(follow(watched, handled, out.since(start)))
     }
 
-    fn watched(&self, call: Call<'_>, body: &[u8], only: Option<&'static str>) -> Option<WatchedCall> {
-        let shared = self.0.as_ref().filter(|shared| shared.wanted.changes)?;
-        klamm_audit::is_change(call.api).then(|| WatchedCall {
+    fn watched(&self, call: Call<'_>, body: &[u8], decider: Decider) -> Option<WatchedCall> {
+        let shared = self.0.as_ref().filter(|_| klamm_audit::is_change(call.api))?;
+        let is_wanted = match decider {
+            Decider::ThisNode => shared.wanted.changes,
+            Decider::Controller => {
+                shared.asked.is_some() || shared.wanted.changes && call.api == ApiKey::IncrementalAlterConfigs
+            }
+        };
+        is_wanted.then(|| WatchedCall {
             shared: shared.clone(),
             call: call.to_owned(),
             body: body.to_vec(),
-            only,
+            decider,
         })
     }
 }
@@ -65,7 +77,7 @@ impl ControllerNode {
         out: &mut Outgoing,
         answer: impl FnOnce(&mut Outgoing) -> Result<Handled, Refused>,
     ) -> Result<Handled, Refused> {
-        let watched = self.audit.watched(call, body, None);
+        let watched = self.audit.watched(call, body, Decider::ThisNode);
         let start = out.size();
         let handled = answer(out)?;
         Ok(follow(watched, handled, out.since(start)))
@@ -120,8 +132,14 @@ impl WatchedCall {
         // A request may name a million things that are not there.
         let mut failures = 0;
         let mut note = |change: Change| {
+            if self.decider == Decider::Controller && change.kind != BROKER_LOGGER {
+                if change.error == Some(ErrorCode::NONE) {
+                    self.shared.remember(&asker, &change);
+                }
+                return;
+            }
             let is_told_of = change.error.is_some_and(is_refusal);
-            if is_told_of || self.only.is_some_and(|kind| change.kind != kind) {
+            if is_told_of || !self.shared.wanted.changes {
                 return;
             }
             let is_failure = change.error.is_some_and(ErrorCode::is_error);
@@ -193,7 +211,7 @@ mod tests {
                 call.to,
                 std::future::pending::<Result<UnregisterBrokerResponse, Refused>>(),
             );
-            drop(follow(audit.watched(call, &body, None), later, &[]));
+            drop(follow(audit.watched(call, &body, Decider::ThisNode), later, &[]));
             time::sleep(Duration::from_secs(1)).await;
             let events = events(&io);
             let [event] = events.as_slice() else {

@@ -1,6 +1,7 @@
 //! DescribeLogDirs, versions 1 to 5: what lies in each log directory, and how full its disk is.
 //!
-//! By version: an error of the whole response from 3; sizes of the disk from 4; whether a directory is cordoned from 5.
+//! By version: an error of the whole response from 3; sizes of the disk from 4; whether a directory is cordoned from 5. Beyond Kafka: another
+//! broker that asks with the tag of [`Activity`] is told that too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,7 +14,8 @@ use klamm_protocol::messages::describe_log_dirs_response::{
 use klamm_replica::{Directory, MovingReplica, Partition, ReplicaManager};
 use klamm_types::{ErrorCode, TopicPartition};
 
-use crate::access::ClusterAccess;
+use crate::access::{ClusterAccess, Operation, Resource};
+use crate::activity::Activity;
 use crate::broker::Broker;
 use crate::session::Session;
 
@@ -23,11 +25,18 @@ pub(crate) fn handle(
     request: DescribeLogDirsRequest,
 ) -> impl Future<Output = DescribeLogDirsResponse> + use<> {
     let (broker, replicas) = (session.broker.clone(), session.replicas(&access).clone());
+    let tells_activity = Activity::is_asked(&request) && session.allows(Operation::ClusterAction, Resource::Cluster);
     async move {
         // Asking a file system how full it is may wait for it.
         let describe = {
             let broker = broker.clone();
-            move || describe_all(&broker, &replicas, &request)
+            move || {
+                let mut response = describe_all(&broker, &replicas, &request);
+                if tells_activity {
+                    response.unknown_tagged_fields.extend(Activity::tagged_field(&broker));
+                }
+                response
+            }
         };
         broker.io.disk_threads.run(describe).await
     }
@@ -48,7 +57,10 @@ fn describe_all(
         partitions.collect()
     });
     let is_wanted = |name: &TopicPartition| wanted.as_ref().is_none_or(|wanted| wanted.contains(name));
-    let mut partitions = replicas.partitions();
+    let mut partitions = match wanted.as_ref().is_some_and(BTreeSet::is_empty) {
+        true => Vec::new(),
+        false => replicas.partitions(),
+    };
     partitions.retain(|partition| is_wanted(partition.name()));
     let mut moving = replicas.moving_replicas();
     moving.retain(|moving| is_wanted(&moving.name));
