@@ -113,6 +113,10 @@ impl BrokerServer {
         })
     }
 
+    pub(crate) fn lifecycle(&self) -> BrokerLifecycle {
+        self.lifecycle.clone()
+    }
+
     /// Hands what this broker leads to others.
     pub(crate) async fn leave(&self) {
         if self.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {

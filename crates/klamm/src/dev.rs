@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use klamm_config::{NodeConfig, Properties};
-use klamm_io::{Io, Net, OsRandom, Random, block_on};
+use klamm_io::{Io, ListenOptions, Net, OsRandom, Random, SocketAddr, block_on};
 use klamm_log::{LogDir, LogError, MetaProperties};
 use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
 use klamm_server::BoundListener;
@@ -28,6 +28,9 @@ pub(crate) struct DevOptions {
     /// Where clients connect; from everywhere if the host is left out, 0.0.0.0 or [::]
     #[arg(long, value_name = "[HOST]:PORT", default_value = "localhost:9092")]
     listen: String,
+    /// The port of the console, on the loopback; 0 for any that is free [default: 9080 if clients have 9092 and it is free, else any]
+    #[arg(long, value_name = "PORT")]
+    console_port: Option<u16>,
     /// Write log lines to standard output, not to klamm.log in the data directory
     #[arg(long)]
     log_to_stdout: bool,
@@ -57,15 +60,17 @@ pub(crate) fn run(options: &DevOptions) -> anyhow::Result<()> {
         false => listen.host.clone(),
     };
     let data_dir = &options.data_dir;
+    let console_port = choose_console_port(options, &listen)?;
     if options.nodes > 1 {
-        return dev_cluster::run(data_dir, listen, advertised, options.nodes, options.log_to_stdout);
+        let addresses = (listen, advertised, console_port);
+        return dev_cluster::run(data_dir, addresses, options.nodes, options.log_to_stdout);
     }
     let members = dev_cluster::formatted_members(data_dir)?;
     if members > 0 {
         let data = data_dir.display();
         bail!("{data} has the data of {members} nodes: --nodes {members} goes on with them, --data-dir begins anew");
     }
-    let config = NodeConfig::from_properties(&properties(data_dir, &listen, &advertised), &[])?;
+    let config = NodeConfig::from_properties(&properties(data_dir, &listen, &advertised, console_port), &[])?;
     if data_dir.to_str().is_none_or(|dir| config.log_dirs() != [dir]) {
         bail!(
             "--data-dir cannot be '{}': log.dirs, where it goes, is a list with commas, and would name something else",
@@ -89,10 +94,38 @@ pub(crate) fn run(options: &DevOptions) -> anyhow::Result<()> {
         let port = node.client_addresses().first().map_or(0, |(_, address)| address.port());
         let server = Address { host: advertised, port }.to_string();
         let program = std::env::args().next().unwrap_or_default();
+        let console = node.console_urls().join(" ");
+        let greeting = greeting(&shown_program(&program), &server, &console, data_dir, log);
         // Standard output may be closed; the node serves all the same.
-        let _ = std::io::stdout().write_all(greeting(&shown_program(&program), &server, data_dir, log).as_bytes());
+        let _ = std::io::stdout().write_all(greeting.as_bytes());
     };
     server::serve(Arc::new(config), started).map_err(|error| explained(error, options, &listen))
+}
+
+/// Of the first node's console; those of others follow it, unless it is 0. A port that was not asked for keeps no node from
+/// starting, and the usual one is left to the node on the usual address.
+fn choose_console_port(options: &DevOptions, listen: &Address) -> anyhow::Result<u16> {
+    let is_free = |port: u32| {
+        let address = u16::try_from(port).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        address.is_ok_and(|address| Net::real().reserve(address, &ListenOptions::default()).is_ok())
+    };
+    let first_taken = |first: u16| {
+        block_on(async {
+            (u32::from(first)..)
+                .take(options.nodes.into())
+                .find(|port| !is_free(*port))
+        })
+    };
+    match options.console_port {
+        None if listen.port == 9092 && first_taken(CONSOLE_PORT)?.is_none() => Ok(CONSOLE_PORT),
+        None | Some(0) => Ok(0),
+        Some(asked) => match first_taken(asked)? {
+            Some(port) => {
+                bail!("port {port} cannot be had for the console. --console-port takes another one, or 0 for any.")
+            }
+            None => Ok(asked),
+        },
+    }
 }
 
 /// Whether the directory and the ports are free now; the start of the node then takes them.
@@ -180,7 +213,7 @@ fn reachable_host() -> String {
 
 /// One node that is all the cluster there is: replication factors of 1, topics made when they are asked for. The
 /// controller's port is the next one.
-fn properties(data_dir: &Path, listen: &Address, advertised: &str) -> Properties {
+fn properties(data_dir: &Path, listen: &Address, advertised: &str, console_port: u16) -> Properties {
     let controller = listen.controller();
     let advertised = Address {
         host: advertised.to_owned(),
@@ -200,6 +233,7 @@ fn properties(data_dir: &Path, listen: &Address, advertised: &str) -> Properties
         ("share.coordinator.state.topic.replication.factor", "1".to_owned()),
         ("share.coordinator.state.topic.min.isr", "1".to_owned()),
         ("group.initial.rebalance.delay.ms", "0".to_owned()),
+        ("klamm.console.listeners", format!(":{console_port}")),
     ];
     let mut properties = Properties::default();
     for (key, value) in pairs {
@@ -252,7 +286,7 @@ pub(crate) fn quoted(word: &str) -> String {
     }
 }
 
-fn greeting(klamm: &str, server: &str, data_dir: &Path, log: Option<&Path>) -> String {
+fn greeting(klamm: &str, server: &str, console: &str, data_dir: &Path, log: Option<&Path>) -> String {
     let data = data_dir.display();
     let log = log.map_or_else(String::new, |log| format!(", its log in {}", log.display()));
     let tool = |name: &str| format!("{klamm} {name} --bootstrap-server {}", quoted(server));
@@ -262,6 +296,7 @@ fn greeting(klamm: &str, server: &str, data_dir: &Path, log: Option<&Path>) -> S
          echo hello | {} --topic demo\n  \
          {} --topic demo --from-beginning --max-messages 1\n\n\
          Any Kafka client works as well: bootstrap.servers={server}.\n\
+         The console shows topics, messages and lag: {console}\n\
          The data is in {data}{log}. Ctrl-C stops.\n\n",
         tool("topics"),
         tool("console-producer"),
@@ -287,6 +322,9 @@ fn explained(error: anyhow::Error, options: &DevOptions, listen: &Address) -> an
     };
     anyhow!("port {port} is taken by another program{why}. --listen localhost:PORT takes another one and the next.")
 }
+
+/// Not 8080, which the program that is being written beside it wants.
+const CONSOLE_PORT: u16 = 9080;
 
 #[cfg(test)]
 mod tests {

@@ -17,6 +17,7 @@ use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal
 use crate::dev::{Address, is_in_use, quoted, shown_program};
 use crate::log_file::LogFile;
 use crate::logging::{self, LogOutput};
+use crate::node::Node;
 use crate::server;
 use crate::stop_signals::StopSignals;
 
@@ -27,6 +28,8 @@ struct Plan {
     listen: Address,
     /// Under which host clients find all of them.
     advertised: String,
+    /// Of the first node; 0 has each take any.
+    console_port: u16,
     count: u16,
 }
 
@@ -40,8 +43,7 @@ struct Member {
 /// Runs a cluster until a signal ends it, or all its nodes have ended.
 pub(crate) fn run(
     data_dir: &Path,
-    listen: Address,
-    advertised: String,
+    (listen, advertised, console_port): (Address, String, u16),
     count: u16,
     to_stdout: bool,
 ) -> anyhow::Result<()> {
@@ -49,6 +51,7 @@ pub(crate) fn run(
         data_dir: data_dir.to_owned(),
         listen,
         advertised,
+        console_port,
         count,
     };
     plan.check()?;
@@ -97,7 +100,11 @@ pub(crate) fn run_member(file: &Path, to_stdout: bool) -> anyhow::Result<()> {
         true => LogOutput::Stdout,
         false => LogOutput::File(LogFile::open(&log).with_context(|| format!("cannot write {}", log.display()))?),
     });
-    server::serve(Arc::new(config), |_| {}).map_err(server::with_taken_port)
+    let started = |node: &Node| {
+        // Without it the greeting names no console; the node serves all the same.
+        let _ = std::fs::write(file.with_extension(CONSOLE_FILE), node.console_urls().join(" ") + "\n");
+    };
+    server::serve(Arc::new(config), started).map_err(server::with_taken_port)
 }
 
 impl Plan {
@@ -212,6 +219,11 @@ impl Plan {
         let (listen, controller) = (self.client(id), self.controller(id));
         let factor = self.count.min(REPLICATION_FACTOR_MAX).to_string();
         let min_isr = if self.count < REPLICATION_FACTOR_MAX { "1" } else { "2" };
+        let console_port = if self.console_port == 0 {
+            0
+        } else {
+            self.console_port + (id - 1)
+        };
         let pairs = [
             ("process.roles", "broker,controller".to_owned()),
             ("node.id", id.to_string()),
@@ -227,6 +239,7 @@ impl Plan {
             ("share.coordinator.state.topic.replication.factor", factor),
             ("share.coordinator.state.topic.min.isr", min_isr.to_owned()),
             ("group.initial.rebalance.delay.ms", "0".to_owned()),
+            ("klamm.console.listeners", format!(":{console_port}")),
         ];
         let mut properties = Properties::default();
         for (key, value) in pairs {
@@ -236,6 +249,8 @@ impl Plan {
     }
 
     fn start(&self, id: u16, to_stdout: bool) -> anyhow::Result<Member> {
+        // That of an earlier run, if there is one.
+        let _ = std::fs::remove_file(self.file(id).with_extension(CONSOLE_FILE));
         let mut command = Command::new(std::env::current_exe()?);
         command
             .arg("dev")
@@ -265,7 +280,19 @@ impl Plan {
                 time::sleep(LOOK_INTERVAL).await;
             }
         }
+        let told = async {
+            while (1..=self.count).any(|id| self.console(id).is_none()) {
+                time::sleep(LOOK_INTERVAL).await;
+            }
+        };
+        let _ = time::timeout(CONSOLE_WAIT_MAX, told).await;
         Ok(())
+    }
+
+    /// Where a node has said that its console is.
+    fn console(&self, id: u16) -> Option<String> {
+        let told = std::fs::read_to_string(self.file(id).with_extension(CONSOLE_FILE)).ok()?;
+        told.strip_suffix('\n').map(str::to_owned)
     }
 
     /// Tells of nodes that end, until none is left.
@@ -300,6 +327,10 @@ impl Plan {
             )
         };
         let nodes: String = members.iter().map(node).collect();
+        let consoles = (1..=self.count)
+            .filter_map(|id| self.console(id))
+            .collect::<Vec<_>>()
+            .join(" ");
         let trial = match members {
             // Neither alone is a majority of the voters.
             [] | [_] | [_, _] => "Two nodes serve only together; of three, one may be killed.".to_owned(),
@@ -311,6 +342,7 @@ impl Plan {
              echo hello | {} --topic demo\n  \
              {} --topic demo --from-beginning --max-messages 1\n\n\
              Any Kafka client works as well: bootstrap.servers={servers}.\n{nodes}\
+             The console of each shows the whole cluster: {consoles}\n\
              {trial} Ctrl-C stops all.\n\n",
             self.count,
             tool("topics"),
@@ -382,5 +414,8 @@ pub(crate) fn formatted_members(data_dir: &Path) -> anyhow::Result<u16> {
 
 /// As Kafka has it for its internal topics.
 const REPLICATION_FACTOR_MAX: u16 = 3;
+/// Beside a node's properties, with the address of its console, whose port only the node may know.
+const CONSOLE_FILE: &str = "console";
+const CONSOLE_WAIT_MAX: Duration = Duration::from_secs(10);
 const LEAVE_WAIT: Duration = Duration::from_secs(3);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

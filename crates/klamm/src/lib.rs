@@ -9,6 +9,7 @@ mod controller_server;
 mod dev;
 mod dev_cluster;
 mod directories;
+mod http_server;
 mod load_bar;
 mod log_file;
 mod log_levels;

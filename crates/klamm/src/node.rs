@@ -14,13 +14,14 @@ use klamm_io::{Fatal, Io, SocketAddr, time};
 use klamm_metadata::BrokerRegistration;
 use klamm_oauth::NodeOAuth;
 use klamm_sasl::NodeSasl;
-use klamm_server::{Audit, Authorization, BoundListener, LagsCell, MetricsEndpoint};
+use klamm_server::{Audit, Authorization, BoundListener};
 use klamm_tls::NodeTls;
 use klamm_types::NodeId;
 
 use crate::broker_server::{BrokerServer, BrokerUpdates};
 use crate::controller_server::ControllerServer;
 use crate::directories;
+use crate::http_server::HttpServer;
 use crate::shared_server::SharedServer;
 use crate::start_error::StartError;
 
@@ -40,6 +41,8 @@ pub struct Node {
     broker: Option<BrokerServer>,
     client_addresses: Vec<(String, SocketAddr)>,
     audit: Audit,
+    /// Nothing on a node without metrics and console.
+    http: Option<HttpServer>,
 }
 
 impl Node {
@@ -67,11 +70,8 @@ impl Node {
         let controller_sockets = bind(&io, &config, config.listeners().bound_for_controllers()).await?;
         let controller_addresses = addresses(&controller_sockets)?;
         let client_addresses = addresses(&broker_sockets)?;
-        let lags = LagsCell::default();
-        for endpoint in MetricsEndpoint::bind_all(&io, &config, &lags).await? {
-            endpoint.open();
-        }
         let mut publisher = MetadataPublisher::new();
+        let mut http = HttpServer::start(&io, &config, &security.0, &mut publisher).await?;
         let bound = &controller_addresses;
         let shared = SharedServer::start(&io, &config, security, cluster_id, &directories, bound, &publisher).await?;
         let controller = match config.is_controller() {
@@ -97,8 +97,8 @@ impl Node {
             }
             None => None,
         };
-        if broker.is_some() && !config.metrics_listeners().is_empty() {
-            let _ = lags.set(shared.group_lags());
+        if let Some(http) = &mut http {
+            http.note_start(&shared, broker.as_ref().map(BrokerServer::lifecycle));
         }
         shared.open_audit_topic();
         shared.audit.note_start();
@@ -110,6 +110,7 @@ impl Node {
             broker,
             client_addresses,
             audit: shared.audit,
+            http,
         })
     }
 
@@ -117,6 +118,11 @@ impl Node {
     /// is a controller only.
     pub fn client_addresses(&self) -> &[(String, SocketAddr)] {
         &self.client_addresses
+    }
+
+    /// Where a browser finds the console, with the ports that were chosen where 0 was asked for.
+    pub fn console_urls(&self) -> &[String] {
+        self.http.as_ref().map_or(&[], HttpServer::console_urls)
     }
 
     /// The newest metadata that this node has.

@@ -114,6 +114,14 @@ pub(crate) fn connections_max(metrics: &Metrics, max: i32) -> Gauge {
     gauge
 }
 
+/// How many connections an HTTP listener has, and how many it may have.
+pub(crate) fn http_connections(metrics: &Metrics, address: &str, max: usize) -> [Gauge; 2] {
+    let gauge = |metric| metrics.gauge(metric, vec![("address", address.to_owned())]);
+    let bound = gauge(&HTTP_CONNECTIONS_MAX);
+    bound.set(i64::try_from(max).unwrap_or(i64::MAX));
+    [gauge(&HTTP_CONNECTIONS), bound]
+}
+
 impl BufferedBytes {
     pub(crate) fn new(gauge: Gauge) -> Self {
         Self { gauge, bytes: 0 }
@@ -282,6 +290,8 @@ metrics! {
         Some("kafka.network:type=RequestMetrics,name=ResponseSendTimeMs"), "Sending a response";
     THROTTLE_TIME "kafka_network_requestmetrics_throttletimems"
         Some("kafka.network:type=RequestMetrics,name=ThrottleTimeMs"), "For how long a quota holds a client back";
+    HTTP_CONNECTIONS "klamm_http_connections" None, "Connections for metrics or the console that are open";
+    HTTP_CONNECTIONS_MAX "klamm_http_connections_max" None, "Such connections before a new one ends the oldest";
     CONNECTIONS "kafka_server_socket_server_metrics_connection_count"
         Some("kafka.server:type=socket-server-metrics,name=connection-count"), "Connections that are open";
     CONNECTIONS_MAX "klamm_connections_max" None, "Connections that may be open: max.connections";

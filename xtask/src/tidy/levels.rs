@@ -32,6 +32,7 @@ const LEVELS: &[(&str, u8, bool)] = &[
     ("klamm-replica", 5, false),
     ("klamm-driver", 6, false),
     ("klamm-server", 7, false),
+    ("klamm-console", 8, false),
     ("klamm-tools", 8, false),
     ("klamm", 9, false),
     ("klamm-sim", 10, false),

@@ -82,7 +82,7 @@ const BANS: &[Ban] = &[
 /// No subjects of a comment (rule 9): the thing in the code is.
 const NOT_SUBJECTS: [&str; 3] = ["whoever", "somebody", "nobody"];
 /// Crate folders that are rid of them. The others follow as they are worked on.
-const CLEAN_COMMENTS: &[&str] = &["config", "klamm", "tools", "xtask"];
+const CLEAN_COMMENTS: &[&str] = &["config", "console", "klamm", "tools", "xtask"];
 
 /// The list itself has to spell the words.
 const THIS_FILE: &str = "xtask/src/tidy/words.rs";

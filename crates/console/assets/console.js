@@ -1,0 +1,59 @@
+// Keeps the parts of a page current that are marked `data-live`: asks for the same page again, and changes only what differs, so
+// that focus, selection and scrolling stay. Every page works without it.
+"use strict";
+
+const every = Number(document.querySelector("main").dataset.every);
+const pause = document.getElementById("pause");
+const trouble = document.getElementById("trouble");
+let isPaused = false;
+
+function follow(shown, fresh) {
+  if (shown.nodeName !== fresh.nodeName) {
+    shown.replaceWith(fresh);
+  } else if (shown.nodeType !== Node.ELEMENT_NODE) {
+    if (shown.nodeValue !== fresh.nodeValue) shown.nodeValue = fresh.nodeValue;
+  } else if (!shown.isEqualNode(fresh)) {
+    for (const { name } of [...shown.attributes]) if (!fresh.hasAttribute(name)) shown.removeAttribute(name);
+    for (const { name, value } of fresh.attributes) if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
+    const [before, after] = [[...shown.childNodes], [...fresh.childNodes]];
+    after.forEach((child, at) => (at < before.length ? follow(before[at], child) : shown.append(child)));
+    before.slice(after.length).forEach((child) => child.remove());
+  }
+}
+
+// Gives what is wrong, or nothing.
+async function update() {
+  let page;
+  try {
+    const response = await fetch(location.href, { signal: AbortSignal.timeout(15000) });
+    if (response.redirected) return "Not current: log in again.";
+    page = new DOMParser().parseFromString(await response.text(), "text/html");
+  } catch {
+    return "Not current: the broker does not answer.";
+  }
+  for (const shown of document.querySelectorAll("[data-live]")) {
+    const fresh = page.getElementById(shown.id);
+    if (!fresh) return `Not current: ${page.querySelector("main .notice")?.textContent ?? "the page is gone."}`;
+    if (!isPaused) follow(shown, fresh);
+  }
+  return "";
+}
+
+async function keepCurrent() {
+  for (;;) {
+    await new Promise((wake) => setTimeout(wake, every));
+    // A tab that is not looked at costs the cluster nothing.
+    if (isPaused || document.hidden) continue;
+    const wrong = await update();
+    if (trouble.textContent !== wrong) trouble.textContent = wrong;
+  }
+}
+
+if (every) {
+  pause.hidden = false;
+  pause.addEventListener("click", () => {
+    isPaused = !isPaused;
+    pause.textContent = isPaused ? "Resume updates" : "Pause updates";
+  });
+  keepCurrent();
+}

@@ -1,0 +1,445 @@
+//! The last changes of the metadata since this broker started, each in a sentence.
+//!
+//! What changed and when comes from the metadata log, so nothing is missed, whichever node was asked. That log does not say who
+//! asked: brokers with a console remember the requests that they pass on, and these are matched by name and time.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use klamm_config::{HIDDEN, Scope, is_hidden};
+use klamm_driver::MetadataUpdate;
+use klamm_io::{Io, TaskKind};
+use klamm_metadata::{BrokerRegistration, ConfigResource, MetadataDelta, ResourceType, TopicImage};
+use klamm_server::AskedChange;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use crate::show::plural;
+
+/// Follows the metadata.
+#[derive(Debug)]
+pub struct ChangeLog {
+    /// Milliseconds since 1970.
+    pub(crate) since: i64,
+    /// Oldest first: what clients have asked for, and apart from it what the controller does by itself, which may be much more.
+    kept: Mutex<[VecDeque<Change>; 2]>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    /// When the controller wrote it, in milliseconds since 1970.
+    pub(crate) at: i64,
+    /// Kind and name of the thing, and what was done with it, in the words of audit events.
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    activity: &'static str,
+    pub(crate) sentence: String,
+    /// Whether it happens without a client that asks.
+    pub(crate) is_automatic: bool,
+}
+
+/// The changes of one delta.
+struct Told<'a> {
+    delta: &'a MetadataDelta,
+    at: i64,
+    changes: Vec<Change>,
+}
+
+impl ChangeLog {
+    /// `updates` are all from the empty image on; the first is the whole past in one, and is passed over.
+    pub fn start(io: &Io, mut updates: mpsc::Receiver<MetadataUpdate>) -> Arc<Self> {
+        let log = Arc::new(Self {
+            since: io.clock.wall().0,
+            kept: Mutex::default(),
+        });
+        let following = log.clone();
+        io.tasks.spawn(TaskKind::Survey, async move {
+            drop(updates.recv().await);
+            while let Some(update) = updates.recv().await {
+                // A new cluster begins with what it was formatted with, which is no change.
+                if update.delta.base().features.metadata_version.is_some() {
+                    following.note(changes_of(&update.delta, update.published.last_timestamp.0));
+                }
+            }
+        });
+        log
+    }
+
+    fn note(&self, changes: Vec<Change>) {
+        let mut kept = self.kept.lock();
+        for change in changes {
+            let kept = &mut kept[usize::from(change.is_automatic)];
+            if kept.len() == KEPT_MAX {
+                kept.pop_front();
+            }
+            kept.push_back(change);
+        }
+    }
+
+    /// Newest first, each with the request that has led to it, if that is among `asked`.
+    pub(crate) fn with_askers<'a>(&self, asked: &'a [AskedChange]) -> Vec<(Change, Option<&'a AskedChange>)> {
+        let mut all: Vec<_> = self
+            .kept
+            .lock()
+            .iter()
+            .flatten()
+            .map(|change| (change.clone(), None))
+            .collect();
+        all.sort_by_key(|(change, _)| change.at);
+        let mut pairs: Vec<(u64, usize, usize)> = Vec::new();
+        for (index, (change, _)) in all.iter().enumerate() {
+            let fitting = asked.iter().enumerate().filter(|(_, asked)| change.may_follow(asked));
+            pairs.extend(fitting.map(|(asked_index, asked)| (asked.at.abs_diff(change.at), index, asked_index)));
+        }
+        // The closest in time first, and each request for one change.
+        pairs.sort_unstable();
+        let mut is_taken = vec![false; asked.len()];
+        for (_, index, asked_index) in pairs {
+            if all[index].1.is_none() && !std::mem::replace(&mut is_taken[asked_index], true) {
+                all[index].1 = Some(&asked[asked_index]);
+            }
+        }
+        all.reverse();
+        all
+    }
+}
+
+impl Change {
+    fn may_follow(&self, asked: &AskedChange) -> bool {
+        (self.kind, &self.name, self.activity) == (asked.kind.as_str(), &asked.name, asked.activity.as_str())
+            && asked.at.abs_diff(self.at) <= APART_MS_MAX
+    }
+}
+
+fn changes_of(delta: &MetadataDelta, at: i64) -> Vec<Change> {
+    let mut told = Told {
+        delta,
+        at,
+        changes: Vec::new(),
+    };
+    told.brokers();
+    // A delta may have ten thousand topics, and only the last of them would be kept.
+    for topic in delta.deleted_topics().take(KEPT_MAX) {
+        told.asked((TOPIC, &topic.name, "Delete"), "Deleted.".to_owned());
+    }
+    delta.changed_topics().for_each(|topic| told.topic(topic));
+    delta
+        .changed_configs()
+        .take(KEPT_MAX)
+        .for_each(|resource| told.configs(resource));
+    told.leaders();
+    told.security();
+    told.limits();
+    told.changes
+}
+
+impl Told<'_> {
+    fn asked(&mut self, (kind, name, activity): (&'static str, &str, &'static str), mut sentence: String) {
+        if self.changes.len() < KEPT_MAX {
+            sentence.truncate(sentence.floor_char_boundary(SENTENCE_BYTES_MAX));
+            let (at, name) = (self.at, name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned());
+            self.changes.push(Change {
+                at,
+                kind,
+                name,
+                activity,
+                sentence,
+                is_automatic: false,
+            });
+        }
+    }
+
+    fn automatic(&mut self, (kind, name, activity): (&'static str, String, &'static str), sentence: String) {
+        let at = self.at;
+        self.changes.push(Change {
+            at,
+            kind,
+            name,
+            activity,
+            sentence,
+            is_automatic: true,
+        });
+    }
+
+    fn brokers(&mut self) {
+        let (base, image) = (self.delta.base(), self.delta.image());
+        for id in self.delta.changed_brokers() {
+            match (base.cluster.broker(id), image.cluster.broker(id)) {
+                (Some(_), None) => self.asked(("broker", &id.to_string(), "Delete"), "Unregistered.".to_owned()),
+                (before, Some(after)) => {
+                    if let Some(sentence) = of_broker(before, after) {
+                        self.automatic(("broker", id.to_string(), ""), sentence.to_owned());
+                    }
+                }
+                (None, None) => {}
+            }
+        }
+    }
+
+    fn topic(&mut self, topic: &TopicImage) {
+        let (count, name) = (topic.partitions.len(), topic.name.as_str());
+        let Some(before) = self.delta.base().topics.get(topic.id) else {
+            let replicas = topic.partitions.values().next().map_or(0, |first| first.replicas.len());
+            let set = self.settings(&ConfigResource::topic(name));
+            let sentence = format!(
+                "Created: {}, replication factor {replicas}. {set}",
+                plural(count, "partition")
+            );
+            return self.asked((TOPIC, name, "Create"), sentence.trim_end().to_owned());
+        };
+        if before.partitions.len() < count {
+            let sentence = format!("Extended from {} to {count} partitions.", before.partitions.len());
+            self.asked((TOPIC, name, "Update"), sentence);
+        }
+    }
+
+    fn configs(&mut self, resource: &ConfigResource) {
+        let id_in = |image: &klamm_metadata::MetadataImage| image.topics.id(&resource.name);
+        let kind = match resource.kind {
+            // They come and go with their topic.
+            ResourceType::Topic if id_in(self.delta.base()) != id_in(self.delta.image()) => return,
+            ResourceType::Topic => TOPIC,
+            ResourceType::Broker | ResourceType::BrokerLogger => "broker",
+            ResourceType::ClientMetrics => "client_metrics",
+            ResourceType::Group => "group",
+        };
+        let set = self.settings(resource);
+        if !set.is_empty() {
+            self.asked((kind, &resource.name, "Update"), set);
+        }
+    }
+
+    /// What differs, but for secrets.
+    fn settings(&self, resource: &ConfigResource) -> String {
+        let scope = match resource.kind {
+            ResourceType::Topic => Scope::Topic,
+            ResourceType::Broker | ResourceType::BrokerLogger => Scope::Broker,
+            ResourceType::ClientMetrics => Scope::ClientMetrics,
+            ResourceType::Group => Scope::Group,
+        };
+        let [before, after] = [self.delta.base(), self.delta.image()]
+            .map(|image| image.configs.resources.get(resource).cloned().unwrap_or_default());
+        let told = differences(&before, &after).map(|(key, before, after)| {
+            let [before, after] =
+                [before, after].map(|value| value.map(|value| if is_hidden(scope, key) { HIDDEN } else { value }));
+            match (before, after) {
+                (Some(before), Some(after)) => format!("{key} = {after} (was {before})."),
+                (None, Some(after)) => format!("{key} = {after}."),
+                (before, None) => format!("{key} is no longer set (was {}).", before.unwrap_or_default()),
+            }
+        });
+        told.collect::<Vec<_>>().join(" ")
+    }
+
+    /// Leaders, in-sync replicas and reassignments: one sentence for all partitions.
+    fn leaders(&mut self) {
+        let mut counts = [0_usize; 6];
+        let (mut first, mut is_one_topic) = (None, true);
+        for change in self.delta.changed_partitions() {
+            let (Some(before), Some(after)) = (change.before, change.after) else {
+                continue;
+            };
+            let is_moved = before.replicas != after.replicas;
+            let kinds = [
+                before.has_leader() && !after.has_leader(),
+                after.has_leader() && before.leader != after.leader,
+                !is_moved && after.isr.len() < before.isr.len(),
+                !is_moved && after.isr.len() > before.isr.len(),
+                is_moved && after.is_reassigning(),
+                is_moved && !after.is_reassigning(),
+            ];
+            counts
+                .iter_mut()
+                .zip(kinds)
+                .for_each(|(count, is_such)| *count += usize::from(is_such));
+            is_one_topic &= first.get_or_insert(change.topic).id == change.topic.id;
+        }
+        let told = counts.iter().zip(OF_PARTITIONS).filter(|(count, _)| **count > 0);
+        let sentence: Vec<String> = told
+            .map(|(count, what)| format!("{} {what}.", plural(count, "partition")))
+            .collect();
+        match first.filter(|_| !sentence.is_empty()) {
+            Some(topic) if is_one_topic => {
+                // A reassignment has a client that asked.
+                let activity = if counts[4] > 0 { "Update" } else { "" };
+                self.automatic((TOPIC, topic.name.to_string(), activity), sentence.join(" "));
+            }
+            Some(_) => self.automatic(("several topics", String::new(), ""), sentence.join(" ")),
+            None => {}
+        }
+    }
+
+    fn security(&mut self) {
+        let (base, image) = (self.delta.base(), self.delta.image());
+        if base.acls != image.acls {
+            for (from, to, activity, verb) in [(base, image, "Delete", "Removed"), (image, base, "Create", "Added")] {
+                for (_, acl) in from.acls.iter().filter(|(id, _)| to.acls.get(*id).is_none()) {
+                    self.asked(("acl", &acl.resource_name, activity), format!("{verb}: {acl}."));
+                }
+            }
+        }
+        for ((_, user), _, after) in differences(&base.scram, &image.scram) {
+            let (activity, verb) = after.map_or(("Delete", "removed"), |_| ("Update", "set"));
+            self.asked(("scram_credential", user, activity), format!("A password was {verb}."));
+        }
+        for (id, before, after) in differences(&base.delegation_tokens, &image.delegation_tokens) {
+            let (activity, sentence) = match (before, after) {
+                (None, Some(token)) => ("Create", format!("Made for {}.", token.owner)),
+                (_, Some(_)) => ("Update", "Its end was changed.".to_owned()),
+                (_, None) => ("Delete", "Ended.".to_owned()),
+            };
+            self.asked(("delegation_token", id, activity), sentence);
+        }
+    }
+
+    /// Quotas and features.
+    fn limits(&mut self) {
+        let (base, image) = (self.delta.base(), self.delta.image());
+        for (entity, _, after) in differences(&base.client_quotas, &image.client_quotas) {
+            let parts = entity
+                .0
+                .iter()
+                .map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("<default>")));
+            let sentence = after.map_or_else(
+                || "No quota is left.".to_owned(),
+                |quotas| {
+                    quotas
+                        .iter()
+                        .map(|(key, value)| format!("{key} = {value}."))
+                        .collect::<Vec<_>>()
+                        .join(" ")
+                },
+            );
+            self.asked(("quota", &parts.collect::<Vec<_>>().join(", "), "Update"), sentence);
+        }
+        for (name, _, level) in differences(&base.features.levels, &image.features.levels) {
+            self.asked(
+                ("feature", name, "Update"),
+                format!("Level {}.", level.copied().unwrap_or(0)),
+            );
+        }
+        if base.features.metadata_version != image.features.metadata_version {
+            self.asked(
+                ("feature", "metadata.version", "Update"),
+                format!("{}.", image.metadata_version()),
+            );
+        }
+    }
+}
+
+fn of_broker(before: Option<&BrokerRegistration>, after: &BrokerRegistration) -> Option<&'static str> {
+    let Some(before) = before.filter(|before| before.epoch == after.epoch) else {
+        return Some(if after.is_fenced {
+            "Registered."
+        } else {
+            "Registered, and serves."
+        });
+    };
+    [
+        (
+            !before.is_fenced && after.is_fenced,
+            "Fenced: it has stopped, or the controller has lost touch with it.",
+        ),
+        (before.is_fenced && !after.is_fenced, "Serves."),
+        (
+            !before.in_controlled_shutdown && after.in_controlled_shutdown,
+            "Begins to shut down.",
+        ),
+        (
+            before.directories.len() > after.directories.len(),
+            "A log directory has failed.",
+        ),
+    ]
+    .into_iter()
+    .find_map(|(has_happened, sentence)| has_happened.then_some(sentence))
+}
+
+/// Each key whose value is not the same, with that before and after. What two maps share is not looked at.
+fn differences<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
+    before.diff(after).map(|item| match item {
+        DiffItem::Add(key, after) => (key, None, Some(after)),
+        DiffItem::Update { old, new } => (old.0, Some(old.1), Some(new.1)),
+        DiffItem::Remove(key, before) => (key, Some(before), None),
+    })
+}
+
+pub(crate) const TOPIC: &str = "topic";
+const OF_PARTITIONS: [&str; 6] = [
+    "lost the leader",
+    "got a new leader",
+    "lost a replica in sync",
+    "gained a replica in sync",
+    "began to move to other brokers",
+    "ended a move",
+];
+/// Of each of the two kinds.
+const KEPT_MAX: usize = 200;
+/// Between the controller's record and a broker's answer, by two clocks.
+const APART_MS_MAX: u64 = 5_000;
+const NAME_BYTES_MAX: usize = 256;
+const SENTENCE_BYTES_MAX: usize = 1000;
+
+#[cfg(test)]
+mod tests {
+    use klamm_metadata::MetadataImage;
+    use klamm_protocol::MetadataRecord;
+    use klamm_protocol::messages::ConfigRecord;
+
+    use super::*;
+
+    fn set(log: &ChangeLog, image: &mut MetadataImage, at: i64, name: &str, value: Option<&str>) {
+        let mut delta = MetadataDelta::new(image.clone());
+        let record = ConfigRecord {
+            resource_type: ResourceType::Broker.id(),
+            resource_name: "1".to_owned(),
+            name: name.to_owned(),
+            value: value.map(str::to_owned),
+            ..Default::default()
+        };
+        delta.replay(&MetadataRecord::Config(record)).unwrap();
+        log.note(changes_of(&delta, at));
+        *image = delta.into_image();
+    }
+
+    #[test]
+    fn a_change_has_the_asker_that_is_closest_and_shows_no_secret() {
+        let log = ChangeLog {
+            since: 0,
+            kept: Mutex::default(),
+        };
+        let mut image = MetadataImage::default();
+        set(&log, &mut image, 1000, "num.io.threads", Some("4"));
+        set(&log, &mut image, 2000, "num.io.threads", Some("5"));
+        set(
+            &log,
+            &mut image,
+            3000,
+            "listener.name.a.ssl.key.password",
+            Some("canary"),
+        );
+        set(&log, &mut image, 60_000, "num.io.threads", None);
+        let asked = [(3010, "carol"), (1010, "alice"), (40_000, "dave")].map(|(at, principal)| AskedChange {
+            at,
+            activity: "Update".to_owned(),
+            kind: "broker".to_owned(),
+            name: "1".to_owned(),
+            principal: principal.to_owned(),
+            ..AskedChange::default()
+        });
+        let told = log.with_askers(&asked).into_iter();
+        let told =
+            told.map(|(change, asked)| format!("{} {}", asked.map_or("?", |asked| &asked.principal), change.sentence));
+        let expected = [
+            "? num.io.threads is no longer set (was 5).",
+            "carol listener.name.a.ssl.key.password = [hidden].",
+            "? num.io.threads = 5 (was 4).",
+            "alice num.io.threads = 4.",
+        ];
+        assert_eq!(told.collect::<Vec<_>>(), expected);
+    }
+}

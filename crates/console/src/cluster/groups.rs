@@ -1,0 +1,162 @@
+//! One group of any type, as its coordinator tells it: members, what they have, and up to where it has read.
+
+use klamm_client::{AllUnread, GroupPosition, assigned_partitions, listed_groups, positions_of};
+use klamm_driver::{GROUP_METADATA_TOPIC, coordinator_partition};
+use klamm_protocol::messages::streams_group_describe_response as streams;
+use klamm_protocol::messages::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
+};
+use klamm_types::{NodeId, TopicPartition};
+
+use super::Cluster;
+use crate::failure::Failure;
+
+pub(crate) struct Group {
+    pub(crate) id: String,
+    pub(crate) coordinator: NodeId,
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub(crate) kind: String,
+    pub(crate) state: String,
+    pub(crate) members: Vec<Member>,
+    /// By topic and partition.
+    pub(crate) positions: Vec<GroupPosition>,
+}
+
+pub(crate) struct Member {
+    pub(crate) id: String,
+    pub(crate) instance_id: Option<String>,
+    pub(crate) client_id: String,
+    pub(crate) host: String,
+    pub(crate) assignment: Vec<TopicPartition>,
+}
+
+/// The four types describe their members alike, each in a struct of its own.
+macro_rules! members {
+    ($response:expr, |$group:ident, $member:ident| $instance_id:expr, $assignment:expr) => {{
+        let mut members = Vec::new();
+        for $group in &$response.groups {
+            Failure::check($group.error_code, $group.error_message.as_deref())?;
+            members.extend($group.members.iter().map(|$member| Member {
+                id: $member.member_id.clone(),
+                instance_id: $instance_id,
+                client_id: $member.client_id.clone(),
+                host: $member.client_host.clone(),
+                assignment: $assignment,
+            }));
+        }
+        members
+    }};
+}
+
+impl Cluster {
+    pub(crate) async fn group(&self, id: &str) -> Result<Group, Failure> {
+        let missing = || Failure::missing(format!("There is no group {id}."));
+        // Not by FindCoordinator, which makes the topic of offsets where there is none.
+        let offsets = self.topic(GROUP_METADATA_TOPIC).map_err(|_| missing())?;
+        let partition = coordinator_partition(id, i32::try_from(offsets.partitions.len()).unwrap_or(i32::MAX));
+        let led = offsets.partition(partition).filter(|led| led.has_leader());
+        let coordinator = led.map(|led| led.leader).ok_or_else(|| {
+            Failure::unavailable(format!(
+                "This group has no coordinator: partition {partition} of {GROUP_METADATA_TOPIC} has no leader."
+            ))
+        })?;
+        let mut listed = listed_groups(&self.brokers, coordinator.0).await?.into_iter();
+        let listed = listed.find(|group| group.group_id == id).ok_or_else(missing)?;
+        let kind = listed.group_type.to_lowercase();
+        let mut members = self.members(coordinator, id, &kind).await?;
+        members.sort_by(|a, b| a.id.cmp(&b.id));
+        members.iter_mut().for_each(|member| member.assignment.sort());
+        let mut positions = positions_of(&self.brokers, coordinator.0, std::slice::from_ref(&listed)).await?;
+        positions.sort();
+        Ok(Group {
+            id: listed.group_id,
+            state: listed.group_state,
+            coordinator,
+            kind,
+            members,
+            positions,
+        })
+    }
+
+    pub(crate) async fn unread(&self, read: &[GroupPosition]) -> AllUnread {
+        self.brokers.unread(read).await
+    }
+
+    async fn members(&self, coordinator: NodeId, id: &str, kind: &str) -> Result<Vec<Member>, Failure> {
+        let group_ids = vec![id.to_owned()];
+        Ok(match kind {
+            "consumer" => {
+                let request = ConsumerGroupDescribeRequest {
+                    group_ids,
+                    ..Default::default()
+                };
+                let response = self.brokers.send(coordinator, &request).await?;
+                members!(response, |group, member| member.instance_id.clone(), {
+                    let topics = member.assignment.topic_partitions.iter();
+                    topics
+                        .flat_map(|topic| partitions(&topic.topic_name, &topic.partitions))
+                        .collect()
+                })
+            }
+            "share" => {
+                let request = ShareGroupDescribeRequest {
+                    group_ids,
+                    ..Default::default()
+                };
+                let response = self.brokers.send(coordinator, &request).await?;
+                members!(response, |group, member| None, {
+                    let topics = member.assignment.topic_partitions.iter();
+                    topics
+                        .flat_map(|topic| partitions(&topic.topic_name, &topic.partitions))
+                        .collect()
+                })
+            }
+            "streams" => {
+                let request = StreamsGroupDescribeRequest {
+                    group_ids,
+                    ..Default::default()
+                };
+                let response = self.brokers.send(coordinator, &request).await?;
+                members!(
+                    response,
+                    |group, member| member.instance_id.clone(),
+                    read_by_tasks(group, member)
+                )
+            }
+            _ => {
+                let request = DescribeGroupsRequest {
+                    groups: group_ids,
+                    ..Default::default()
+                };
+                let response = self.brokers.send(coordinator, &request).await?;
+                members!(response, |group, member| member.group_instance_id.clone(), {
+                    // Workers of Kafka Connect share out other things.
+                    let is_consumer = group.protocol_type == "consumer";
+                    assigned_partitions(if is_consumer { &member.member_assignment } else { &[] })
+                })
+            }
+        })
+    }
+}
+
+fn partitions<'a>(topic: &'a str, indexes: &'a [i32]) -> impl Iterator<Item = TopicPartition> + 'a {
+    indexes.iter().map(move |index| TopicPartition::new(topic, *index))
+}
+
+/// A task reads its partition of each source of its subtopology.
+fn read_by_tasks(group: &streams::DescribedGroup, member: &streams::Member) -> Vec<TopicPartition> {
+    let subtopologies = group
+        .topology
+        .iter()
+        .flat_map(|topology| topology.subtopologies.iter().flatten());
+    let mut read = Vec::new();
+    for subtopology in subtopologies {
+        let tasks = member.assignment.active_tasks.iter();
+        for tasks in tasks.filter(|tasks| tasks.subtopology_id == subtopology.subtopology_id) {
+            let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+            let sources = subtopology.source_topics.iter().chain(repartitioned);
+            read.extend(sources.flat_map(|topic| partitions(topic, &tasks.partitions)));
+        }
+    }
+    read
+}

@@ -1,0 +1,193 @@
+//! How far all groups of the cluster are behind, by group and by topic, and how far they were during the last hour.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use klamm_client::{AllUnread, ClientError, GroupPosition, listed_groups, positions_of};
+use klamm_protocol::messages::list_groups_response::ListedGroup;
+use klamm_types::{NodeId, TopicName};
+
+use super::Cluster;
+use crate::failure::Failure;
+
+#[derive(Default)]
+pub(crate) struct Lags {
+    pub(crate) groups: BTreeMap<Arc<str>, GroupLag>,
+    /// The groups that read each topic.
+    topics: BTreeMap<TopicName, Vec<(Arc<str>, Lag)>>,
+    /// Coordinators whose groups are missing here.
+    pub(crate) failures: Vec<(NodeId, Failure)>,
+}
+
+pub(crate) struct GroupLag {
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub(crate) kind: String,
+    pub(crate) state: String,
+    /// Nothing if it has committed no offset.
+    pub(crate) lag: Option<Lag>,
+    pub(crate) trend: Trend,
+}
+
+/// Over several partitions: the sum of their records, and the most seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Lag {
+    pub(crate) records: i64,
+    pub(crate) seconds: f64,
+    /// Whether a leader did not tell, so that it may be more.
+    pub(crate) is_partial: bool,
+}
+
+/// Milliseconds since 1970 and the records that were unread then, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Trend(pub(crate) Vec<(i64, i64)>);
+
+impl Lags {
+    pub(crate) fn readers_of(&self, topic: &str) -> &[(Arc<str>, Lag)] {
+        self.topics.get(topic).map_or(&[], Vec::as_slice)
+    }
+
+    /// Of the group that has waited longest.
+    pub(crate) fn of_topic(&self, topic: &str) -> Option<Lag> {
+        self.readers_of(topic)
+            .iter()
+            .map(|(_, lag)| *lag)
+            .max_by_key(Lag::order)
+    }
+
+    /// `positions` are by group, and within a group by topic.
+    fn take_in(&mut self, groups: Vec<ListedGroup>, positions: &[GroupPosition], unread: &AllUnread, now: i64) {
+        for listed in groups {
+            let group = GroupLag {
+                kind: listed.group_type.to_lowercase(),
+                state: listed.group_state,
+                lag: None,
+                trend: Trend::default(),
+            };
+            self.groups.insert(listed.group_id.into(), group);
+        }
+        for read in positions.chunk_by(|a, b| (&a.group, &a.partition.topic) == (&b.group, &b.partition.topic)) {
+            let Some((id, mut group)) = self.groups.remove_entry(read[0].group.as_str()) else {
+                continue;
+            };
+            let lag: Lag = read.iter().map(|read| Lag::of(read, unread, now)).sum();
+            group.lag = Some(group.lag.into_iter().chain([lag]).sum());
+            self.topics
+                .entry(read[0].partition.topic.clone())
+                .or_default()
+                .push((id.clone(), lag));
+            self.groups.insert(id, group);
+        }
+    }
+}
+
+impl Lag {
+    pub(crate) fn of(read: &GroupPosition, unread: &AllUnread, now: i64) -> Self {
+        let unread = unread
+            .get(&(read.partition.clone(), read.offset))
+            .and_then(|found| found.ok());
+        let (records, seconds) = unread.map_or((0, 0.0), |unread| read.lag(&unread, now));
+        let is_partial = unread.is_none();
+        Self {
+            records,
+            seconds,
+            is_partial,
+        }
+    }
+
+    /// By which lists are sorted.
+    pub(crate) fn order(&self) -> (i64, i64) {
+        (self.seconds as i64, self.records)
+    }
+}
+
+impl std::iter::Sum for Lag {
+    fn sum<I: Iterator<Item = Self>>(lags: I) -> Self {
+        lags.fold(Self::default(), |sum, lag| Self {
+            records: sum.records.saturating_add(lag.records),
+            seconds: sum.seconds.max(lag.seconds),
+            is_partial: sum.is_partial || lag.is_partial,
+        })
+    }
+}
+
+impl Trend {
+    /// Records a second by which the lag has grown during the last five minutes, or as far back as is known.
+    pub(crate) fn slope(&self) -> Option<f64> {
+        let (last, earlier) = self.0.split_last()?;
+        let first = earlier
+            .iter()
+            .find(|(at, _)| last.0 - at <= SLOPE_MS)
+            .or(earlier.last())?;
+        Some((last.1 - first.1) as f64 * 1000.0 / (last.0 - first.0).max(1) as f64)
+    }
+
+    /// With too many points, the one goes that lies closest between its neighbours.
+    fn note(&mut self, now: i64, records: i64) {
+        self.0.retain(|(at, _)| (now - TREND_MS..now).contains(at));
+        self.0.push((now, records));
+        if self.0.len() > TREND_POINTS_MAX {
+            let closest = (1..self.0.len() - 1).min_by_key(|at| self.0[at + 1].0 - self.0[at - 1].0);
+            self.0.remove(closest.unwrap_or(0));
+        }
+        self.0.shrink_to_fit();
+    }
+}
+
+pub(super) async fn look(cluster: Cluster, before: Option<Arc<Lags>>) -> Lags {
+    let brokers = &cluster.brokers;
+    let of_coordinator = async |broker: NodeId| {
+        let groups = listed_groups(brokers, broker.0).await?;
+        let positions = positions_of(brokers, broker.0, &groups).await?;
+        let unread = brokers.unread(&positions).await;
+        Ok::<_, ClientError>((groups, positions, unread, cluster.now()))
+    };
+    let live = cluster.live_brokers();
+    let told = join_all(live.iter().copied().map(of_coordinator)).await;
+    let mut lags = Lags::default();
+    for (broker, told) in live.into_iter().zip(told) {
+        match told {
+            Ok((groups, positions, unread, now)) => lags.take_in(groups, &positions, &unread, now),
+            Err(error) => lags.failures.push((broker, error.into())),
+        }
+    }
+    let now = cluster.now();
+    for (id, group) in &mut lags.groups {
+        if let Some(known) = before.as_ref().and_then(|before| before.groups.get(id)) {
+            group.trend = known.trend.clone();
+        }
+        if let Some(lag) = group.lag.filter(|lag| !lag.is_partial) {
+            group.trend.note(now, lag.records);
+        }
+    }
+    lags
+}
+
+pub(crate) const TREND_MS: i64 = 3_600_000;
+const SLOPE_MS: i64 = 300_000;
+const TREND_POINTS_MAX: usize = 48;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trend_spans_an_hour_however_often_it_is_looked_at() {
+        let mut trend = Trend::default();
+        assert_eq!(trend.slope(), None);
+        // It falls by 2 a second for two hours, then grows by 7 for ten minutes.
+        for second in (0..=7800).step_by(2) {
+            trend.note(
+                second * 1000,
+                20_000 - 2 * second.min(7200) + 7 * (second - 7200).max(0),
+            );
+        }
+        let gaps = trend.0.windows(2).map(|pair| pair[1].0 - pair[0].0);
+        assert!(gaps.max().unwrap() <= 180_000, "{trend:?}");
+        assert!(
+            trend.0.len() <= TREND_POINTS_MAX && trend.0[0].0 < 4_400_000,
+            "{trend:?}"
+        );
+        assert_eq!(trend.slope(), Some(7.0));
+    }
+}

@@ -1,0 +1,553 @@
+//! Reads a page of a topic's messages, towards the older or the newer ones, over all partitions in the order of their times.
+//!
+//! Each partition has a cursor, which reads only when its next message is wanted. A log can only be read forwards, so one that
+//! goes back reads windows that grow until they hold enough. A search ends at its budget and tells where to go on. Of a long key or
+//! value only the beginning is kept.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use klamm_client::{Aborted, IsolationLevel};
+use klamm_io::Monotonic;
+use klamm_metadata::TopicImage;
+use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_response::PartitionData;
+use klamm_records::control::ControlRecord;
+use klamm_records::{Batch, Batches, CompressionType, DecompressionLimits, Record, TimestampType};
+use klamm_types::ErrorCode;
+
+use super::Cluster;
+use super::admin::leader_of;
+use super::offsets::{Bounds, ByPartition, all_partitions};
+use crate::failure::Failure;
+
+pub(crate) struct Search {
+    /// All if there is none.
+    pub(crate) partition: Option<i32>,
+    pub(crate) start: Start,
+    /// Only records with exactly this key.
+    pub(crate) key: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    Newest,
+    Oldest,
+    Offset(i64),
+    /// Milliseconds since 1970.
+    Time(i64),
+    /// Below these offsets, towards the older messages.
+    Before(ByPartition<i64>),
+    From(ByPartition<i64>),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Messages {
+    pub(crate) found: Vec<Message>,
+    /// Where the next page starts; nothing at the end.
+    pub(crate) next: Option<Start>,
+    /// Whether the budget has ended it before the page was full.
+    pub(crate) is_cut_short: bool,
+    pub(crate) records_read: u64,
+    /// Partitions that could not be read.
+    pub(crate) failures: Vec<(i32, Failure)>,
+    /// Partitions with records beyond those that one page reads.
+    pub(crate) partitions_left_out: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Message {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+    pub(crate) is_append_time: bool,
+    pub(crate) compression: Option<CompressionType>,
+    /// Of an idempotent producer.
+    pub(crate) producer_id: Option<i64>,
+    pub(crate) kind: Kind,
+    pub(crate) key: Option<Payload>,
+    pub(crate) value: Option<Payload>,
+    /// The first of `headers_count`.
+    pub(crate) headers: Vec<(Payload, Option<Payload>)>,
+    pub(crate) headers_count: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Plain,
+    Committed,
+    Aborted,
+    /// Of a transaction, at or behind the first one that is open.
+    Unsettled,
+    CommitMarker,
+    AbortMarker,
+    OtherControl,
+    /// Stands for the rest of a batch whose records cannot be unpacked, and says why.
+    Unreadable(String),
+}
+
+/// The beginning of some bytes, and how many there are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Payload {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) len: usize,
+}
+
+/// How much of a record is kept.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kept {
+    pub(crate) value_bytes: usize,
+    /// Of the key, and of each name and value of a header.
+    pub(crate) other_bytes: usize,
+    pub(crate) headers: usize,
+}
+
+/// One search on its way.
+struct Reader<'a> {
+    cluster: &'a Cluster,
+    topic: &'a TopicImage,
+    key: Option<&'a [u8]>,
+    kept: Kept,
+    goes_back: bool,
+    bytes_left: usize,
+    deadline: Monotonic,
+    records_read: u64,
+}
+
+struct Cursor {
+    partition: i32,
+    bounds: Bounds,
+    /// The last stable offset.
+    stable: i64,
+    /// What is read next lies from here on, or below here.
+    next: i64,
+    /// Offsets that the next read covers.
+    window: i64,
+    /// What an offset has taken in the log so far.
+    offset_bytes: i64,
+    /// In the order in which they are shown.
+    ready: VecDeque<Message>,
+}
+
+impl Cluster {
+    pub(crate) async fn messages(&self, topic: &TopicImage, search: &Search) -> Result<Messages, Failure> {
+        let mut messages = Messages::default();
+        let mut cursors = self.cursors(topic, search, &mut messages).await?;
+        let goes_back = matches!(search.start, Start::Newest | Start::Before(_));
+        let mut reader = Reader::new(self, topic, search.key.as_deref(), IN_A_LIST, goes_back);
+        while messages.found.len() < PAGE_MESSAGES {
+            for cursor in &mut cursors {
+                while cursor.ready.is_empty() && cursor.has_more(goes_back) && !messages.is_cut_short {
+                    if let Err(failure) = reader.fill(cursor).await {
+                        messages.failures.push((cursor.partition, failure));
+                        cursor.bounds = Bounds {
+                            start: cursor.next,
+                            end: cursor.next,
+                        };
+                    }
+                    messages.is_cut_short = reader.is_spent();
+                }
+            }
+            let heads = cursors
+                .iter_mut()
+                .filter_map(|cursor| Some((cursor.ready.front()?.timestamp, cursor)));
+            let next = heads.min_by_key(|(timestamp, _)| {
+                if goes_back {
+                    timestamp.saturating_neg()
+                } else {
+                    *timestamp
+                }
+            });
+            match next.and_then(|(_, cursor)| cursor.ready.pop_front()) {
+                Some(message) => messages.found.push(message),
+                None => break,
+            }
+        }
+        let rests = cursors
+            .iter()
+            .filter_map(|cursor| Some((cursor.partition, cursor.rest(goes_back)?)));
+        let rests: ByPartition<i64> = rests.collect();
+        messages.is_cut_short &= !rests.is_empty();
+        let towards = if goes_back { Start::Before } else { Start::From };
+        messages.next = (!rests.is_empty()).then(|| towards(rests));
+        messages.records_read = reader.records_read;
+        Ok(messages)
+    }
+
+    /// The one at an offset.
+    pub(crate) async fn message(
+        &self,
+        topic: &TopicImage,
+        partition: i32,
+        offset: i64,
+        kept: Kept,
+    ) -> Result<Message, Failure> {
+        let search = Search {
+            partition: Some(partition),
+            start: Start::Offset(offset),
+            key: None,
+        };
+        let mut told = Messages::default();
+        let cursor = self.cursors(topic, &search, &mut told).await?.pop();
+        if let Some((_, failure)) = told.failures.pop() {
+            return Err(failure);
+        }
+        let mut found = None;
+        if let Some(mut cursor) = cursor.filter(|cursor| cursor.next == offset) {
+            cursor.bounds.end = offset + 1;
+            Reader::new(self, topic, None, kept, false).fill(&mut cursor).await?;
+            found = cursor.ready.pop_front();
+        }
+        found.ok_or_else(|| {
+            Failure::missing(format!(
+                "Partition {partition} of {} has no record at offset {offset}: it is not written yet, or retention or compaction \
+                 has taken it.",
+                topic.name
+            ))
+        })
+    }
+
+    /// Of the partitions that have something to read.
+    async fn cursors(
+        &self,
+        topic: &TopicImage,
+        search: &Search,
+        messages: &mut Messages,
+    ) -> Result<Vec<Cursor>, Failure> {
+        let partitions = match (&search.start, search.partition) {
+            (Start::Before(offsets) | Start::From(offsets), _) => offsets.keys().copied().collect(),
+            (_, Some(partition)) => leader_of(topic, partition).map(|_| vec![partition])?,
+            (_, None) => all_partitions(topic),
+        };
+        let at_time = async {
+            match search.start {
+                Start::Time(timestamp) => self.offsets_at(topic, &partitions, timestamp).await,
+                _ => ByPartition::new(),
+            }
+        };
+        let (bounds, stable, at_time) = tokio::join!(
+            self.bounds(topic, &partitions),
+            self.stable_ends(topic, &partitions),
+            at_time
+        );
+        let goes_back = matches!(search.start, Start::Newest | Start::Before(_));
+        let mut cursors = Vec::new();
+        for partition in partitions.iter().copied() {
+            let place = bounds.get(&partition).and_then(|bounds| {
+                let next = match &search.start {
+                    Start::Newest => bounds.end,
+                    Start::Oldest => bounds.start,
+                    Start::Offset(offset) => *offset,
+                    Start::Time(_) => at_time.get(&partition)?.unwrap_or(bounds.end),
+                    Start::Before(offsets) | Start::From(offsets) => *offsets.get(&partition)?,
+                };
+                Some((*bounds, next.clamp(bounds.start, bounds.end)))
+            });
+            let Some((bounds, next)) = place else {
+                let failure = leader_of(topic, partition).err();
+                messages.failures.push((
+                    partition,
+                    failure.unwrap_or_else(|| Failure::unavailable("Its leader does not answer.")),
+                ));
+                continue;
+            };
+            let stable = stable.get(&partition).copied().unwrap_or(bounds.start);
+            let cursor = Cursor {
+                partition,
+                bounds,
+                stable,
+                next,
+                window: 1,
+                offset_bytes: 1,
+                ready: VecDeque::new(),
+            };
+            cursors.extend(cursor.has_more(goes_back).then_some(cursor));
+        }
+        messages.partitions_left_out = cursors.len().saturating_sub(PAGE_PARTITIONS_MAX);
+        cursors.truncate(PAGE_PARTITIONS_MAX);
+        Ok(cursors)
+    }
+}
+
+impl Cursor {
+    fn has_more(&self, goes_back: bool) -> bool {
+        if goes_back {
+            self.next > self.bounds.start
+        } else {
+            self.next < self.bounds.end
+        }
+    }
+
+    /// Where the messages go on that were not shown.
+    fn rest(&self, goes_back: bool) -> Option<i64> {
+        match self.ready.front() {
+            Some(first) => Some(first.offset + i64::from(goes_back)),
+            None => self.has_more(goes_back).then_some(self.next),
+        }
+    }
+}
+
+impl<'a> Reader<'a> {
+    fn new(cluster: &'a Cluster, topic: &'a TopicImage, key: Option<&'a [u8]>, kept: Kept, goes_back: bool) -> Self {
+        Self {
+            cluster,
+            topic,
+            key,
+            kept,
+            goes_back,
+            bytes_left: if key.is_some() {
+                SEARCH_BYTES_MAX
+            } else {
+                PAGE_BYTES_MAX
+            },
+            deadline: cluster.io.clock.monotonic().plus(TIME_MAX),
+            records_read: 0,
+        }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.bytes_left == 0 || self.cluster.io.clock.monotonic() >= self.deadline
+    }
+
+    /// Reads one window, of which at most a page stays.
+    async fn fill(&mut self, cursor: &mut Cursor) -> Result<(), Failure> {
+        let (bytes_left, mut found) = (self.bytes_left, VecDeque::new());
+        if self.goes_back {
+            let from = cursor.next.saturating_sub(cursor.window).max(cursor.bounds.start);
+            let (mut first, mut next) = (from, from);
+            while next < cursor.next {
+                if self.is_spent() && next > from {
+                    // The rest of the window is newer than what was read of it.
+                    return Ok(());
+                }
+                // The batch with the first offset is there whole, so what it has before that is taken along.
+                let lowest = if next == from { cursor.bounds.start } else { next };
+                let (begin, end) = self.read(cursor, next, lowest..cursor.next, &mut found).await?;
+                (first, next) = (first.min(begin.max(lowest)), end);
+            }
+            let oldest = found.front().filter(|_| found.len() == PAGE_MESSAGES);
+            cursor.next = oldest.map_or(first, |oldest: &Message| oldest.offset);
+            found.make_contiguous().reverse();
+        } else {
+            let (_, end) = self
+                .read(cursor, cursor.next, cursor.next..cursor.bounds.end, &mut found)
+                .await?;
+            let newest = found.back().filter(|_| found.len() == PAGE_MESSAGES);
+            cursor.next = newest.map_or(end, |newest| newest.offset + 1);
+        }
+        if found.len() < PAGE_MESSAGES && bytes_left - self.bytes_left < FETCH_BYTES_MAX as usize {
+            cursor.window = cursor.window.saturating_mul(4);
+        }
+        cursor.ready = found;
+        Ok(())
+    }
+
+    /// One fetch at `offset`; keeps the `wanted` records. Gives the offsets that it has covered, which end behind `offset`.
+    async fn read(
+        &mut self,
+        cursor: &mut Cursor,
+        offset: i64,
+        wanted: std::ops::Range<i64>,
+        found: &mut VecDeque<Message>,
+    ) -> Result<(i64, i64), Failure> {
+        // Only a reader of committed records is told which are aborted, and it is given nothing that is not settled.
+        let is_settled = offset < cursor.stable;
+        let isolation = if is_settled {
+            IsolationLevel::ReadCommitted
+        } else {
+            IsolationLevel::ReadUncommitted
+        };
+        let data = self.fetch(cursor, offset, isolation).await?;
+        let bytes = data.records.as_ref().map_or(&[][..], |records| records.bytes());
+        self.bytes_left = self.bytes_left.saturating_sub(bytes.len());
+        let (mut aborted, mut covered) = (Aborted::new(&data, isolation), None);
+        for batch in Batches::new(bytes) {
+            let batch = batch.map_err(|error| Failure::unavailable(format!("Its log is damaged: {error}")))?;
+            let kind = match (batch.is_transactional(), aborted.hides(&batch)) {
+                (false, _) => Kind::Plain,
+                (true, _) if !is_settled => Kind::Unsettled,
+                (true, true) => Kind::Aborted,
+                (true, false) => Kind::Committed,
+            };
+            let (begin, end) = (batch.base_offset().0, batch.next_offset().0);
+            cursor.offset_bytes = batch.size_bytes() as i64 / (end - begin).max(1);
+            covered = Some((covered.map_or(begin, |(first, _)| first), end));
+            if begin < wanted.end {
+                self.take(cursor.partition, &batch, &kind, &wanted, found);
+            }
+            if end >= wanted.end || self.is_spent() || !self.goes_back && found.len() == PAGE_MESSAGES {
+                break;
+            }
+        }
+        // Compaction may have left nothing up to the end of what this isolation shows.
+        let end = if is_settled {
+            cursor.stable.min(wanted.end)
+        } else {
+            wanted.end
+        };
+        Ok(covered.filter(|(_, end)| *end > offset).unwrap_or((offset, end)))
+    }
+
+    async fn fetch(&self, cursor: &Cursor, offset: i64, isolation: IsolationLevel) -> Result<PartitionData, Failure> {
+        let bytes = cursor
+            .window
+            .saturating_mul(cursor.offset_bytes)
+            .clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX) as i32;
+        let partition = FetchPartition {
+            partition: cursor.partition,
+            fetch_offset: offset,
+            partition_max_bytes: bytes,
+            ..Default::default()
+        };
+        let topic = FetchTopic {
+            topic: self.topic.name.to_string(),
+            topic_id: self.topic.id,
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = FetchRequest {
+            max_bytes: bytes,
+            isolation_level: isolation as i8,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self
+            .cluster
+            .brokers
+            .send(leader_of(self.topic, cursor.partition)?, &request)
+            .await?;
+        Failure::check(response.error_code, None)?;
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        // A broker that holds a client to its quota answers without partitions.
+        let data = data.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
+        Failure::check(data.error_code, None)?;
+        Ok(data)
+    }
+
+    /// Keeps a page of a batch's records at most: the last ones on the way back, else the first.
+    fn take(
+        &mut self,
+        partition: i32,
+        batch: &Batch<'_>,
+        kind: &Kind,
+        wanted: &std::ops::Range<i64>,
+        found: &mut VecDeque<Message>,
+    ) {
+        let goes_back = self.goes_back;
+        let mut keep = |message: Message| {
+            if goes_back && found.len() == PAGE_MESSAGES {
+                found.pop_front();
+            }
+            if found.len() < PAGE_MESSAGES {
+                found.push_back(message);
+            }
+        };
+        let mut next = batch.base_offset().0.max(wanted.start);
+        let read = batch.records(&LIMITS).and_then(|mut records| {
+            while let Some(record) = records.next_record()? {
+                if batch.is_compressed() {
+                    self.bytes_left = self.bytes_left.saturating_sub(record.value.map_or(0, <[u8]>::len));
+                }
+                if wanted.contains(&record.offset.0) {
+                    (self.records_read, next) = (self.records_read + 1, record.offset.0 + 1);
+                    if self
+                        .key
+                        .is_none_or(|key| !batch.is_control() && record.key == Some(key))
+                    {
+                        keep(Message::of_batch(partition, batch, kind.clone()).with(
+                            &record,
+                            batch.is_control(),
+                            self.kept,
+                        ));
+                    }
+                }
+            }
+            Ok(())
+        });
+        if let Some(error) = read
+            .err()
+            .filter(|_| wanted.contains(&next) && next < batch.next_offset().0)
+        {
+            let unreadable = Message::of_batch(partition, batch, Kind::Unreadable(error.to_string()));
+            keep(Message {
+                offset: next,
+                ..unreadable
+            });
+        }
+    }
+}
+
+impl Message {
+    fn of_batch(partition: i32, batch: &Batch<'_>, kind: Kind) -> Self {
+        Self {
+            partition,
+            offset: batch.base_offset().0,
+            timestamp: batch.max_timestamp().0,
+            is_append_time: batch.timestamp_type() == TimestampType::LogAppendTime,
+            compression: batch.compression().ok(),
+            producer_id: batch.has_producer_id().then(|| batch.producer_id().0),
+            kind,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+            headers_count: 0,
+        }
+    }
+
+    fn with(mut self, record: &Record<'_>, is_control: bool, kept: Kept) -> Self {
+        (self.offset, self.timestamp) = (record.offset.0, record.timestamp.0);
+        if is_control {
+            self.kind = match ControlRecord::decode(record) {
+                Ok(ControlRecord::EndTransaction(marker)) if marker.is_commit => Kind::CommitMarker,
+                Ok(ControlRecord::EndTransaction(_)) => Kind::AbortMarker,
+                _ => Kind::OtherControl,
+            };
+            return self;
+        }
+        let short = |bytes: &[u8]| Payload::of(bytes, kept.other_bytes);
+        self.key = record.key.map(short);
+        self.value = record.value.map(|bytes| Payload::of(bytes, kept.value_bytes));
+        let headers = record.headers.iter().take(kept.headers);
+        self.headers = headers
+            .map(|header| (short(header.key), header.value.map(short)))
+            .collect();
+        self.headers_count = record.headers.len();
+        self
+    }
+}
+
+impl Payload {
+    pub(crate) fn of(bytes: &[u8], bytes_max: usize) -> Self {
+        Self {
+            bytes: bytes[..bytes.len().min(bytes_max)].to_vec(),
+            len: bytes.len(),
+        }
+    }
+
+    pub(crate) fn is_cut(&self) -> bool {
+        self.bytes.len() < self.len
+    }
+}
+
+const PAGE_MESSAGES: usize = 50;
+pub(crate) const PAGE_PARTITIONS_MAX: usize = 200;
+const IN_A_LIST: Kept = Kept {
+    value_bytes: 400,
+    other_bytes: 100,
+    headers: 4,
+};
+/// Fetched or unpacked, for one page.
+const PAGE_BYTES_MAX: usize = 64 << 20;
+const SEARCH_BYTES_MAX: usize = 256 << 20;
+const TIME_MAX: Duration = Duration::from_secs(2);
+/// A broker sends the first batch whole, however long it is.
+const FETCH_BYTES_MIN: i64 = 2 << 10;
+const FETCH_BYTES_MAX: i64 = 1 << 20;
+/// Of one batch.
+const LIMITS: DecompressionLimits = DecompressionLimits {
+    bytes_max: 64 << 20,
+    ratio_max: 2048,
+    bytes_free: 64 << 20,
+    record_bytes_max: 64 << 20,
+    zstd_window_log_max: 27,
+};

@@ -1,0 +1,162 @@
+//! Where the partitions of a topic begin and end, which offset belongs to a time, and offsets that are set for a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use klamm_client::{AskBrokers, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP, list_at_leader};
+use klamm_metadata::TopicImage;
+use klamm_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use klamm_protocol::messages::offset_commit_request::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use klamm_types::{PartitionId, TopicPartition};
+
+use super::Cluster;
+use super::groups::Group;
+use crate::failure::Failure;
+
+/// By partition. Those without a leader, or whose leader does not tell, are missing.
+pub(crate) type ByPartition<T> = BTreeMap<i32, T>;
+
+/// The offsets that consumers can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Bounds {
+    pub(crate) start: i64,
+    /// The high watermark.
+    pub(crate) end: i64,
+}
+
+impl Cluster {
+    pub(crate) async fn bounds(&self, topic: &TopicImage, partitions: &[i32]) -> ByPartition<Bounds> {
+        let list = |timestamp| self.list(topic, partitions, timestamp, IsolationLevel::ReadUncommitted);
+        let (starts, ends) = tokio::join!(list(EARLIEST_TIMESTAMP), list(LATEST_TIMESTAMP));
+        let bounds = |(partition, start): (i32, i64)| {
+            Some((
+                partition,
+                Bounds {
+                    start,
+                    end: start.max(*ends.get(&partition)?),
+                },
+            ))
+        };
+        starts.into_iter().filter_map(bounds).collect()
+    }
+
+    /// Of the first records from `timestamp` on, in milliseconds since 1970; nothing in a partition without one.
+    pub(crate) async fn offsets_at(
+        &self,
+        topic: &TopicImage,
+        partitions: &[i32],
+        timestamp: i64,
+    ) -> ByPartition<Option<i64>> {
+        let listed = self
+            .list(topic, partitions, timestamp.max(0), IsolationLevel::ReadUncommitted)
+            .await;
+        listed
+            .into_iter()
+            .map(|(partition, offset)| (partition, (offset >= 0).then_some(offset)))
+            .collect()
+    }
+
+    /// The last stable offsets: below them no transaction is open.
+    pub(super) async fn stable_ends(&self, topic: &TopicImage, partitions: &[i32]) -> ByPartition<i64> {
+        self.list(topic, partitions, LATEST_TIMESTAMP, IsolationLevel::ReadCommitted)
+            .await
+    }
+
+    async fn list(
+        &self,
+        topic: &TopicImage,
+        partitions: &[i32],
+        timestamp: i64,
+        isolation: IsolationLevel,
+    ) -> ByPartition<i64> {
+        let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+        for partition in partitions.iter().copied().map(PartitionId) {
+            if let Some(led) = topic.partition(partition).filter(|led| led.has_leader()) {
+                let topic = topic.name.clone();
+                by_leader
+                    .entry(led.leader.0)
+                    .or_default()
+                    .push(TopicPartition { topic, partition });
+            }
+        }
+        let mut asking = Vec::new();
+        for (leader, partitions) in by_leader {
+            asking.push(async move {
+                let partitions: BTreeSet<&TopicPartition> = partitions.iter().collect();
+                list_at_leader(&self.brokers, leader, &partitions, timestamp, isolation).await
+            });
+        }
+        let listed = join_all(asking).await.into_iter().flatten().flatten();
+        listed
+            .filter_map(|(name, offset)| Some((name.partition.0, offset.ok()?)))
+            .collect()
+    }
+
+    /// Has a group without members read on from these offsets.
+    pub(crate) async fn set_offsets(
+        &self,
+        group: &Group,
+        topic: &str,
+        offsets: &ByPartition<i64>,
+    ) -> Result<(), Failure> {
+        if group.kind == "share" {
+            return self.set_share_offsets(group, topic, offsets).await;
+        }
+        let partitions = offsets.iter().map(|(partition, offset)| OffsetCommitRequestPartition {
+            partition_index: *partition,
+            committed_offset: *offset,
+            ..Default::default()
+        });
+        let topic = OffsetCommitRequestTopic {
+            name: topic.to_owned(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        };
+        let request = OffsetCommitRequest {
+            group_id: group.id.clone(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self
+            .brokers
+            .ask(group.coordinator.0, &request, LAST_COMMIT_BY_NAME)
+            .await?;
+        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        results.try_for_each(|result| Failure::check(result.error_code, None))
+    }
+
+    async fn set_share_offsets(&self, group: &Group, topic: &str, offsets: &ByPartition<i64>) -> Result<(), Failure> {
+        let partitions = offsets
+            .iter()
+            .map(|(partition, offset)| AlterShareGroupOffsetsRequestPartition {
+                partition_index: *partition,
+                start_offset: *offset,
+                ..Default::default()
+            });
+        let topic = AlterShareGroupOffsetsRequestTopic {
+            topic_name: topic.to_owned(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        };
+        let request = AlterShareGroupOffsetsRequest {
+            group_id: group.id.clone(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self.brokers.send(group.coordinator, &request).await?;
+        Failure::check(response.error_code, response.error_message.as_deref())?;
+        let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
+        results.try_for_each(|result| Failure::check(result.error_code, result.error_message.as_deref()))
+    }
+}
+
+pub(crate) fn all_partitions(topic: &TopicImage) -> Vec<i32> {
+    topic.partitions.keys().map(|partition| partition.0).collect()
+}
+
+/// OffsetCommit names topics up to this version.
+const LAST_COMMIT_BY_NAME: i16 = 9;

@@ -1,0 +1,68 @@
+//! The controllers and who follows them, as their leader tells it (DescribeQuorum).
+
+use klamm_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
+use klamm_protocol::messages::describe_quorum_response::ReplicaState;
+
+use super::Cluster;
+use crate::failure::Failure;
+
+pub(crate) struct Quorum {
+    pub(crate) leader: i32,
+    pub(crate) epoch: i32,
+    pub(crate) voters: Vec<Replica>,
+    /// Brokers, and controllers that do not vote.
+    pub(crate) observers: Vec<Replica>,
+}
+
+/// A copy of the metadata log.
+pub(crate) struct Replica {
+    pub(crate) id: i32,
+    /// Records that the leader has and this copy has not; nothing if it has never fetched from this leader.
+    pub(crate) lag: Option<i64>,
+    /// Milliseconds since it has fetched, by the leader's clock.
+    pub(crate) silent_ms: Option<i64>,
+}
+
+pub(super) async fn look(cluster: Cluster) -> Result<Quorum, Failure> {
+    let topic = TopicData {
+        topic_name: METADATA_TOPIC.to_owned(),
+        partitions: vec![PartitionData::default()],
+        ..Default::default()
+    };
+    let request = DescribeQuorumRequest {
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let leaderless = || {
+        Failure::unavailable(
+            "No active controller answers. Without a majority of the controllers nothing can be changed, and no partition gets a new leader.",
+        )
+    };
+    let response = cluster.ask_any(&request).await.map_err(|_| leaderless())?;
+    Failure::check(response.error_code, response.error_message.as_deref())?;
+    let told = response.topics.first().and_then(|topic| topic.partitions.first());
+    let told = told.ok_or_else(leaderless)?;
+    Failure::check(told.error_code, told.error_message.as_deref())?;
+    let leader = told
+        .current_voters
+        .iter()
+        .find(|voter| voter.replica_id == told.leader_id);
+    let (end, now) = leader.map_or((told.high_watermark, cluster.now()), |leader| {
+        (leader.log_end_offset, leader.last_fetch_timestamp)
+    });
+    let replica = |state: &ReplicaState| Replica {
+        id: state.replica_id,
+        lag: (state.log_end_offset >= 0).then(|| (end - state.log_end_offset).max(0)),
+        silent_ms: (state.last_fetch_timestamp >= 0).then(|| (now - state.last_fetch_timestamp).max(0)),
+    };
+    let mut voters: Vec<Replica> = told.current_voters.iter().map(replica).collect();
+    voters.sort_by_key(|voter| voter.id);
+    Ok(Quorum {
+        leader: told.leader_id,
+        epoch: told.leader_epoch,
+        voters,
+        observers: told.observers.iter().map(replica).collect(),
+    })
+}
+
+const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -1,0 +1,85 @@
+//! What all brokers tell of their [`Activity`], added up: the traffic of the cluster and of topics, and who asked for changes.
+
+use std::collections::BTreeMap;
+
+use klamm_server::{Activity, AskedChange, Rates};
+use klamm_types::NodeId;
+
+use super::Cluster;
+
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    /// Of the last hour, by the end of each period in milliseconds since 1970.
+    pub(crate) history: BTreeMap<i64, Rates>,
+    topics: BTreeMap<String, Rates>,
+    pub(crate) changes: Vec<AskedChange>,
+    /// Brokers that tell nothing: those of Apache Kafka, those without a console, those that do not answer.
+    pub(crate) uncounted: Vec<NodeId>,
+}
+
+impl Traffic {
+    pub(crate) fn of_topic(&self, topic: &str) -> Rates {
+        self.topics.get(topic).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn latest(&self) -> Option<Rates> {
+        self.history.values().next_back().copied()
+    }
+
+    fn sum(told: Vec<(NodeId, Option<Activity>)>) -> Self {
+        // A period that has just ended is not in every answer yet, and would look like a fall.
+        let lasts = told
+            .iter()
+            .filter_map(|(_, activity)| Some(activity.as_ref()?.traffic.back()?.0));
+        let complete = lasts.min().unwrap_or(i64::MAX);
+        let mut sum = Self::default();
+        for (broker, activity) in told {
+            let Some(activity) = activity else {
+                sum.uncounted.push(broker);
+                continue;
+            };
+            for (end, rates) in activity.traffic.into_iter().filter(|(end, _)| *end <= complete) {
+                *sum.history.entry(end).or_default() += rates;
+            }
+            for (topic, rates) in activity.topics {
+                *sum.topics.entry(topic).or_default() += rates;
+            }
+            sum.changes.extend(activity.changes);
+        }
+        sum
+    }
+}
+
+pub(super) async fn look(cluster: Cluster) -> Traffic {
+    let request = Activity::request();
+    let told = cluster.ask_all(&request, |broker, response| {
+        (broker, response.ok().and_then(|told| Activity::of_response(&told)))
+    });
+    Traffic::sum(told.await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_periods_that_all_brokers_have_ended_are_added_up() {
+        let rates = |records_in| Rates {
+            records_in,
+            ..Rates::default()
+        };
+        let activity = |periods: &[(i64, f32)]| Activity {
+            traffic: periods.iter().map(|(end, records)| (*end, rates(*records))).collect(),
+            topics: [("t".to_owned(), rates(1.5))].into(),
+            changes: Vec::new(),
+        };
+        let sum = Traffic::sum(vec![
+            (NodeId(1), Some(activity(&[(10, 1.0), (20, 2.0), (30, 3.0)]))),
+            (NodeId(2), Some(activity(&[(20, 5.0)]))),
+            (NodeId(3), None),
+            (NodeId(4), Some(activity(&[]))),
+        ]);
+        assert_eq!(sum.history, [(10, rates(1.0)), (20, rates(7.0))].into());
+        assert_eq!((sum.of_topic("t"), sum.uncounted), (rates(4.5), vec![NodeId(3)]));
+    }
+}

@@ -1,0 +1,176 @@
+//! Partitions that lack a leader or replicas in sync, and why: all from the metadata.
+
+use klamm_config::keys;
+use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration, TopicImage};
+use klamm_types::{NodeId, PartitionId};
+
+/// The worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Trouble {
+    /// It can neither be read nor written.
+    Offline,
+    /// Producers with acks=all are refused, and consumers see nothing new.
+    UnderMinimum,
+    UnderReplicated,
+}
+
+pub(crate) struct Troubled<'a> {
+    pub(crate) trouble: Trouble,
+    pub(crate) topic: &'a TopicImage,
+    pub(crate) partition: PartitionId,
+    pub(crate) registration: &'a PartitionRegistration,
+    /// `min.insync.replicas`, or the number of replicas if that is less.
+    pub(crate) minimum: usize,
+}
+
+/// Those of one topic, in their order; `default_minimum` is the broker's `min.insync.replicas`.
+pub(crate) fn of_topic<'a>(
+    image: &'a MetadataImage,
+    topic: &'a TopicImage,
+    default_minimum: i32,
+) -> impl Iterator<Item = Troubled<'a>> {
+    let mut configured = None;
+    topic.partitions.iter().filter_map(move |(partition, registration)| {
+        let (in_sync, replicas) = (registration.isr.len(), registration.replicas.len());
+        if registration.has_leader() && in_sync >= replicas {
+            return None;
+        }
+        let configured = *configured.get_or_insert_with(|| {
+            let set = image.configs.get(
+                &ConfigResource::topic(&topic.name),
+                keys::topic::MIN_INSYNC_REPLICAS.name(),
+            );
+            set.and_then(|text| text.trim().parse().ok()).unwrap_or(default_minimum)
+        });
+        let minimum = usize::try_from(configured).unwrap_or(1).min(replicas);
+        let trouble = match registration.has_leader() {
+            false => Trouble::Offline,
+            true if in_sync < minimum => Trouble::UnderMinimum,
+            true => Trouble::UnderReplicated,
+        };
+        let partition = *partition;
+        Some(Troubled {
+            trouble,
+            topic,
+            partition,
+            registration,
+            minimum,
+        })
+    })
+}
+
+impl Troubled<'_> {
+    /// A sentence for each replica that is missing.
+    pub(crate) fn reasons(&self, image: &MetadataImage) -> Vec<String> {
+        let registration = self.registration;
+        let replicas = registration.replicas.iter();
+        let missing = replicas.filter(|replica| !registration.has_leader() || !registration.isr.contains(replica));
+        missing
+            .map(|replica| format!("Broker {replica} {}.", why_missing(image, registration, *replica)))
+            .collect()
+    }
+}
+
+fn why_missing(image: &MetadataImage, registration: &PartitionRegistration, replica: NodeId) -> &'static str {
+    let Some(broker) = image.cluster.broker(replica) else {
+        return "is not registered";
+    };
+    if broker.is_fenced {
+        "is fenced: it is down, starting, or cut off from the controller"
+    } else if broker.in_controlled_shutdown {
+        "is shutting down"
+    } else if registration
+        .directory(replica)
+        .is_some_and(|directory| !broker.has_online_directory(directory))
+    {
+        "has lost the log directory with this replica"
+    } else if !registration.has_leader() {
+        "is running, but may lack committed records, so only an unclean election makes it the leader"
+    } else if registration.adding_replicas.contains(&replica) {
+        "is still copying it for a reassignment"
+    } else {
+        "is running, but has not caught up with the leader"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_metadata::MetadataDelta;
+    use klamm_protocol::MetadataRecord;
+    use klamm_protocol::messages::{ConfigRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
+    use klamm_types::Uuid;
+
+    use super::*;
+
+    /// Broker 3 is fenced, and broker 4 unknown.
+    fn check(replicas: &[i32], isr: &[i32], minimum: &str, expected: Option<(Trouble, &[&str])>) {
+        let topic_id = Uuid::from_random_bytes([7; 16]).unwrap();
+        let broker = |broker_id| RegisterBrokerRecord {
+            broker_id,
+            fenced: broker_id == 3,
+            ..Default::default()
+        };
+        let mut records: Vec<MetadataRecord> = (1..=3).map(broker).map(MetadataRecord::RegisterBroker).collect();
+        records.extend([
+            MetadataRecord::Topic(TopicRecord {
+                name: "t".to_owned(),
+                topic_id,
+                ..Default::default()
+            }),
+            MetadataRecord::Partition(PartitionRecord {
+                partition_id: 0,
+                topic_id,
+                replicas: replicas.to_vec(),
+                isr: isr.to_vec(),
+                leader: isr.first().copied().unwrap_or(-1),
+                ..Default::default()
+            }),
+            MetadataRecord::Config(ConfigRecord {
+                resource_type: 2,
+                resource_name: "t".to_owned(),
+                name: "min.insync.replicas".to_owned(),
+                value: Some(minimum.to_owned()),
+                ..Default::default()
+            }),
+        ]);
+        let mut delta = MetadataDelta::new(MetadataImage::default());
+        records.iter().for_each(|record| delta.replay(record).unwrap());
+        let image = delta.image();
+        let found = of_topic(image, image.topics.named("t").unwrap(), 1).next();
+        assert_eq!(
+            found.as_ref().map(|found| found.trouble),
+            expected.map(|(trouble, _)| trouble)
+        );
+        if let (Some(found), Some((_, parts))) = (found, expected) {
+            let reasons = found.reasons(image);
+            let fit = reasons.len() == parts.len() && reasons.iter().zip(parts).all(|(one, part)| one.contains(part));
+            assert!(fit, "{reasons:?}");
+        }
+    }
+
+    #[test]
+    fn each_missing_replica_has_its_reason() {
+        check(&[1, 2], &[1, 2], "3", None);
+        check(
+            &[1, 2, 3],
+            &[1, 2],
+            "2",
+            Some((Trouble::UnderReplicated, &["3 is fenced"])),
+        );
+        check(
+            &[1, 2, 4],
+            &[1],
+            "2",
+            Some((
+                Trouble::UnderMinimum,
+                &["2 is running, but has not", "4 is not registered"],
+            )),
+        );
+        check(
+            &[3, 2],
+            &[],
+            "1",
+            Some((Trouble::Offline, &["3 is fenced", "only an unclean election"])),
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! The console of one broker: what it is made of, and which page answers at which path.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::DefaultBodyLimit;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn_with_state;
+use axum::routing::{MethodRouter, get, post};
+use klamm_client::ClientSecurity;
+use klamm_driver::MetadataCache;
+use klamm_io::{Io, NetworkThreads};
+use klamm_server::{Audit, DynamicConfigs, HttpListener, Monitoring};
+use tower_service::Service;
+
+use crate::cluster::{ChangeLog, Cluster, Surveys};
+use crate::guard::{self, Peer};
+use crate::pages::{
+    changes, configs, group, groups, login, message, messages, offsets, overview, produce, topic, topic_forms, topics,
+};
+use crate::sessions::Sessions;
+
+/// What all pages have at hand.
+pub struct Console {
+    pub(crate) cluster: Cluster,
+    pub(crate) surveys: Surveys,
+    pub(crate) changes: Arc<ChangeLog>,
+    pub(crate) sessions: Sessions,
+    pub(crate) monitoring: Monitoring,
+}
+
+/// What a console is made of.
+pub struct ConsoleParts {
+    pub io: Io,
+    pub cluster_id: String,
+    pub metadata: MetadataCache,
+    pub configs: Arc<DynamicConfigs>,
+    /// For the listener between brokers.
+    pub security: ClientSecurity,
+    pub changes: Arc<ChangeLog>,
+    pub monitoring: Monitoring,
+    pub audit: Audit,
+}
+
+impl Console {
+    /// Answers at `listeners` from now on, on the first of `threads`.
+    pub fn open(parts: ConsoleParts, listeners: Vec<HttpListener>, threads: &Arc<NetworkThreads>) {
+        let cluster = Cluster::new(&parts);
+        let console = Arc::new(Self {
+            surveys: Surveys::start(&cluster, threads),
+            sessions: Sessions::new(&parts),
+            changes: parts.changes,
+            monitoring: parts.monitoring,
+            cluster,
+        });
+        let router = routes().layer(from_fn_with_state(console.clone(), guard::guard));
+        let router = router.with_state(console);
+        for listener in listeners {
+            let (router, has_tls) = (router.clone(), listener.has_tls());
+            tracing::info!("The console is at {}", listener.url());
+            listener.open(threads.clone(), move |request, address| {
+                let (mut router, mut request) = (router.clone(), request.map(Body::new));
+                request.extensions_mut().insert(Peer { address, has_tls });
+                async move {
+                    let Ok(response) = router.call(request).await;
+                    response
+                }
+            });
+        }
+    }
+}
+
+/// GET changes nothing. A group is named in the query, since its id may be any text, `..` too.
+fn routes() -> Router<Arc<Console>> {
+    let log_in = post(login::submit).layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX));
+    Router::new()
+        .route("/", get(overview::page))
+        .route("/brokers/{id}", get(configs::of_broker))
+        .route("/topics", get(topics::page))
+        .route("/new-topic", get(topic_forms::ask_create).post(topic_forms::create))
+        .route("/topics/{name}", get(topic::page))
+        .route("/topics/{name}/messages", get(messages::page))
+        .route("/topics/{name}/messages/{partition}/{offset}", get(message::page))
+        .route(
+            "/topics/{name}/messages/{partition}/{offset}/value",
+            get(message::value),
+        )
+        .route("/topics/{name}/produce", get(produce::ask).post(produce::submit))
+        .route("/topics/{name}/configs", get(configs::of_topic).post(configs::alter))
+        .route(
+            "/topics/{name}/extend",
+            get(topic_forms::ask_extend).post(topic_forms::extend),
+        )
+        .route(
+            "/topics/{name}/delete",
+            get(topic_forms::ask_delete).post(topic_forms::delete),
+        )
+        .route("/groups", get(groups::page))
+        .route("/group", get(group::page))
+        .route("/group/offsets", get(offsets::ask).post(offsets::preview))
+        .route("/group/offsets/set", post(offsets::set))
+        .route("/changes", get(changes::page))
+        .route("/login", get(login::ask).merge(log_in))
+        .route("/logout", post(login::leave))
+        .route(
+            "/assets/console.css",
+            asset("text/css", include_str!("../assets/console.css")),
+        )
+        .route(
+            "/assets/console.js",
+            asset("text/javascript", include_str!("../assets/console.js")),
+        )
+        .route(
+            "/assets/icon.svg",
+            asset("image/svg+xml", include_str!("../assets/icon.svg")),
+        )
+        .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+}
+
+fn asset(kind: &'static str, text: &'static str) -> MethodRouter<Arc<Console>> {
+    get(move || async move { ([(CONTENT_TYPE, kind)], text) })
+}
+
+/// A record of a megabyte, each byte of which is escaped.
+const FORM_BYTES_MAX: usize = 3 << 20;
+const LOGIN_BYTES_MAX: usize = 16 << 10;

@@ -1,0 +1,88 @@
+//! Why a page cannot be shown, or a form was not taken: one or two sentences for a person, and a status.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use klamm_client::ClientError;
+use klamm_types::ErrorCode;
+use maud::{Markup, Render, html};
+
+use crate::pages::{Page, Section};
+use crate::show::Name;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) status: StatusCode,
+    pub(crate) reason: String,
+}
+
+impl Failure {
+    pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Self { status, reason }
+    }
+
+    /// Of what was typed.
+    pub(crate) fn invalid(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, reason)
+    }
+
+    pub(crate) fn missing(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, reason)
+    }
+
+    /// Of the cluster, which may do better in a moment.
+    pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+    }
+
+    /// Nothing if a broker's `code` is 0.
+    pub(crate) fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
+        Ok(ClientError::check(code, message)?)
+    }
+}
+
+impl From<ErrorCode> for Failure {
+    fn from(code: ErrorCode) -> Self {
+        ClientError::Code { code, message: None }.into()
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let ClientError::Code { code, message } = error else {
+            return Self::unavailable(format!("A broker does not answer: {error}."));
+        };
+        let said = message.filter(|message| !message.is_empty());
+        let said = said.as_deref().unwrap_or(code.sentence());
+        match code {
+            _ if code.is_retriable() => Self::unavailable(format!("{said} ({code})")),
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            | ErrorCode::GROUP_AUTHORIZATION_FAILED
+            | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Self::new(
+                StatusCode::FORBIDDEN,
+                format!("{said} The console has the rights of its broker; klamm acls explain tells which are missing."),
+            ),
+            _ => Self::invalid(format!("{said} ({code})")),
+        }
+    }
+}
+
+/// As a notice above a form or in place of a table.
+impl Render for Failure {
+    fn render(&self) -> Markup {
+        html! { p.notice.bad role="alert" { (Name(&self.reason, 1000)) } }
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let title = match self.status {
+            StatusCode::NOT_FOUND => "Not found",
+            StatusCode::FORBIDDEN => "Not allowed",
+            StatusCode::SERVICE_UNAVAILABLE => "Not available at the moment",
+            _ => "This cannot be done",
+        };
+        let page = Page::new(Section::None, title, html! { h1 { (title) } (self) });
+        page.failed(Some(&self)).into_response()
+    }
+}

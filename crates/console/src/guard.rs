@@ -1,0 +1,175 @@
+//! What every request passes before its page, and every response after it.
+//!
+//! A browser carries out requests for any site that its user visits. So a change is taken only from the console's own pages, no
+//! other site may embed or frame one, and without a login the console answers only to the names of the loopback: any other may be
+//! a stranger's, pointed at 127.0.0.1 (DNS rebinding).
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Extension, Request, State};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Redirect, Response};
+use klamm_config::is_loopback;
+use klamm_io::SocketAddr;
+
+use crate::console::Console;
+use crate::failure::Failure;
+use crate::pages::Page;
+use crate::show::url;
+
+/// The other end of the connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Peer {
+    pub(crate) address: SocketAddr,
+    pub(crate) has_tls: bool,
+}
+
+/// The user who has logged in; nothing on a console without a login.
+#[derive(Clone, Debug)]
+pub(crate) struct Visitor(pub(crate) Option<String>);
+
+pub(crate) type Visiting = Extension<Visitor>;
+
+pub(crate) async fn guard(State(console): State<Arc<Console>>, mut request: Request, next: Next) -> Response {
+    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let has_login = console.sessions.are_needed();
+    let visitor = Visitor(console.sessions.user_of(request.headers()));
+    let is_open = !has_login || visitor.0.is_some() || path == "/login" || path.starts_with("/assets/");
+    // A probe has neither a login nor a name that this node knows.
+    let is_probe = path.starts_with("/health/");
+    let response = match refusal(&method, request.headers(), has_login).filter(|_| !is_probe) {
+        Some(reason) => Failure::new(StatusCode::FORBIDDEN, reason).into_response(),
+        None if is_probe || is_open && path == "/metrics" => {
+            console.monitoring.answer(&method, &path).await.into_response()
+        }
+        None if is_open => {
+            request.extensions_mut().insert(visitor.clone());
+            explained(next.run(request).await)
+        }
+        None => {
+            let wanted = request.uri().path_and_query().filter(|_| method == Method::GET);
+            Redirect::to(&url("/login", &[("next", wanted.map_or("", |wanted| wanted.as_str()))])).into_response()
+        }
+    };
+    finish(response, &visitor)
+}
+
+/// Why a request is not the console's to answer.
+fn refusal(method: &Method, headers: &HeaderMap, has_login: bool) -> Option<&'static str> {
+    let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
+    let host = header(HOST.as_str());
+    if !has_login && host.is_some_and(|host| !is_loopback(without_port(host))) {
+        return Some(
+            "Without a login the console answers only to localhost and 127.0.0.1. To use another name, name its users in \
+             klamm.console.users.",
+        );
+    }
+    let is_foreign = match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
+        // Another port of the same host is `same-site`, and another program.
+        (Some(site), _) => !["same-origin", "none"].contains(&site),
+        (None, Some(origin)) => origin.split_once("://").is_none_or(|(_, named)| Some(named) != host),
+        // No browser.
+        (None, None) => false,
+    };
+    let is_link = matches!(*method, Method::GET | Method::HEAD)
+        && header("sec-fetch-dest").is_none_or(|destination| destination == "document");
+    (is_foreign && !is_link).then_some("This request comes from another site. Nothing was changed.")
+}
+
+fn without_port(host: &str) -> &str {
+    match host.strip_prefix('[') {
+        Some(bracketed) => bracketed.split(']').next().unwrap_or_default(),
+        None => host.split(':').next().unwrap_or_default(),
+    }
+}
+
+/// Gives a page to what the router has refused by itself.
+fn explained(response: Response) -> Response {
+    let status = response.status();
+    if !status.is_client_error() || response.extensions().get::<Page>().is_some() {
+        return response;
+    }
+    let reason = match status {
+        StatusCode::NOT_FOUND => "There is no such page.",
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            "This is more than a form may hold. klamm console-producer takes longer records."
+        }
+        _ => "This address or form is not one of the console's. Go back, and load the page again.",
+    };
+    Failure::new(status, reason).into_response()
+}
+
+/// Puts a page into its frame, and tells the browser to run nothing but the console's own script.
+fn finish(mut response: Response, visitor: &Visitor) -> Response {
+    if let Some(page) = response.extensions_mut().remove::<Page>() {
+        *response.body_mut() = Body::from(page.framed(visitor).into_string());
+        let headers = response.headers_mut();
+        headers.remove(CONTENT_LENGTH);
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+    }
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
+         base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(method: Method, lines: &[&'static str], has_login: bool, is_refused: bool) {
+        let mut headers = HeaderMap::new();
+        for (name, value) in lines.iter().filter_map(|line| line.split_once(": ")) {
+            headers.insert(name, HeaderValue::from_static(value));
+        }
+        let refused = refusal(&method, &headers, has_login);
+        assert_eq!(refused.is_some(), is_refused, "{method} {lines:?}");
+    }
+
+    #[test]
+    fn other_sites_may_link_and_do_nothing_else() {
+        const HOST: &str = "host: localhost:9080";
+        const CROSS: &str = "sec-fetch-site: cross-site";
+        check(Method::POST, &[HOST], false, false);
+        check(Method::POST, &[HOST, "sec-fetch-site: same-origin"], false, false);
+        check(Method::POST, &[HOST, "origin: http://localhost:9080"], false, false);
+        check(Method::POST, &[HOST, CROSS, "sec-fetch-dest: document"], true, true);
+        check(Method::POST, &[HOST, "sec-fetch-site: same-site"], false, true);
+        check(Method::POST, &[HOST, "origin: http://localhost:3000"], false, true);
+        check(Method::POST, &[HOST, "origin: null"], true, true);
+        check(Method::POST, &["origin: null"], true, true);
+        check(Method::GET, &[HOST, CROSS, "sec-fetch-dest: document"], false, false);
+        check(Method::GET, &[HOST, CROSS, "sec-fetch-dest: image"], false, true);
+        check(Method::GET, &[HOST, CROSS, "sec-fetch-dest: iframe"], false, true);
+    }
+
+    #[test]
+    fn without_a_login_only_the_loopback_is_a_name() {
+        for host in ["host: localhost", "host: 127.0.0.1:1", "host: [::1]:9080"] {
+            check(Method::GET, &[host], false, false);
+        }
+        for host in [
+            "host: example.com:9080",
+            "host: localhost.example.com",
+            "host: 127.0.0.1.example.com:1",
+        ] {
+            check(Method::GET, &[host], false, true);
+            check(Method::GET, &[host], true, false);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! `/changes`: the last changes of the metadata, with when they were made and who asked for them.
+
+use axum::extract::State;
+use klamm_server::AskedChange;
+use maud::{Markup, html};
+
+use super::{Page, Section, With, overview};
+use crate::cluster::changes::{Change, TOPIC};
+use crate::cluster::is_internal;
+use crate::show::{Name, name, table, time, topic_link};
+
+pub(crate) async fn page(State(console): With) -> Page {
+    let (traffic, published) = (console.surveys.traffic.get().await, console.cluster.published());
+    let changes = console
+        .changes
+        .with_askers(traffic.as_ref().map_or(&[], |traffic| &traffic.changes));
+    let rows = html! {
+        @for (change, asked) in &changes {
+            tr {
+                td { (time(change.at)) }
+                td.name {
+                    span.faint { (change.kind.replace('_', " ")) } " "
+                    @if change.kind == TOPIC && published.image.topics.named(&change.name).is_some() { (topic_link(&change.name)) }
+                    @else if !change.name.is_empty() { (name(&change.name)) }
+                    @else if change.kind == "broker" { "defaults" }
+                }
+                td.prose { (Name(&change.sentence, 1000)) }
+                td.prose { (who(change, *asked)) }
+            }
+        }
+    };
+    let body = html! {
+        h1 { "Changes" }
+        p.faint { "The last changes of the metadata since this broker started, at " (time(console.changes.since)) " UTC. Audit events keep them for longer." }
+        div #changes data-live {
+            @if changes.is_empty() {
+                p.notice { "Nothing has changed yet." }
+            } @else {
+                (table("Changes", html! { th { "When (UTC)" } th { "What" } th { "Change" } th { "Who" } }, rows))
+            }
+            @if let Some(traffic) = &traffic { (overview::uncounted(traffic)) }
+        }
+    };
+    Page::new(Section::Changes, "Changes", body).live()
+}
+
+/// A client may call itself anything, so the principal is always shown.
+fn who(change: &Change, asked: Option<&AskedChange>) -> Markup {
+    html! {
+        @match asked {
+            Some(asked) => {
+                (name(&asked.principal))
+                div.faint { (name(&asked.client_id)) " at " (name(&asked.address)) }
+            },
+            None if change.is_automatic => span.faint { "the controller" },
+            None if is_internal(&change.name) => span.faint { "a broker" },
+            None => span.faint { "not known" },
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! `/topics/NAME/configs` and `/brokers/ID`: each key with its value, where that comes from, its default and its meaning.
+
+use axum::Extension;
+use axum::extract::{Form, Path, Query, State};
+use klamm_config::{ConfigSource, DefaultValue, Scope};
+use klamm_metadata::{ConfigResource, TopicImage};
+use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
+use klamm_types::NodeId;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{Answer, Page, Section, Submitted, With, choice, concluded, confirmation, field, topic, topic_forms};
+use crate::cluster::is_internal;
+use crate::failure::Failure;
+use crate::guard::Visiting;
+use crate::show::{Name, bytes, duration, name, table, topic_url};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Setting {
+    key: String,
+    value: String,
+    /// Given by the button that takes the topic's own value away.
+    unset: Option<String>,
+    done: String,
+}
+
+pub(crate) async fn of_topic(State(console): With, Path(name): Path<String>, Query(wanted): Query<Setting>) -> Answer {
+    let topic = console.cluster.topic(&name)?;
+    let entries = console.cluster.configs(&ConfigResource::topic(&name)).await?;
+    Ok(topic_page(&topic, &entries, &wanted, None))
+}
+
+pub(crate) async fn alter(
+    State(console): With,
+    Extension(visitor): Visiting,
+    Path(name): Path<String>,
+    Form(form): Form<Setting>,
+) -> Submitted {
+    let topic = topic_forms::changeable(&console.cluster, &name)?;
+    let entries = console.cluster.configs(&ConfigResource::topic(&name)).await?;
+    let value = form.unset.is_none().then_some(form.value.trim());
+    let altered = match form.key.is_empty() {
+        true => Err(Failure::invalid("Choose a key.")),
+        false => {
+            console
+                .cluster
+                .on_behalf_of(&visitor)
+                .alter_config(&name, &form.key, value)
+                .await
+        }
+    };
+    let altered = altered.map(|()| topic_url(&name, "/configs?done=altered"));
+    concluded(altered, |failure| topic_page(&topic, &entries, &form, failure))
+}
+
+pub(crate) async fn of_broker(State(console): With, Path(id): Path<i32>) -> Answer {
+    let published = console.cluster.published();
+    let broker = published.image.cluster.broker(NodeId(id));
+    let broker = broker.ok_or_else(|| Failure::missing(format!("There is no broker {id}.")))?;
+    let entries = match broker.is_fenced {
+        true => Err(Failure::unavailable(
+            "It is fenced, and only a broker itself knows its configuration.",
+        )),
+        false => console.cluster.configs(&ConfigResource::broker(broker.id)).await,
+    };
+    let title = format!("Broker {id}");
+    let body = html! {
+        h1 { (title) }
+        p.faint { @for listener in &broker.listeners { (name(&listener.name)) "://" (name(&listener.host)) ":" (listener.port) " " } }
+        h2 { "Configuration" }
+        @match entries { Ok(entries) => (listing(Scope::Broker, &entries)), Err(failure) => (failure) }
+    };
+    Ok(Page::new(Section::Cluster, &title, body))
+}
+
+fn topic_page(topic: &TopicImage, entries: &[Entry], form: &Setting, failure: Option<&Failure>) -> Page {
+    let mut keys: Vec<(&str, &str)> = entries
+        .iter()
+        .map(|entry| (entry.name.as_str(), entry.name.as_str()))
+        .collect();
+    keys.push(("", "Choose one"));
+    keys.sort_unstable();
+    let body = html! {
+        (confirmation(&form.done))
+        @if let Some(failure) = failure { (failure) }
+        @if !is_internal(&topic.name) {
+            form.row method="post" action=(topic_url(&topic.name, "/configs")) {
+                (choice("Key", "key", &form.key, &keys))
+                (field("Value", "value", &form.value, ""))
+                button.first { "Set" }
+                button name="unset" value="" { "Follow the broker" }
+            }
+        }
+        (listing(Scope::Topic, entries))
+    };
+    topic::within(topic, "/configs", body)
+}
+
+/// What is set comes before what has its default.
+fn listing(scope: Scope, entries: &[Entry]) -> Markup {
+    let is_default = |entry: &Entry| entry.config_source == ConfigSource::Default.code();
+    let mut entries: Vec<&Entry> = entries.iter().collect();
+    entries.sort_by_key(|entry| (entry.config_source, &entry.name));
+    let rows = html! {
+        @for entry in entries {
+            @let definition = scope.find(&entry.name);
+            tr.set[!is_default(entry)] {
+                td.name { code { (name(&entry.name)) } }
+                td.name { @if entry.is_sensitive { span.faint { "hidden" } } @else { (value(&entry.name, entry.value.as_deref())) } }
+                td { (source(entry.config_source)) }
+                td.name {
+                    @match definition.map(|definition| definition.default) {
+                        Some(DefaultValue::Text(text)) => (value(&entry.name, Some(text))),
+                        _ => (value(&entry.name, None)),
+                    }
+                }
+                // A broker of Apache Kafka tells its own in HTML.
+                td.prose { (definition.map_or("", |definition| definition.documentation)) }
+            }
+        }
+    };
+    table(
+        "Configuration",
+        html! { th { "Key" } th { "Value" } th { "Source" } th { "Default" } th { "Meaning" } },
+        rows,
+    )
+}
+
+/// Milliseconds and bytes are told in larger units too.
+fn value(key: &str, text: Option<&str>) -> Markup {
+    let amount = text
+        .and_then(|text| text.parse::<i64>().ok())
+        .filter(|amount| *amount >= 1000);
+    let meant = amount.and_then(|amount| match amount {
+        i64::MAX => Some("no limit".to_owned()),
+        _ if key.ends_with(".ms") => Some(duration(amount as f64 / 1000.0)),
+        _ => key.ends_with(".bytes").then(|| bytes(amount as f64)),
+    });
+    html! {
+        @match text { Some("") => span.faint { "empty" }, Some(text) => code { (Name(text, 1000)) }, None => span.faint { "none" } }
+        @if let Some(meant) = meant { div.faint { (meant) } }
+    }
+}
+
+fn source(code: i8) -> &'static str {
+    let words = [
+        (ConfigSource::Topic, "this topic"),
+        (ConfigSource::DynamicBroker, "set for the broker"),
+        (ConfigSource::DynamicDefaultBroker, "set for all brokers"),
+        (ConfigSource::StaticBroker, "the broker's file"),
+        (ConfigSource::Default, "default"),
+    ];
+    words
+        .into_iter()
+        .find(|(source, _)| source.code() == code)
+        .map_or("unknown", |(_, words)| words)
+}

@@ -1,0 +1,174 @@
+//! `/group?id=ID`: one group with its lag over time, its partitions and its members.
+
+use std::collections::BTreeMap;
+
+use axum::extract::{Query, State};
+use klamm_client::{AllUnread, GroupPosition};
+use klamm_types::TopicPartition;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{Answer, Page, Section, With, confirmation, groups};
+use crate::cluster::groups::{Group, Member};
+use crate::cluster::lags::{Lag, TREND_MS};
+use crate::show::{
+    Chart, Paging, Series, count, figure, freshness, known, lag_records, lag_time, list, name, plural, table,
+    topic_link, topic_url, url,
+};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Wanted {
+    id: String,
+    page: String,
+    members: String,
+    done: String,
+}
+
+/// A partition that the group has read, or that a member has.
+#[derive(Default)]
+struct Row<'a> {
+    position: Option<&'a GroupPosition>,
+    /// Several in a share group.
+    owners: Vec<&'a Member>,
+}
+
+pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> Answer {
+    let (group, lags) = tokio::join!(console.cluster.group(&wanted.id), console.surveys.lags.get());
+    let group = group?;
+    let rows = rows_of(&group);
+    let paging = Paging::new(&wanted.page, rows.len());
+    let shown: Vec<GroupPosition> = paging
+        .rows(&rows)
+        .iter()
+        .filter_map(|(_, row)| row.position.cloned())
+        .collect();
+    let (unread, now) = (console.cluster.unread(&shown).await, console.cluster.now());
+    let surveyed = lags.as_ref().and_then(|lags| lags.groups.get(group.id.as_str()));
+    let lag = match paging.is_whole() {
+        true => (!shown.is_empty()).then(|| shown.iter().map(|read| Lag::of(read, &unread, now)).sum()),
+        false => surveyed.and_then(|surveyed| surveyed.lag),
+    };
+    let series = [Series {
+        name: "Lag",
+        points: surveyed.map_or_else(Vec::new, |surveyed| groups::points(&surveyed.trend)),
+    }];
+    let show = |records: f64| plural(records as i64, "record");
+    let body = html! {
+        div.title {
+            h1 { (name(&group.id)) }
+            a.button href=(url("/group/offsets", &[("id", &group.id)])) { "Set offsets" }
+        }
+        (confirmation(&wanted.done))
+        div #group data-live {
+            p.faint { (groups::state(&group.state)) " " (name(&group.kind)) " group, coordinated by broker " (group.coordinator) }
+            dl.figures {
+                (figure("Lag", lag_records(lag)))
+                (figure("Behind by", lag_time(lag)))
+                (figure("Trend", known(surveyed.map(groups::trend))))
+                (figure("Members", count(group.members.len())))
+            }
+            section {
+                @if !series[0].points.is_empty() { (Chart { series: &series, now, span_ms_max: TREND_MS, gap_ms: i64::MAX, show }) }
+                (freshness("Trend", lags.as_ref()))
+            }
+            section {
+                h2 { "Partitions" }
+                (partitions(paging.rows(&rows), &unread, now))
+                (paging.links("/group", &[("id", &group.id)], "page"))
+            }
+            section { h2 { "Members" } (members(&group, &wanted.members)) }
+        }
+    };
+    Ok(Page::new(Section::Groups, &group.id, body).live())
+}
+
+fn rows_of(group: &Group) -> Vec<(&TopicPartition, Row<'_>)> {
+    let mut rows: BTreeMap<&TopicPartition, Row<'_>> = BTreeMap::new();
+    for position in &group.positions {
+        rows.entry(&position.partition).or_default().position = Some(position);
+    }
+    for member in &group.members {
+        member
+            .assignment
+            .iter()
+            .for_each(|partition| rows.entry(partition).or_default().owners.push(member));
+    }
+    rows.into_iter().collect()
+}
+
+fn partitions(rows: &[(&TopicPartition, Row<'_>)], unread: &AllUnread, now: i64) -> Markup {
+    let row = |partition: &TopicPartition, row: &Row<'_>| {
+        let lag = row.position.map(|read| Lag::of(read, unread, now));
+        let end = row
+            .position
+            .and_then(|read| Some(unread.get(&(partition.clone(), read.offset))?.ok()?.end));
+        let next = |read: &GroupPosition| {
+            let query = [
+                ("from", "offset"),
+                ("at", &read.offset.to_string()),
+                ("partition", &partition.partition.to_string()),
+            ];
+            html! { a.wide href=(url(&topic_url(&partition.topic, "/messages"), &query)) { (count(read.offset)) } }
+        };
+        html! {
+            tr {
+                td.name { (topic_link(&partition.topic)) }
+                td.n { (partition.partition) }
+                td.n { (lag_records(lag)) }
+                td.n { (lag_time(lag)) }
+                td.n { (known(row.position.map(next))) }
+                td.n { (known(end.map(count))) }
+                td.name {
+                    @match row.owners.as_slice() { [] => span.faint { "none" }, [one] => (name(&one.client_id)), all => (plural(all.len(), "member")) }
+                }
+            }
+        }
+    };
+    let head = html! {
+        th { "Topic" } th.n { "Partition" } th.n { "Lag" } th.n { "Behind by" } th.n { "Reads next" } th.n { "End" } th { "Client" }
+    };
+    match rows {
+        [] => html! { p.faint { "It has no partition, and has committed no offset." } },
+        _ => table(
+            "Partitions",
+            head,
+            html! { @for (partition, one) in rows { (row(partition, one)) } },
+        ),
+    }
+}
+
+fn members(group: &Group, page: &str) -> Markup {
+    let paging = Paging::new(page, group.members.len());
+    let rows = html! {
+        @for member in paging.rows(&group.members) {
+            tr {
+                td.name { (name(&member.client_id)) }
+                td { (name(member.host.trim_start_matches('/'))) }
+                td.name { (name(&member.id)) @if let Some(instance) = &member.instance_id { div.faint { "instance " (name(instance)) } } }
+                td.prose { (assignment(&member.assignment)) }
+            }
+        }
+    };
+    html! {
+        @if group.members.is_empty() {
+            p.faint { "It has no member now." }
+        } @else {
+            (table("Members", html! { th { "Client" } th { "Host" } th { "Member id" } th { "Assignment" } }, rows))
+            (paging.links("/group", &[("id", &group.id)], "members"))
+        }
+    }
+}
+
+fn assignment(partitions: &[TopicPartition]) -> Markup {
+    let shown = &partitions[..partitions.len().min(ASSIGNED_SHOWN)];
+    html! {
+        @for of_topic in shown.chunk_by(|a, b| a.topic == b.topic) {
+            div { (topic_link(&of_topic[0].topic)) " " (list(of_topic.iter().map(|one| one.partition))) }
+        }
+        @if partitions.is_empty() { span.faint { "nothing" } }
+        @if shown.len() < partitions.len() { div.faint { "and " (count(partitions.len() - shown.len())) " more" } }
+    }
+}
+
+const ASSIGNED_SHOWN: usize = 40;

@@ -1,0 +1,105 @@
+//! `/groups`: all groups of all types, with their lag in records and in time, and where it is going.
+
+use std::cmp::Reverse;
+
+use axum::extract::{Query, State};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{Page, Section, With, field, sortable};
+use crate::cluster::lags::{GroupLag, Lags, Trend};
+use crate::show::{
+    Paging, duration, freshness, group_link, known, lag_records, lag_time, name, rate, sparkline, table, url,
+};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Wanted {
+    q: String,
+    sort: String,
+    page: String,
+}
+
+pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> Page {
+    let lags = console.surveys.lags.get().await;
+    let body = html! {
+        h1 { "Groups" }
+        form.row role="search" { (field("Name contains", "q", &wanted.q, "")) button { "Search" } }
+        div #groups data-live { @if let Some(lags) = &lags { (listing(lags, &wanted)) } (freshness("Lag", lags.as_ref())) }
+    };
+    Page::new(Section::Groups, "Groups", body).live()
+}
+
+fn listing(lags: &Lags, wanted: &Wanted) -> Markup {
+    let part = wanted.q.trim().to_lowercase();
+    let mut groups: Vec<_> = lags
+        .groups
+        .iter()
+        .filter(|(id, _)| id.to_lowercase().contains(&part))
+        .collect();
+    match wanted.sort.as_str() {
+        "records" => groups.sort_by_key(|(_, group)| Reverse(group.lag.map(|lag| lag.records))),
+        "time" => groups.sort_by_key(|(_, group)| Reverse(group.lag.map(|lag| lag.order()))),
+        _ => {}
+    }
+    let paging = Paging::new(&wanted.page, groups.len());
+    let by = |label, key: &str| {
+        sortable(
+            label,
+            !key.is_empty(),
+            wanted.sort == key,
+            &url("/groups", &[("q", &wanted.q), ("sort", key)]),
+        )
+    };
+    let head = html! { (by("Group", "")) th { "Type" } th { "State" } (by("Lag", "records")) (by("Behind by", "time")) th { "Trend" } };
+    let rows = html! {
+        @for (id, group) in paging.rows(&groups) {
+            tr {
+                td.name { (group_link(id)) }
+                td { (name(&group.kind)) }
+                td { (state(&group.state)) }
+                td.n { (lag_records(group.lag)) }
+                td.n { (lag_time(group.lag)) }
+                td { (sparkline(&points(&group.trend))) " " (trend(group)) }
+            }
+        }
+    };
+    html! {
+        @for (broker, failure) in &lags.failures { p.notice.warn { "The groups of broker " (broker) " are missing here. " (failure.reason) } }
+        @if groups.is_empty() {
+            p.notice { @if part.is_empty() { "There is no group yet." } @else { "No group has such a name." } }
+        } @else {
+            (table("Groups", head, rows))
+            (paging.links("/groups", &[("q", &wanted.q), ("sort", &wanted.sort)], "page"))
+            p.faint { "Lag is the records that a group has not read. It is behind by the age of the first of them." }
+        }
+    }
+}
+
+pub(super) fn state(state: &str) -> Markup {
+    let is_changing = !["Stable", "Empty", "Dead"].contains(&state);
+    html! { span.tag.good[state == "Stable"].warn[is_changing] { (name(state)) } }
+}
+
+pub(super) fn points(trend: &Trend) -> Vec<(i64, f64)> {
+    trend.0.iter().map(|(at, records)| (*at, *records as f64)).collect()
+}
+
+pub(super) fn trend(group: &GroupLag) -> Markup {
+    let words = group
+        .lag
+        .filter(|lag| !lag.is_partial)
+        .and_then(|lag| match group.trend.slope() {
+            _ if lag.records == 0 => Some("caught up".to_owned()),
+            Some(slope) if slope >= STEADY => Some(format!("growing by {}/s", rate(slope))),
+            Some(slope) if slope <= -STEADY => Some(format!(
+                "falling, done in {}",
+                duration((lag.records as f64 / -slope).round())
+            )),
+            slope => slope.map(|_| "steady".to_owned()),
+        });
+    known(words)
+}
+
+/// Records a second.
+const STEADY: f64 = 0.05;

@@ -1,0 +1,97 @@
+//! `/login` and `/logout`.
+
+use axum::Extension;
+use axum::extract::{Form, Query, State};
+use axum::http::HeaderMap;
+use axum::http::header::SET_COOKIE;
+use axum::response::{IntoResponse, Redirect, Response};
+use maud::html;
+use serde::Deserialize;
+
+use super::{Page, Section, With};
+use crate::failure::Failure;
+use crate::guard::Peer;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Login {
+    user: String,
+    password: String,
+    /// The page that was asked for.
+    next: String,
+}
+
+pub(crate) async fn ask(State(console): With, Query(login): Query<Login>) -> Response {
+    match console.sessions.are_needed() {
+        true => form(&login, None).into_response(),
+        false => Redirect::to("/").into_response(),
+    }
+}
+
+pub(crate) async fn submit(
+    State(console): With,
+    Extension(peer): Extension<Peer>,
+    Form(mut login): Form<Login>,
+) -> Response {
+    match console
+        .sessions
+        .log_in(peer, &login.user, std::mem::take(&mut login.password))
+        .await
+    {
+        Ok(cookie) => ([(SET_COOKIE, cookie)], Redirect::to(own_page(&login.next))).into_response(),
+        Err(failure) => form(&login, Some(&failure)).into_response(),
+    }
+}
+
+pub(crate) async fn leave(State(console): With, headers: HeaderMap) -> Response {
+    (
+        [(SET_COOKIE, console.sessions.log_out(&headers))],
+        Redirect::to("/login"),
+    )
+        .into_response()
+}
+
+/// A link to the login is not to lead on to another site.
+fn own_page(next: &str) -> &str {
+    let is_plain = next.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if is_plain && next.starts_with('/') && !next.starts_with("//") {
+        next
+    } else {
+        "/"
+    }
+}
+
+fn form(login: &Login, failure: Option<&Failure>) -> Page {
+    let body = html! {
+        h1 { "Log in" }
+        @if let Some(failure) = failure { (failure) }
+        form.column method="post" action="/login" {
+            input type="hidden" name="next" value=(own_page(&login.next));
+            label { span { "User" } input name="user" value=(login.user) autocomplete="username" autocapitalize="off" required; }
+            label { span { "Password" } input name="password" type="password" autocomplete="current-password" required; }
+            button.first { "Log in" }
+        }
+        p.faint { "For the users of klamm.console.users, with their SCRAM passwords." }
+    };
+    Page::new(Section::None, "Log in", body).failed(failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_leads_to_no_other_site() {
+        assert_eq!(own_page("/group?id=a%2Fb"), "/group?id=a%2Fb");
+        for foreign in [
+            "",
+            "https://example.com",
+            "//example.com",
+            "/\\example.com",
+            "/\t/example.com",
+            "/a\r\nb: c",
+        ] {
+            assert_eq!(own_page(foreign), "/");
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! One file for each page, and the frame that all of them have.
+//!
+//! A page reads its query or form, asks [`crate::cluster`], and returns a [`Page`]. A form that was taken is answered by a
+//! redirect, one that was not by itself again, with the reason. Parts marked `data-live` are kept current by the script.
+
+pub(crate) mod changes;
+pub(crate) mod configs;
+pub(crate) mod group;
+pub(crate) mod groups;
+pub(crate) mod login;
+pub(crate) mod message;
+pub(crate) mod messages;
+pub(crate) mod offsets;
+pub(crate) mod overview;
+pub(crate) mod produce;
+pub(crate) mod topic;
+pub(crate) mod topic_forms;
+pub(crate) mod topics;
+
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use maud::{DOCTYPE, Markup, html};
+
+use crate::console::Console;
+use crate::failure::Failure;
+use crate::guard::Visitor;
+use crate::show::name;
+
+/// Travels in its response until the guard, which knows the visitor, puts it into the frame.
+#[derive(Clone, Debug)]
+pub(crate) struct Page {
+    section: Section,
+    title: String,
+    body: Markup,
+    status: StatusCode,
+    /// Milliseconds between two updates of its live parts.
+    live_ms: Option<u32>,
+}
+
+/// Where a page belongs in the navigation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Section {
+    Cluster,
+    Topics,
+    Groups,
+    Changes,
+    None,
+}
+
+type With = State<Arc<Console>>;
+type Answer = Result<Page, Failure>;
+/// A redirect, or the form again.
+type Submitted = Result<Response, Failure>;
+
+impl Page {
+    pub(crate) fn new(section: Section, title: &str, body: Markup) -> Self {
+        Self {
+            section,
+            title: title.to_owned(),
+            body,
+            status: StatusCode::OK,
+            live_ms: None,
+        }
+    }
+
+    fn live(self) -> Self {
+        self.live_every(Some(2000))
+    }
+
+    fn live_every(self, live_ms: Option<u32>) -> Self {
+        Self { live_ms, ..self }
+    }
+
+    /// With the status of a failure that it shows.
+    pub(crate) fn failed(self, failure: Option<&Failure>) -> Self {
+        let status = failure.map_or(self.status, |failure| failure.status);
+        Self { status, ..self }
+    }
+
+    pub(crate) fn framed(self, visitor: &Visitor) -> Markup {
+        html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title { (name(&self.title)) " · Klamm" }
+                    link rel="icon" href="/assets/icon.svg";
+                    link rel="stylesheet" href="/assets/console.css";
+                    script src="/assets/console.js" defer {}
+                }
+                body {
+                    header {
+                        a.skip href="#main" { "Skip to the content" }
+                        a.brand href="/" { img src="/assets/icon.svg" alt="" width="24" height="24"; "Klamm" }
+                        nav aria-label="Main" {
+                            @for (section, path, label) in SECTIONS {
+                                a href=(path) aria-current=[(section == self.section).then_some("true")] { (label) }
+                            }
+                        }
+                        div.corner {
+                            span #trouble role="status" {}
+                            @if self.live_ms.is_some() { button #pause type="button" hidden { "Pause updates" } }
+                            @if let Some(user) = &visitor.0 {
+                                form method="post" action="/logout" { button { "Log out " (name(user)) } }
+                            }
+                        }
+                    }
+                    main #main data-every=[self.live_ms] { (self.body) }
+                }
+            }
+        }
+    }
+}
+
+impl IntoResponse for Page {
+    fn into_response(self) -> Response {
+        let mut response = self.status.into_response();
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+/// Goes on to the address that a change has given, or shows the form `again` with why it has failed.
+fn concluded(outcome: Result<String, Failure>, again: impl FnOnce(Option<&Failure>) -> Page) -> Submitted {
+    Ok(match outcome {
+        Ok(address) => Redirect::to(&address).into_response(),
+        Err(failure) => again(Some(&failure)).failed(Some(&failure)).into_response(),
+    })
+}
+
+/// What the page after a change says of it. The query names the change only, so that no link can make the page say something else.
+fn confirmation(done: &str) -> Markup {
+    let sentence = match done {
+        "created" => "The topic is created.",
+        "extended" => "The partitions are added.",
+        "deleted" => "The topic is deleted.",
+        "altered" => "The configuration is changed.",
+        "produced" => "The message is written.",
+        "moved" => "The offsets are set.",
+        _ => return html! {},
+    };
+    html! { p.notice.good role="status" { (sentence) } }
+}
+
+/// A number of a form; nothing if the field is empty. It may be typed as the pages show it.
+fn number<T: FromStr + PartialOrd + Default>(what: &str, text: &str) -> Result<Option<T>, Failure> {
+    let digits = text.trim().replace(',', "");
+    if digits.is_empty() {
+        return Ok(None);
+    }
+    let parsed = digits.parse().ok().filter(|number| *number >= T::default());
+    let wrong = || {
+        Failure::invalid(format!(
+            "{what} must be a whole number that is not negative or too large, and “{text}” is none."
+        ))
+    };
+    parsed.map(Some).ok_or_else(wrong)
+}
+
+/// A field with its label above it.
+fn field(label: &str, key: &str, value: &str, hint: &str) -> Markup {
+    html! {
+        label { span { (label) } input name=(key) value=(value) placeholder=(hint) autocomplete="off" autocapitalize="off" spellcheck="false"; }
+    }
+}
+
+/// As [`field`], with several lines.
+fn lines(label: &str, key: &str, value: &str, hint: &str) -> Markup {
+    // A browser drops one line break after the tag.
+    html! { label { span { (label) } textarea name=(key) rows="4" placeholder=(hint) spellcheck="false" { "\n" (value) } } }
+}
+
+/// As [`field`], with `(value, text)` to choose from.
+fn choice(label: &str, key: &str, chosen: &str, options: &[(&str, &str)]) -> Markup {
+    html! {
+        label {
+            span { (label) }
+            select name=(key) { @for (value, text) in options { option value=(value) selected[*value == chosen] { (text) } } }
+        }
+    }
+}
+
+/// The head of a column by which a list can be sorted.
+fn sortable(label: &str, is_number: bool, is_chosen: bool, address: &str) -> Markup {
+    let order = if is_number { "descending" } else { "ascending" };
+    html! { th.n[is_number] aria-sort=[is_chosen.then_some(order)] { a href=(address) { (label) } } }
+}
+
+const SECTIONS: [(Section, &str, &str); 4] = [
+    (Section::Cluster, "/", "Cluster"),
+    (Section::Topics, "/topics", "Topics"),
+    (Section::Groups, "/groups", "Groups"),
+    (Section::Changes, "/changes", "Changes"),
+];

@@ -1,0 +1,191 @@
+//! `/new-topic`, `/topics/NAME/extend` and `/topics/NAME/delete`: what cannot be undone says so, and asks first.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Form, Path, State};
+use klamm_metadata::TopicImage;
+use maud::html;
+use serde::Deserialize;
+
+use super::{Answer, Page, Section, Submitted, With, concluded, field, lines, number, topic};
+use crate::cluster::admin::NewTopic;
+use crate::cluster::{Cluster, is_internal};
+use crate::console::Console;
+use crate::failure::Failure;
+use crate::guard::Visiting;
+use crate::show::{bytes, group_link, plural, topic_url};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Creation {
+    name: String,
+    partitions: String,
+    replicas: String,
+    configs: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Extending {
+    count: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Deletion {
+    /// As it was typed.
+    name: String,
+    /// Of the topic that the question was about.
+    id: String,
+}
+
+pub(crate) async fn ask_create() -> Page {
+    creation_form(&Creation::default(), None)
+}
+
+pub(crate) async fn create(
+    State(console): With,
+    Extension(visitor): Visiting,
+    Form(form): Form<Creation>,
+) -> Submitted {
+    let created = async {
+        let settings = form.configs.lines().filter(|line| !line.trim().is_empty()).map(|line| {
+            let (key, value) = line
+                .split_once('=')
+                .ok_or_else(|| Failure::invalid(format!("“{line}” is no key=value.")))?;
+            Ok((key.trim(), value.trim()))
+        });
+        let topic = NewTopic {
+            name: form.name.trim(),
+            partitions: number("The number of partitions", &form.partitions)?.unwrap_or(-1),
+            replication_factor: number("The replication factor", &form.replicas)?.unwrap_or(-1),
+            configs: settings.collect::<Result<_, Failure>>()?,
+        };
+        if is_internal(topic.name) {
+            return Err(Failure::invalid(
+                "Brokers make this topic themselves, when they need it.",
+            ));
+        }
+        console.cluster.on_behalf_of(&visitor).create_topic(topic).await?;
+        Ok(topic_url(form.name.trim(), "?done=created"))
+    };
+    concluded(created.await, |failure| creation_form(&form, failure))
+}
+
+fn creation_form(form: &Creation, failure: Option<&Failure>) -> Page {
+    let body = html! {
+        h1 { "Create a topic" }
+        @if let Some(failure) = failure { (failure) }
+        form.column method="post" {
+            (field("Name", "name", &form.name, "letters, digits, . _ -"))
+            (field("Partitions", "partitions", &form.partitions, "the cluster's default"))
+            (field("Replication factor", "replicas", &form.replicas, "the cluster's default"))
+            (lines("Configuration, one key=value a line", "configs", &form.configs, "retention.ms=86400000"))
+            button.first { "Create" }
+        }
+    };
+    Page::new(Section::Topics, "Create a topic", body)
+}
+
+pub(crate) async fn ask_extend(State(console): With, Path(name): Path<String>) -> Answer {
+    Ok(extension_form(&*changeable(&console.cluster, &name)?, "", None))
+}
+
+pub(crate) async fn extend(
+    State(console): With,
+    Extension(visitor): Visiting,
+    Path(name): Path<String>,
+    Form(form): Form<Extending>,
+) -> Submitted {
+    let topic = changeable(&console.cluster, &name)?;
+    let extended = async {
+        let count = number("The number of partitions", &form.count)?;
+        let count = count.ok_or_else(|| Failure::invalid("Say how many partitions there are to be."))?;
+        console
+            .cluster
+            .on_behalf_of(&visitor)
+            .extend_topic(&name, count)
+            .await?;
+        Ok(topic_url(&name, "?done=extended"))
+    };
+    concluded(extended.await, |failure| extension_form(&topic, &form.count, failure))
+}
+
+fn extension_form(topic: &TopicImage, count: &str, failure: Option<&Failure>) -> Page {
+    let body = html! {
+        h2 { "Add partitions?" }
+        @if let Some(failure) = failure { (failure) }
+        p.prose {
+            "The topic has " (plural(topic.partitions.len(), "partition")) ". Partitions cannot be taken away again. Records stay "
+            "where they are, but new ones with the same key may go to another partition, and be read before the old ones."
+        }
+        form.column method="post" { (field("Partitions in all", "count", count, "")) button.first { "Add partitions" } }
+    };
+    topic::within(topic, "/extend", body)
+}
+
+pub(crate) async fn ask_delete(State(console): With, Path(name): Path<String>) -> Answer {
+    Ok(deletion_form(&console, &*changeable(&console.cluster, &name)?, None).await)
+}
+
+pub(crate) async fn delete(
+    State(console): With,
+    Extension(visitor): Visiting,
+    Path(name): Path<String>,
+    Form(form): Form<Deletion>,
+) -> Submitted {
+    let topic = changeable(&console.cluster, &name)?;
+    let deleted = if form.name.trim() != name {
+        Err(Failure::invalid(
+            "That is not the name of this topic. Nothing was deleted.",
+        ))
+    } else if form.id != topic.id.to_string() {
+        Err(Failure::invalid(
+            "The topic was made anew since you were asked. Nothing was deleted.",
+        ))
+    } else {
+        console.cluster.on_behalf_of(&visitor).delete_topic(topic.id).await
+    };
+    let again = deletion_form(&console, &topic, deleted.as_ref().err()).await;
+    concluded(deleted.map(|()| "/topics?done=deleted".to_owned()), |_| again)
+}
+
+async fn deletion_form(console: &Console, topic: &TopicImage, failure: Option<&Failure>) -> Page {
+    let (disks, lags) = tokio::join!(console.surveys.disks.get(), console.surveys.lags.get());
+    let size = disks.and_then(|disks| disks.topic_bytes(&topic.name));
+    let readers = lags.as_ref().map_or(&[][..], |lags| lags.readers_of(&topic.name));
+    let body = html! {
+        h2 { "Delete this topic?" }
+        @if let Some(failure) = failure { (failure) }
+        p.prose {
+            "Its " (plural(topic.partitions.len(), "partition")) @if let Some(size) = size { " with " (bytes(size as f64)) " of records" }
+            " will be gone for good, and so will the offsets that groups have committed in it."
+        }
+        @if !readers.is_empty() {
+            p.notice.warn {
+                "It is read by " (plural(readers.len(), "group")) ": "
+                @for (index, (group, _)) in readers.iter().take(READERS_SHOWN).enumerate() { @if index > 0 { ", " } (group_link(group)) }
+                @if readers.len() > READERS_SHOWN { ", …" }
+            }
+        }
+        form.column method="post" {
+            input type="hidden" name="id" value=(topic.id);
+            (field("Type its name to go on", "name", "", ""))
+            button.danger { "Delete the topic" }
+        }
+    };
+    topic::within(topic, "/delete", body)
+}
+
+/// One that clients write to.
+pub(super) fn changeable(cluster: &Cluster, name: &str) -> Result<Arc<TopicImage>, Failure> {
+    match is_internal(name) {
+        true => Err(Failure::invalid(format!(
+            "Brokers keep their own state in {name}. The console only reads it."
+        ))),
+        false => cluster.topic(name),
+    }
+}
+
+const READERS_SHOWN: usize = 10;

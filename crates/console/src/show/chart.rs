@@ -1,0 +1,131 @@
+//! Lines over time, as SVG that stretches with the page; the labels are HTML, so that they do not.
+
+use std::fmt::Write as _;
+
+use maud::{Markup, Render, html};
+
+use super::duration;
+
+/// Up to two lines that end now.
+pub(crate) struct Chart<'a> {
+    pub(crate) series: &'a [Series],
+    /// Milliseconds since 1970.
+    pub(crate) now: i64,
+    /// How far back it goes at most; less while there is no older point.
+    pub(crate) span_ms_max: i64,
+    /// Points that are further apart are not joined.
+    pub(crate) gap_ms: i64,
+    /// A value with its unit.
+    pub(crate) show: fn(f64) -> String,
+}
+
+pub(crate) struct Series {
+    pub(crate) name: &'static str,
+    /// Milliseconds since 1970 and a value that is not negative, oldest first.
+    pub(crate) points: Vec<(i64, f64)>,
+}
+
+/// From times and values to the box of an SVG.
+struct Scale {
+    begin: i64,
+    span_ms: i64,
+    top: f64,
+}
+
+impl Render for Chart<'_> {
+    fn render(&self) -> Markup {
+        let points = || self.series.iter().flat_map(|series| &series.points);
+        let known_ms = self.now - points().map(|(at, _)| *at).min().unwrap_or(self.now);
+        let span_ms = SPANS_MS
+            .into_iter()
+            .find(|span| *span >= known_ms)
+            .unwrap_or(self.span_ms_max);
+        let highest = points().map(|(_, value)| *value).fold(0.0, f64::max);
+        let scale = Scale {
+            begin: self.now - span_ms,
+            span_ms,
+            top: highest.max(1.0),
+        };
+        let last = |series: &Series| (self.show)(series.points.last().map_or(0.0, |(_, value)| *value));
+        let span = duration(span_ms as f64 / 1000.0);
+        html! {
+            figure.chart {
+                figcaption {
+                    @for (index, series) in self.series.iter().enumerate() {
+                        span.key.second[index > 0] { (series.name) " " strong { (last(series)) } }
+                    }
+                }
+                p.axis { span { (((self.show)(scale.top))) } }
+                svg viewBox="0 0 1000 100" preserveAspectRatio="none" role="img"
+                    aria-label={ "During the last " (span) " at most " ((self.show)(highest)) } {
+                    path.grid d="M0 0H1000M0 50H1000M0 100H1000" {}
+                    @for (index, series) in self.series.iter().enumerate() {
+                        g.second[index > 0] {
+                            path.area d=(scale.path(&series.points, self.gap_ms, true)) {}
+                            path.line d=(scale.path(&series.points, self.gap_ms, false)) {}
+                        }
+                    }
+                }
+                p.axis { span { (span) " ago" } span { "now" } }
+            }
+        }
+    }
+}
+
+/// A small line without labels, beside a word that says the same.
+pub(crate) fn sparkline(points: &[(i64, f64)]) -> Markup {
+    let (Some(first), Some(last)) = (points.first(), points.last()) else {
+        return html! {};
+    };
+    let top = points.iter().map(|(_, value)| *value).fold(1.0, f64::max);
+    let scale = Scale {
+        begin: first.0,
+        span_ms: (last.0 - first.0).max(1),
+        top,
+    };
+    html! {
+        svg.spark viewBox="0 0 1000 100" preserveAspectRatio="none" aria-hidden="true" {
+            path.line d=(scale.path(points, i64::MAX, false)) {}
+        }
+    }
+}
+
+impl Scale {
+    /// One stroke for each run of points without a gap; `is_closed` down to the axis.
+    fn path(&self, points: &[(i64, f64)], gap_ms: i64, is_closed: bool) -> String {
+        let x = |at: i64| ((at - self.begin) as f64 * 1000.0 / self.span_ms as f64).clamp(0.0, 1000.0);
+        let mut path = String::new();
+        // Writing into a String cannot fail.
+        for run in points.chunk_by(|a, b| b.0 - a.0 <= gap_ms) {
+            for (index, (at, value)) in run.iter().enumerate() {
+                let pen = if index == 0 { 'M' } else { 'L' };
+                let _ = write!(path, "{pen}{:.0} {:.0}", x(*at), 100.0 - value * 100.0 / self.top);
+            }
+            // A stroke without length is drawn as a dot.
+            let _ = match is_closed {
+                true => write!(path, "V100H{:.0}Z", x(run[0].0)),
+                false => write!(path, "h0"),
+            };
+        }
+        path
+    }
+}
+
+const SPANS_MS: [i64; 4] = [60_000, 300_000, 900_000, 1_800_000];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_broken_where_nothing_is_known() {
+        let scale = Scale {
+            begin: 0,
+            span_ms: 100,
+            top: 4.0,
+        };
+        let points = [(0, 0.0), (10, 4.0), (50, 1.0)];
+        assert_eq!(scale.path(&points, 10, false), "M0 100L100 0h0M500 75h0");
+        assert_eq!(scale.path(&points[..2], 10, true), "M0 100L100 0V100H0Z");
+    }
+}

@@ -1,0 +1,52 @@
+//! A long list in pages: no page grows with the cluster.
+
+use maud::{Markup, html};
+
+use super::{count, url};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Paging {
+    /// From 1 on.
+    number: usize,
+    total: usize,
+}
+
+impl Paging {
+    /// The page that `wanted` names, or the nearest, of `total` rows.
+    pub(crate) fn new(wanted: &str, total: usize) -> Self {
+        let number = wanted
+            .parse::<usize>()
+            .unwrap_or(1)
+            .clamp(1, total.div_ceil(ROWS).max(1));
+        Self { number, total }
+    }
+
+    pub(crate) fn rows<T>(self, all: &[T]) -> &[T] {
+        &all[self.first().min(all.len())..(self.number * ROWS).min(all.len())]
+    }
+
+    pub(crate) fn is_whole(self) -> bool {
+        self.total <= ROWS
+    }
+
+    /// To the neighbours, which have the same query but for `key`.
+    pub(crate) fn links(self, path: &str, query: &[(&str, &str)], key: &str) -> Markup {
+        let to = |number: usize| url(path, &[query, &[(key, &number.to_string())]].concat());
+        let last = (self.number * ROWS).min(self.total);
+        html! {
+            @if !self.is_whole() {
+                p.paging {
+                    span.faint { (count(self.first() + 1)) " to " (count(last)) " of " (count(self.total)) }
+                    @if self.number > 1 { a.button href=(to(self.number - 1)) rel="prev" { "Previous" } }
+                    @if last < self.total { a.button href=(to(self.number + 1)) rel="next" { "Next" } }
+                }
+            }
+        }
+    }
+
+    fn first(self) -> usize {
+        (self.number - 1) * ROWS
+    }
+}
+
+const ROWS: usize = 100;

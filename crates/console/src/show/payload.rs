@@ -1,0 +1,212 @@
+//! The bytes of a key, a value or a header: as JSON, as text, or in hex, whichever they are.
+//!
+//! JSON is coloured and indented token by token and never parsed into values, so that large numbers, the order of keys and
+//! keys that come twice stay as the producer wrote them, and a beginning can be shown without its end.
+
+use maud::{Markup, Render, html};
+use serde::de::IgnoredAny;
+
+use super::{bytes, is_bidi_control};
+use crate::cluster::messages::Payload;
+
+/// Nothing is null.
+pub(crate) struct Shown<'a>(pub(crate) Option<&'a Payload>, pub(crate) Form);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// In a row of a table.
+    Line,
+    /// On a page of its own.
+    Block,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Content<'a> {
+    Json(&'a str),
+    Text(&'a str),
+    Binary,
+}
+
+impl Render for Shown<'_> {
+    fn render(&self) -> Markup {
+        let Self(Some(payload), form) = *self else {
+            return html! { span.faint { "null" } };
+        };
+        if payload.len == 0 {
+            return html! { span.faint { "empty" } };
+        }
+        let content = content_of(payload);
+        let kept = match (&content, form) {
+            (Content::Binary, Form::Line) => payload.bytes.len().min(HEX_LINE_BYTES),
+            (Content::Binary, Form::Block) => payload.bytes.len().min(HEX_BLOCK_BYTES),
+            _ => payload.bytes.len(),
+        };
+        let (kind, body) = match content {
+            Content::Json(text) => ("JSON", json(text, form)),
+            Content::Text(text) => ("text", html! { (text) }),
+            Content::Binary => ("binary", html! { (hex(&payload.bytes[..kept], form)) }),
+        };
+        let (is_cut, size) = (kept < payload.len, bytes(payload.len as f64));
+        html! {
+            @match form {
+                Form::Line => {
+                    code.payload { (body) @if is_cut { "…" } }
+                    @if is_cut || content == Content::Binary { " " span.tag { (kind) ", " (size) } }
+                },
+                Form::Block => {
+                    p.faint { (kind) ", " (size) @if is_cut { "; the first " (bytes(kept as f64)) " are shown" } }
+                    pre.payload.hex[content == Content::Binary] tabindex="0" { code { (body) } }
+                },
+            }
+        }
+    }
+}
+
+fn content_of(payload: &Payload) -> Content<'_> {
+    let text = match str::from_utf8(&payload.bytes) {
+        Ok(text) => text,
+        // The cut may go through a letter.
+        Err(error) if payload.is_cut() && error.error_len().is_none() => {
+            str::from_utf8(&payload.bytes[..error.valid_up_to()]).unwrap_or_default()
+        }
+        Err(_) => return Content::Binary,
+    };
+    let is_hidden = |letter: char| letter.is_control() && !"\n\r\t".contains(letter) || is_bidi_control(letter);
+    if text.contains(is_hidden) {
+        return Content::Binary;
+    }
+    let is_json = text.trim_start().starts_with(['{', '['])
+        && serde_json::from_str::<IgnoredAny>(text).map_or_else(|error| error.is_eof() && payload.is_cut(), |_| true);
+    if is_json {
+        Content::Json(text)
+    } else {
+        Content::Text(text)
+    }
+}
+
+fn json(text: &str, form: Form) -> Markup {
+    let tokens = tokens(text);
+    let mut depth = 0_usize;
+    let mut gap_before = |at: usize| {
+        let (before, token) = (at.checked_sub(1).map_or("", |at| tokens[at]), tokens[at]);
+        let (has_opened, closes) = (matches!(before, "{" | "["), matches!(token, "}" | "]"));
+        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+        match before {
+            _ if form == Form::Block && (has_opened != closes || before == ",") => {
+                format!("\n{}", "  ".repeat(depth.min(DEPTH_MAX)))
+            }
+            ":" | "," => " ".to_owned(),
+            _ => String::new(),
+        }
+    };
+    html! {
+        @for (at, token) in tokens.iter().enumerate() {
+            (gap_before(at))
+            @if token.starts_with('"') && tokens.get(at + 1) == Some(&":") { b { (token) } }
+            @else if token.starts_with('"') { i { (token) } }
+            @else if token.starts_with(PUNCTUATION) { (token) }
+            @else { u { (token) } }
+        }
+    }
+}
+
+/// Of JSON or its beginning, without the white space between them.
+fn tokens(text: &str) -> Vec<&str> {
+    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    while !rest.is_empty() {
+        let len = if rest.starts_with(PUNCTUATION) {
+            Some(1)
+        } else if let Some(string) = rest.strip_prefix('"') {
+            let mut is_escaped = false;
+            let mut ends = |byte: u8| {
+                let was_escaped = std::mem::take(&mut is_escaped);
+                is_escaped = byte == b'\\' && !was_escaped;
+                byte == b'"' && !was_escaped
+            };
+            string.bytes().position(&mut ends).map(|at| at + 2)
+        } else {
+            rest.find(|letter: char| PUNCTUATION.contains(&letter) || letter.is_whitespace())
+        };
+        let (token, after) = rest.split_at(len.unwrap_or(rest.len()));
+        tokens.push(token);
+        rest = after.trim_start();
+    }
+    tokens
+}
+
+fn hex(bytes: &[u8], form: Form) -> String {
+    let pairs = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    let line = |(number, bytes): (usize, &[u8])| {
+        let letters = bytes.iter().map(|byte| {
+            if (b' '..=b'~').contains(byte) {
+                char::from(*byte)
+            } else {
+                '.'
+            }
+        });
+        format!(
+            "{:06x}  {:47}  {}\n",
+            number * 16,
+            pairs(bytes),
+            letters.collect::<String>()
+        )
+    };
+    match form {
+        Form::Line => pairs(bytes),
+        Form::Block => bytes.chunks(16).enumerate().map(line).collect(),
+    }
+}
+
+const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ':', ','];
+/// Deeper levels are not indented further: a value of brackets alone would become megabytes of blanks.
+const DEPTH_MAX: usize = 12;
+const HEX_LINE_BYTES: usize = 32;
+const HEX_BLOCK_BYTES: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What stands within `code`, of the first `kept` bytes.
+    fn check(bytes: &[u8], kept: usize, form: Form, expected: &str) {
+        let shown = Shown(Some(&Payload::of(bytes, kept)), form).render().into_string();
+        let code = shown
+            .split_once("<code")
+            .and_then(|(_, rest)| rest.split_once('>')?.1.split_once("</code>"));
+        assert_eq!(code.unwrap().0.replace("&quot;", "'"), expected);
+    }
+
+    #[test]
+    fn json_stays_as_it_was_written() {
+        let json = br#"{"a" :[12345678901234567890.0,{}], "a":"x\\\":<"}"#;
+        let block = "{\n  <b>'a'</b>: [\n    <u>12345678901234567890.0</u>,\n    {}\n  ],\n  <b>'a'</b>: <i>'x\\\\\\':&lt;'</i>\n}";
+        check(json, 100, Form::Block, block);
+        check(json, 10, Form::Line, "{<b>'a'</b>: [<u>123</u>…");
+        check(b"{\"a\": [123", 100, Form::Line, "{'a': [123");
+        check(b"[INFO] <b>", 100, Form::Line, "[INFO] &lt;b&gt;");
+    }
+
+    #[test]
+    fn what_is_no_text_is_hex() {
+        check("größe".as_bytes(), 3, Form::Line, "gr…");
+        check(b"gr\xc3", 3, Form::Line, "67 72 c3");
+        check(
+            b"\0\0\0\x01<",
+            100,
+            Form::Block,
+            &format!("000000  {:47}  ....&lt;\n", "00 00 00 01 3c"),
+        );
+    }
+
+    #[test]
+    fn brackets_alone_make_no_long_page() {
+        let deep = Payload::of(&[b'['; 1 << 20], 64 << 10);
+        assert!(Shown(Some(&deep), Form::Block).render().into_string().len() < 2 << 20);
+    }
+}

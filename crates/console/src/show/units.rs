@@ -1,0 +1,118 @@
+//! Numbers, sizes, durations and times as people read and type them. All times are UTC.
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+
+/// `1,234,567`
+pub(crate) fn count(number: impl ToString) -> String {
+    let digits = number.to_string();
+    let mut shown = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if (digits.len() - at).is_multiple_of(3) && shown.ends_with(|before: char| before.is_ascii_digit()) {
+            shown.push(',');
+        }
+        shown.push(digit);
+    }
+    shown
+}
+
+/// `1 record`, `2 records`
+pub(crate) fn plural(number: impl ToString, noun: &str) -> String {
+    let number = count(number);
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
+}
+
+/// `1.5 MiB`
+pub(crate) fn bytes(amount: f64) -> String {
+    let (mut amount, mut unit) = (amount, "B");
+    for larger in ["KiB", "MiB", "GiB", "TiB", "PiB"] {
+        if amount >= 1000.0 {
+            (amount, unit) = (amount / 1024.0, larger);
+        }
+    }
+    format!("{} {unit}", rate(amount))
+}
+
+/// With one decimal below 100, where it has one.
+pub(crate) fn rate(amount: f64) -> String {
+    match amount.abs() < 100.0 {
+        true => format!("{amount:.1}").trim_end_matches(".0").to_owned(),
+        false => count(amount.round() as i64),
+    }
+}
+
+/// Its two largest units: `3 min 20 s`.
+pub(crate) fn duration(seconds: f64) -> String {
+    let whole = seconds as i64;
+    let steps = [(86_400, "d", 3_600, "h"), (3_600, "h", 60, "min"), (60, "min", 1, "s")];
+    match steps.into_iter().find(|(size, ..)| whole >= *size) {
+        Some((size, unit, part, _)) if whole % size < part => format!("{} {unit}", count(whole / size)),
+        Some((size, unit, part, of_part)) => {
+            format!("{} {unit} {} {of_part}", count(whole / size), whole % size / part)
+        }
+        None => format!("{} s", rate(seconds)),
+    }
+}
+
+/// Of milliseconds since 1970; the number itself where a producer has sent one that is no time.
+pub(crate) fn time(ms: i64) -> String {
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) if ms >= 0 => time.strftime("%Y-%m-%d %H:%M:%S%.3f").to_string(),
+        _ => ms.to_string(),
+    }
+}
+
+/// Milliseconds since 1970 of `2026-03-01 14:30`, the same with a zone, `15m` before `now`, or of that number itself.
+pub(crate) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
+    let text = text.trim();
+    let ago = || {
+        let span: Span = text.parse().ok()?;
+        let ago: SignedDuration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+        Some(now.saturating_sub(i64::try_from(ago.abs().as_millis()).ok()?))
+    };
+    let civil = || Some(text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp());
+    let time = text
+        .parse()
+        .ok()
+        .or_else(|| text.parse().ok().or_else(civil).map(Timestamp::as_millisecond));
+    time.or_else(ago).ok_or_else(|| {
+        format!(
+            "“{text}” is no time. Write 2026-03-01 14:30 (UTC), 15m or 2h for so long ago, or milliseconds since 1970."
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_are_read_at_a_glance() {
+        assert_eq!([0, 999, 1000, -123_456].map(count), ["0", "999", "1,000", "-123,456"]);
+        assert_eq!(
+            [0.0, 999.0, 1536.0, 5e12].map(bytes),
+            ["0 B", "999 B", "1.5 KiB", "4.5 TiB"]
+        );
+        let durations = [0.0, 1.26, 60.5, 200.0, 7_260.0, 604_800.0].map(duration);
+        assert_eq!(durations, ["0 s", "1.3 s", "1 min", "3 min 20 s", "2 h 1 min", "7 d"]);
+        assert_eq!(
+            [1_500, -1, i64::MAX].map(time),
+            ["1970-01-01 00:00:01.500", "-1", "9223372036854775807"]
+        );
+    }
+
+    #[test]
+    fn times_are_read_as_they_are_typed() {
+        let check =
+            |text: &str, expected: Option<i64>| assert_eq!(parse_time(text, 200_000_000).ok(), expected, "{text}");
+        check("1970-01-01 00:00:01.500", Some(1_500));
+        check("1970-01-02", Some(86_400_000));
+        check("1970-01-01T02:00:00+01:00", Some(3_600_000));
+        check(" 12345 ", Some(12_345));
+        check("15m", Some(199_100_000));
+        check("1d ago", Some(113_600_000));
+        check("yesterday", None);
+        check("", None);
+    }
+}

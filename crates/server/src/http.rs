@@ -1,0 +1,140 @@
+//! A listener for HTTP/1.1, with or without TLS: what metrics, health and the console are served on.
+//!
+//! A connection serves one request within a bounded time. There are few connections, and a new one ends the oldest: peers that
+//! connect and say nothing keep no probe out. Requests are answered on a thread that serves no Kafka client.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use klamm_config::HostPort;
+use klamm_io::{Accepted, Io, ListenOptions, Listener, NetworkThreads, TaskHandle, TaskKind, time};
+use klamm_tls::ListenerTls;
+
+use crate::metrics::http_connections;
+use crate::socket_server::BindError;
+
+/// A bound listener, which answers once it is opened.
+#[derive(Debug)]
+pub struct HttpListener {
+    io: Io,
+    listener: Listener,
+    address: SocketAddr,
+    tls: Option<ListenerTls>,
+}
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+impl HttpListener {
+    pub async fn bind(io: &Io, address: &HostPort, tls: Option<ListenerTls>) -> Result<Self, BindError> {
+        let failed = |source| BindError {
+            address: address.to_string(),
+            port: address.port,
+            source,
+        };
+        let addresses = io.net.resolve(&address.host, address.port).await.map_err(failed)?;
+        let first = addresses.first().copied();
+        let first = first.ok_or_else(|| failed(std::io::ErrorKind::NotFound.into()))?;
+        let listener = io.net.bind(first, &ListenOptions::default()).map_err(failed)?;
+        Ok(Self {
+            io: io.clone(),
+            address: listener.local_addr().map_err(failed)?,
+            listener,
+            tls,
+        })
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// As a browser takes it, with the port that was chosen where 0 was asked for.
+    pub fn url(&self) -> String {
+        format!("{}://{}", if self.has_tls() { "https" } else { "http" }, self.address)
+    }
+
+    /// Has `answer` answer from now on, on the first of `threads`; it is told the peer too.
+    pub fn open<A, F, B>(self, threads: Arc<NetworkThreads>, answer: A)
+    where
+        A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = Response<B>> + Send + 'static,
+        B: Body<Data: Send, Error: Into<Failure>> + Send + 'static,
+    {
+        self.io.tasks.clone().spawn(TaskKind::Http, self.deal(threads, answer));
+    }
+
+    async fn deal<A, F, B>(self, threads: Arc<NetworkThreads>, answer: A)
+    where
+        A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = Response<B>> + Send + 'static,
+        B: Body<Data: Send, Error: Into<Failure>> + Send + 'static,
+    {
+        let [connections, _bound] = http_connections(&self.io.metrics, &self.address.to_string(), CONNECTIONS_MAX);
+        let mut open: VecDeque<TaskHandle> = VecDeque::new();
+        loop {
+            let accepted = self.accept().await;
+            open.retain(|connection| !connection.is_finished());
+            if open.len() == CONNECTIONS_MAX
+                && let Some(oldest) = open.pop_front()
+            {
+                oldest.abort();
+            }
+            let (counted, served) = (connections.raise(), serve(accepted, self.tls.clone(), answer.clone()));
+            open.push_back(threads.spawn(0, TaskKind::Http, |_| async move {
+                if !matches!(time::timeout(CONNECTION_TIME_MAX, served).await, Ok(Ok(()))) {
+                    tracing::debug!("an HTTP connection ended early");
+                }
+                drop(counted);
+            }));
+        }
+    }
+
+    async fn accept(&self) -> Accepted {
+        let mut is_told = false;
+        loop {
+            match self.listener.accept().await {
+                Ok(accepted) => return accepted,
+                Err(error) if !std::mem::replace(&mut is_told, true) => {
+                    tracing::warn!(address = %self.address, %error, "cannot accept an HTTP connection");
+                }
+                Err(_) => time::sleep(RETRY).await,
+            }
+        }
+    }
+}
+
+async fn serve<A, F, B>(accepted: Accepted, tls: Option<ListenerTls>, answer: A) -> Result<(), Failure>
+where
+    A: Fn(Request<Incoming>, SocketAddr) -> F,
+    F: Future<Output = Response<B>>,
+    B: Body<Error: Into<Failure>> + 'static,
+{
+    let peer = accepted.peer_addr();
+    let mut stream = accepted.into_stream()?;
+    if let Some(tls) = tls {
+        stream = stream.accept_tls(tls.config()).await?;
+    }
+    let service = service_fn(move |request| {
+        let answered = answer(request, peer);
+        async move { Ok::<_, Infallible>(answered.await) }
+    });
+    let mut builder = http1::Builder::new();
+    // A script may end its side of the connection once it has asked.
+    builder.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
+    Ok(builder.serve_connection(TokioIo::new(stream), service).await?)
+}
+
+/// A browser opens six at a time.
+const CONNECTIONS_MAX: usize = 64;
+/// From accept to close; a peer that dawdles is cut off.
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(30);
+/// Browsers send the cookies of all programs on localhost along.
+const HEAD_BYTES_MAX: usize = 128 * 1024;
+const RETRY: Duration = Duration::from_millis(100);

@@ -1,0 +1,102 @@
+//! What programs ask a node over HTTP: `/metrics`, `/health/live` and `/health/ready`.
+//!
+//! A node is live as long as it answers, also while it recovers its logs: one that cannot go on ends by itself. It is ready while
+//! it serves. How far groups are behind is looked up for each answer with metrics.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Response, StatusCode};
+use klamm_driver::{BrokerLifecycle, BrokerState, MetadataCache, QuorumHandle};
+use klamm_io::Metrics;
+use klamm_types::NodeId;
+
+use crate::group_lags::GroupLags;
+use crate::prometheus;
+
+/// Clones share it.
+#[derive(Clone)]
+pub struct Monitoring {
+    metrics: Metrics,
+    started: Arc<OnceLock<Readiness>>,
+}
+
+/// What tells of a node that has started.
+pub struct Readiness {
+    pub node_id: NodeId,
+    pub metadata: MetadataCache,
+    pub quorum: QuorumHandle,
+    /// Nothing on a node that is a controller only.
+    pub broker: Option<(BrokerLifecycle, Arc<GroupLags>)>,
+}
+
+impl Monitoring {
+    /// Of a node that starts.
+    pub fn new(metrics: &Metrics) -> Self {
+        Self {
+            metrics: metrics.clone(),
+            started: Arc::default(),
+        }
+    }
+
+    pub fn note_start(&self, readiness: Readiness) {
+        // A node starts once.
+        let _ = self.started.set(readiness);
+    }
+
+    pub async fn answer(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
+        let is_read = matches!(*method, Method::GET | Method::HEAD);
+        let (status, text) = match path {
+            "/metrics" | "/health/live" | "/health/ready" if !is_read => {
+                (StatusCode::METHOD_NOT_ALLOWED, "only GET\n".to_owned())
+            }
+            "/metrics" => (StatusCode::OK, self.metrics_text().await),
+            "/health/live" => (StatusCode::OK, "live\n".to_owned()),
+            "/health/ready" => match self.started.get().map_or(Some(STARTING), Readiness::obstacle) {
+                None => (StatusCode::OK, "ready\n".to_owned()),
+                Some(obstacle) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {obstacle}\n")),
+            },
+            _ => (
+                StatusCode::NOT_FOUND,
+                "try /metrics, /health/live or /health/ready\n".to_owned(),
+            ),
+        };
+        let mut response = Response::new(Full::new(Bytes::from(text)));
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(prometheus::CONTENT_TYPE));
+        if status == StatusCode::METHOD_NOT_ALLOWED {
+            headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+        }
+        response
+    }
+
+    async fn metrics_text(&self) -> String {
+        if let Some((_, lags)) = self.started.get().and_then(|started| started.broker.as_ref()) {
+            lags.refresh().await;
+        }
+        prometheus::render(&self.metrics.list())
+    }
+}
+
+impl Readiness {
+    /// Why the node is not ready. A broker without a quorum is: it goes on leading what it led.
+    fn obstacle(&self) -> Option<&'static str> {
+        let Some((lifecycle, _)) = &self.broker else {
+            let has_leader = self.quorum.status().leader.leader.is_some();
+            return (!has_leader).then_some("the controllers have no leader");
+        };
+        match lifecycle.status().state {
+            BrokerState::NotRunning | BrokerState::Starting | BrokerState::Recovery => Some(STARTING),
+            BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => Some("the node is stopping"),
+            BrokerState::Running => {
+                let is_active = self.metadata.load().image.cluster.is_active(self.node_id);
+                (!is_active).then_some("the controller has fenced this broker")
+            }
+        }
+    }
+}
+
+const STARTING: &str = "the node is starting";
