@@ -55,8 +55,8 @@ impl Place {
         };
         for folder in ["bin", "config"] {
             std::fs::create_dir(place.path(folder)).unwrap();
-            for entry in std::fs::read_dir(root.join(folder)).unwrap() {
-                let from = entry.unwrap().path();
+            let entries = std::fs::read_dir(root.join(folder)).unwrap();
+            for from in entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()) {
                 let to = place.path(folder).join(from.file_name().unwrap());
                 let text = std::fs::read_to_string(&from).unwrap();
                 std::fs::write(&to, place.adapt(&text)).unwrap();

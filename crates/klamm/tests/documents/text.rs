@@ -31,6 +31,7 @@ impl Document {
             for path in paths {
                 match path.is_dir() {
                     true => folders.push(path),
+                    false if path.extension().is_some_and(|extension| extension == "png") => {}
                     false => documents.push(Self::read(root, &path)),
                 }
             }

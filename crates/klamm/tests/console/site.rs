@@ -1,0 +1,215 @@
+//! A node with a console, and ways to ask both.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_io::{Clock, Io, SystemClock, block_on};
+use tempfile::TempDir;
+
+use crate::cluster::Cluster;
+use crate::process::{free_ports, klamm};
+
+pub(crate) struct Site {
+    pub(crate) cluster: Cluster,
+    /// Of the console; metrics have the next one.
+    pub(crate) port: u16,
+    pub(crate) dir: TempDir,
+}
+
+pub(crate) struct Answer {
+    pub(crate) status: u16,
+    pub(crate) head: String,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Site {
+    /// `DIR` in `more` properties stands for its directory.
+    pub(crate) fn start(more: &str) -> Self {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_ports());
+        let properties = format!(
+            "listener.security.protocol.map=CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             klamm.console.listeners=:{port}\nklamm.metrics.listeners=:{}\ngroup.initial.rebalance.delay.ms=0\n\
+             offsets.topic.replication.factor=1\noffsets.topic.num.partitions=2\nlog.cleaner.backoff.ms=100\n\
+             transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+             share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n{}",
+            port + 1,
+            more.replace("DIR", &dir.path().display().to_string()),
+        );
+        let cluster = Cluster::start(dir.path(), 1, klamm, |_| properties.clone());
+        Self { cluster, port, dir }
+    }
+
+    /// Runs a tool, which must succeed.
+    #[track_caller]
+    pub(crate) fn run(&self, command: &str) -> String {
+        let words: Vec<&str> = command.split_whitespace().collect();
+        let output = self.cluster.tool(words[0], "", &words[1..], "");
+        assert!(
+            output.status.success(),
+            "{command}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    pub(crate) fn get(&self, path: &str) -> Answer {
+        ask(self.port, &format!("GET {path}"), "", "")
+    }
+
+    /// `headers` end with a line break each.
+    pub(crate) fn post(&self, path: &str, headers: &str, form: &str) -> Answer {
+        ask(self.port, &format!("POST {path}"), headers, form)
+    }
+
+    pub(crate) fn metrics(&self) -> String {
+        ask(self.port + 1, "GET /metrics", "", "").text()
+    }
+
+    /// Has `work` done with one producer.
+    pub(crate) fn with_producer(&self, config: ProducerConfig, work: impl AsyncFnOnce(&Producer)) {
+        let bootstrap = vec![Endpoint::new("127.0.0.1", self.cluster.port)];
+        let client = Client::new(
+            Io::real(1).unwrap(),
+            ClientConfig::new(bootstrap, EndpointKind::Brokers),
+        );
+        block_on(async { work(&Producer::new(client, config)).await }).unwrap();
+    }
+
+    pub(crate) fn produce(&self, config: ProducerConfig, records: impl IntoIterator<Item = ProducerRecord>) {
+        self.with_producer(config, async |producer| send(producer, records).await);
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        for node in self.cluster.nodes.iter_mut().flatten() {
+            let _ = node.process.kill();
+            let _ = node.process.wait();
+        }
+    }
+}
+
+impl Answer {
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8(self.body.clone()).unwrap()
+    }
+
+    pub(crate) fn header(&self, name: &str) -> &str {
+        let mut lines = self.head.lines();
+        lines
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+            .unwrap_or_default()
+    }
+
+    /// The texts of the cells of all tables.
+    pub(crate) fn rows(&self) -> Vec<Vec<String>> {
+        let without_tags = |cell: &str| {
+            let pieces = cell
+                .split('<')
+                .map(|piece| piece.split_once('>').map_or("", |(_, text)| text));
+            pieces.collect::<String>().trim().to_owned()
+        };
+        let cells = |row: &str| {
+            row.split("</tr>")
+                .next()
+                .unwrap()
+                .split("<td")
+                .skip(1)
+                .map(without_tags)
+                .collect::<Vec<_>>()
+        };
+        self.text()
+            .split("<tr")
+            .skip(1)
+            .map(cells)
+            .filter(|cells| !cells.is_empty())
+            .collect()
+    }
+
+    /// Where the link to the next page leads.
+    pub(crate) fn next(&self) -> Option<String> {
+        let text = self.text();
+        Some(
+            text.split_once("rel=\"next\" href=\"")?
+                .1
+                .split('"')
+                .next()?
+                .replace("&amp;", "&"),
+        )
+    }
+}
+
+/// `line` is the method and the path.
+pub(crate) fn ask(port: u16, line: &str, headers: &str, form: &str) -> Answer {
+    ask_by(TcpStream::connect(("127.0.0.1", port)).unwrap(), line, headers, form)
+}
+
+pub(crate) fn ask_by(mut stream: impl Read + Write, line: &str, headers: &str, form: &str) -> Answer {
+    let host = if headers.contains("Host:") {
+        ""
+    } else {
+        "Host: localhost\r\n"
+    };
+    let request = format!(
+        "{line} HTTP/1.1\r\n{host}{headers}Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
+        form.len()
+    );
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut bytes = Vec::new();
+    // A node that refuses a form does not read it, and its end of the connection may then be a reset.
+    let _ = stream.read_to_end(&mut bytes);
+    let end = bytes.windows(4).position(|four| four == b"\r\n\r\n").unwrap();
+    let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
+    Answer {
+        status: head[9..12].parse().unwrap(),
+        body: bytes.split_off(end + 4),
+        head,
+    }
+}
+
+pub(crate) fn record(
+    topic: &str,
+    partition: i32,
+    timestamp: i64,
+    key: &str,
+    value: impl Into<Vec<u8>>,
+) -> ProducerRecord {
+    ProducerRecord {
+        topic: topic.to_owned(),
+        partition: Some(partition),
+        timestamp: Some(timestamp),
+        key: Some(key.as_bytes().to_vec().into()),
+        value: Some(value.into().into()),
+        headers: Vec::new(),
+    }
+}
+
+/// Until all are acknowledged.
+pub(crate) async fn send(producer: &Producer, records: impl IntoIterator<Item = ProducerRecord>) {
+    let mut deliveries = Vec::new();
+    for record in records {
+        deliveries.push(producer.send(record, now()).await.unwrap());
+    }
+    for delivery in deliveries {
+        delivery.await.unwrap();
+    }
+}
+
+/// Milliseconds since 1970.
+pub(crate) fn now() -> i64 {
+    SystemClock::new().wall().0
+}
+
+/// Looks until there is something, for a minute at most.
+#[track_caller]
+pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    for _ in 0..600 {
+        if let Some(found) = look() {
+            return found;
+        }
+        block_on(async { klamm_io::time::sleep(Duration::from_millis(100)).await }).unwrap();
+    }
+    panic!("not within a minute: {what}");
+}
