@@ -5,9 +5,11 @@ use anyhow::Result;
 use crate::hostile::Row;
 use crate::node::{Implementation, Node};
 use crate::toolbox::Tool;
-use crate::toolbox::Tool::{ApacheKafka, ConfluentKafka, FranzGo, JavaClients, Kafkajs, Kcat, Kerberos, Sarama};
+use crate::toolbox::Tool::{
+    ApacheKafka, Chromium, ConfluentKafka, FranzGo, JavaClients, Kafkajs, Kcat, Kerberos, Sarama,
+};
 use crate::{
-    Options, access, acls, compacted_gaps, compaction, delegation_tokens, directories, directory_failure,
+    Options, access, acls, browser, compacted_gaps, compaction, delegation_tokens, directories, directory_failure,
     foreign_groups, group_log, half_open, hostile, internal_topics, kerberos, kraft_version, logins, metadata_files,
     mixed_quorum, oauth, quotas, replica_moves, replication, sasl, share_groups, streams_groups, swap, tls,
     transaction_tools, transactions, walk_through,
@@ -101,6 +103,11 @@ pub(crate) const CASES: &[Case] = &[
         name: "denied-names-beside-others",
         needs: &[],
         steps: Steps::Own(&[Implementation::Klamm], access::check_denied_names),
+    },
+    Case {
+        name: "browser",
+        needs: &[Chromium],
+        steps: Steps::Own(&[Implementation::Klamm], browser::check),
     },
     Case {
         name: "half-open-connections",

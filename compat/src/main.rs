@@ -13,6 +13,7 @@
 
 mod access;
 mod acls;
+mod browser;
 mod case;
 mod compacted_gaps;
 mod compaction;
@@ -75,7 +76,7 @@ pub(crate) struct Options {
     /// The Apache Kafka beside which Klamm is tested; the expectations were recorded from the first of these
     #[arg(long, value_name = "VERSION", value_parser = apache_kafka::VERSIONS, default_value = apache_kafka::VERSIONS[0])]
     kafka: String,
-    /// Write what Apache Kafka prints into the scenarios as their expectation
+    /// Write what Apache Kafka prints into the scenarios as their expectation, and pictures of the console into the documents
     #[arg(long)]
     record: bool,
     /// Keep the directories of the nodes, which otherwise go if all is well

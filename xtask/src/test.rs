@@ -53,7 +53,7 @@ const STEPS: &[Step] = &[
         run: || command::run("cargo", &["xtask", "sim", "--seeds", "200"]),
     },
     Step {
-        name: "real clients, hostile bytes, transactions, a directory handed over and back, a mixed quorum",
+        name: "a browser, real clients, hostile bytes, transactions, a directory handed over and back, a mixed quorum",
         run: compat,
     },
     Step {
@@ -92,6 +92,7 @@ fn documents() -> Result<()> {
 fn compat() -> Result<()> {
     let cases = [
         "walk-through",
+        "browser",
         "kcat",
         "confluent-kafka",
         "hostile",

@@ -1,6 +1,7 @@
 //! What cases need from outside: installed at first use from package registries, kept under `target/compat`.
 
 pub(crate) mod apache_kafka;
+mod chromium;
 mod confluent_kafka;
 mod go_clients;
 mod java_clients;
@@ -37,6 +38,8 @@ pub(crate) enum Tool {
     Sarama,
     /// JavaScript's kafkajs, from npm.
     Kafkajs,
+    /// Debian's Chromium, with Playwright and axe-core from npm.
+    Chromium,
 }
 
 impl Tool {
@@ -51,6 +54,7 @@ impl Tool {
             Self::FranzGo => go_clients::install("franz-go"),
             Self::Sarama => go_clients::install("sarama"),
             Self::Kafkajs => kafkajs::install(),
+            Self::Chromium => chromium::install(),
         };
         installed.with_context(|| format!("cannot install {self:?}"))
     }
@@ -99,6 +103,25 @@ fn install_package(package: &str) -> Result<()> {
         noninteractive(&["install", "-y", "-q", "--no-install-recommends", package])?;
     }
     Ok(())
+}
+
+/// Installs in `home` what the `package-lock.json` of `sources` names; gives where Node.js finds it.
+fn node_packages(sources: &Path, home: &Path) -> Result<PathBuf> {
+    require("node", "nodejs")?;
+    let manifest = fs::read_to_string(sources.join("package.json"))?;
+    let lock = fs::read_to_string(sources.join("package-lock.json"))?;
+    once(&home.join("installed"), &format!("{manifest}{lock}"), || {
+        require("npm", "npm")?;
+        eprintln!("compat: fetching packages from npm");
+        fs::write(home.join("package.json"), &manifest)?;
+        fs::write(home.join("package-lock.json"), &lock)?;
+        Program::new("npm", &["ci", "--silent", "--ignore-scripts"])
+            .directory(home)
+            .time_max(INSTALL_TIME_MAX)
+            .succeed()?;
+        Ok(())
+    })?;
+    Ok(home.join("node_modules"))
 }
 
 /// Runs `install` unless it has run with the same inputs before: the stamp holds what it was made from.

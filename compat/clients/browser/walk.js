@@ -1,0 +1,279 @@
+// Walks through the console as its users do: `healthy` through all of it, `troubled` again when broker 3 is dead.
+"use strict";
+
+const assert = require("node:assert/strict");
+const http = require("node:http");
+const { judge, launch, open, shows, start, tabTo, tool } = require("./visitor.js");
+
+const { CONSOLE, CONSOLE_WITH_LOGIN } = process.env;
+const MARKUP = `<img src=x onerror="alert(1)"></td><script>alert(2)</script>`;
+const KEYED = "--reader-property parse.key=true --reader-property parse.headers=true";
+
+const link = (page, name) => page.getByRole("link", { name, exact: true }).first();
+const button = (page, name) => page.getByRole("button", { name, exact: true });
+
+// Follows a link or presses a button, and waits for the page that comes.
+async function go(page, control) {
+  await Promise.all([page.waitForEvent("load"), control.click()]);
+}
+
+function order(number) {
+  const value = { order: 4700 + number, customer: ["ada", "grace", "edsger"][number % 3], total: 9.5 * (1 + (number % 7)), paid: number % 4 > 0 };
+  return `source:shop\t${value.customer}-${number % 40}\t${JSON.stringify(value)}\n`;
+}
+
+// A small shop: orders that keep coming, a group that keeps up, one that has stopped, a queue, payments in transactions.
+function openShop() {
+  tool("topics --create --topic orders --partitions 3 --replication-factor 3 --config min.insync.replicas=2");
+  tool("topics --create --topic payments --partitions 1 --replication-factor 3 --config min.insync.replicas=3");
+  tool("topics --create --topic stock --replica-assignment 3 --config cleanup.policy=compact");
+  tool(`console-producer --topic orders ${KEYED}`, Array.from({ length: 120 }, (_, number) => order(number)).join(""));
+  tool("console-consumer --topic orders --group invoicing --from-beginning --max-messages 30");
+  tool("producer-perf-test --topic payments --num-records 3 --record-size 12 --throughput -1 --transactional-id till");
+  start("console-consumer --topic orders --group shipping --from-beginning --command-property client.id=warehouse-1 --command-property group.protocol=consumer");
+  start("console-share-consumer --topic orders --group e-mails");
+  const till = start(`console-producer --topic orders ${KEYED} --command-property linger.ms=5`);
+  let number = 120;
+  const coming = setInterval(() => till.stdin.write(order(number++)), 50);
+  return () => clearInterval(coming);
+}
+
+async function createByKeyboard(page) {
+  await page.goto("/");
+  const press = async (target) => {
+    await tabTo(page, target);
+    await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+  };
+  await press(link(page, "Topics"));
+  await press(link(page, "Create a topic"));
+  await tabTo(page, page.getByLabel("Name"));
+  await page.keyboard.type(MARKUP);
+  await press(button(page, "Create"));
+  await shows(page, MARKUP, "[role=alert]");
+  await judge(page);
+  await tabTo(page, page.getByLabel("Name"));
+  await page.keyboard.type("notes");
+  await tabTo(page, page.getByLabel("Partitions"));
+  await page.keyboard.type("2");
+  await press(button(page, "Create"));
+  await shows(page, "The topic is created.");
+  assert.match(tool("topics --describe --topic notes"), /PartitionCount: 2/);
+}
+
+async function produceAndFollow(page, browser) {
+  const follower = await open(browser, CONSOLE);
+  await follower.goto("/topics/notes/messages");
+  await go(follower, button(follower, "Follow live"));
+  await shows(follower, "There is no message here.");
+
+  await go(page, link(page, "Produce"));
+  await page.getByLabel("Key").fill(MARKUP);
+  await page.getByRole("textbox", { name: "Value", exact: true }).fill(JSON.stringify({ [MARKUP]: MARKUP, lines: [1, 2] }));
+  await page.getByLabel("Headers").fill(`${MARKUP}: ${MARKUP}`);
+  await judge(page);
+  await go(page, button(page, "Produce"));
+  await shows(page, "The message is written.");
+  await shows(page, /JSON.*"lines": \[\s+1,/s);
+  await shows(page, MARKUP, "pre");
+  await shows(page, MARKUP, "td");
+  await judge(page);
+  const [file] = await Promise.all([page.waitForEvent("download"), link(page, "Download").click()]);
+  assert.match(file.suggestedFilename(), /^notes-\d-0\.bin$/);
+
+  await shows(follower, MARKUP, "td");
+  tool("console-producer --topic notes", Buffer.from([0, 1, 0x3c, 0x0a]));
+  await shows(follower, "00 01 3c binary");
+  await judge(follower);
+  for (const tab of [page, follower]) assert.equal(await tab.locator("main img, main script").count(), 0);
+  await follower.close();
+}
+
+async function findMessages(page) {
+  await page.goto("/topics/orders/messages");
+  await judge(page, { wide: "messages" });
+  const search = async (from, at, partition, key) => {
+    await page.getByLabel("From").selectOption(from);
+    await page.getByLabel("Offset or time").fill(at);
+    await page.getByLabel("Partition").fill(partition);
+    await page.getByLabel("Key").fill(key);
+    await go(page, button(page, "Show"));
+  };
+  await search("oldest", "", "", "grace-7");
+  await shows(page, '"order": 4707', "tbody tr:first-child");
+  await search("offset", "5", "1", "");
+  await go(page, link(page, "5"));
+  await shows(page, "Offset 5 of partition 1");
+  await judge(page, { phone: "phone-message" });
+  await page.goBack();
+  await search("time", "1h", "", "ada-0");
+  await shows(page, '"order": 4700', "tbody tr:first-child");
+  await search("time", "1h", "", "");
+  await go(page, link(page, "Newer"));
+  assert.equal(await page.locator("tbody tr").count(), 50);
+  await page.goto("/topics/payments/messages");
+  await shows(page, /control record.*commits its transaction.*committed/s);
+  await judge(page);
+}
+
+async function configureAndExtend(page) {
+  await page.goto("/topics/notes/configs");
+  await page.getByLabel("Key").selectOption("retention.ms");
+  await page.getByLabel("Value").fill("3600000");
+  await go(page, button(page, "Set"));
+  await shows(page, /^retention\.ms36000001 hthis topic6048000007 d\w+/, "tr");
+  await judge(page, { wide: "configuration" });
+  await go(page, link(page, "Extend"));
+  await shows(page, "cannot be taken away");
+  await judge(page);
+  await page.getByLabel("Partitions in all").fill("4");
+  await go(page, button(page, "Add partitions"));
+  await shows(page, "Partition 3");
+}
+
+async function lookAtGroups(page) {
+  const named = start("console-consumer --topic notes", ["--group", `../${MARKUP}`, "--command-property", `client.id=${MARKUP}`]);
+  await page.goto("/groups");
+  await go(page, link(page, `../${MARKUP}`));
+  await shows(page, MARKUP, "td");
+  await shows(page, /notes 0, 1, 2, 3/);
+  assert.equal(await page.locator("main img, main script").count(), 0);
+  await judge(page);
+  named.kill();
+
+  await page.goto("/group?id=e-mails");
+  await shows(page, /share group.*orders 0, 1, 2/s);
+  await page.goto("/group?id=shipping");
+  await shows(page, /consumer group.*warehouse-1.*orders 0, 1, 2/s);
+  await page.goto("/group?id=invoicing");
+  await shows(page, /growing by/);
+  await judge(page, { wide: "group", phone: "phone-group" });
+  await go(page, link(page, "Groups"));
+  await shows(page, /invoicing.*growing by/, "tr");
+  await judge(page, { wide: "groups" });
+}
+
+async function setOffsets(page) {
+  await page.goto("/group?id=invoicing");
+  await go(page, link(page, "Set offsets"));
+  await page.getByLabel("New offset of partition 1").fill("33");
+  await page.getByLabel("Partitions without a new offset").selectOption("start");
+  await judge(page);
+  await go(page, button(page, "Preview"));
+  await shows(page, /will skip \d+ records and read \d+ records again/);
+  await judge(page, { wide: "offsets" });
+  await go(page, button(page, "Set these offsets"));
+  await shows(page, "The offsets are set.");
+  assert.match(tool("lag --group invoicing"), /orders\s+0\s+0\s.*orders\s+1\s+33\s.*orders\s+2\s+0\s/s);
+}
+
+// Another site, here on another port, posts a form, fetches, and frames.
+async function comeFromAnotherSite(browser) {
+  const trap = `<form method="post" action="${CONSOLE}/new-topic"><input name="name" value="theirs"><button>Go</button></form>`;
+  const site = http.createServer((_, response) => response.setHeader("content-type", "text/html").end(trap));
+  await new Promise((listening) => site.listen(0, "127.0.0.1", listening));
+  for (const host of ["127.0.0.1", "localhost"]) {
+    const page = await open(browser, `http://${host}:${site.address().port}`);
+    await page.goto("/");
+    const post = (url) => fetch(url, { method: "POST", mode: "no-cors", body: new URLSearchParams("name=theirs") }).catch(() => {}).then(() => {});
+    await page.evaluate(post, `${CONSOLE}/new-topic`);
+    await go(page, button(page, "Go"));
+    await shows(page, "comes from another site");
+    await page.close();
+  }
+  site.close();
+  assert.doesNotMatch(tool("topics --list"), /theirs/);
+}
+
+async function deleteWithALoginAndNoScripts(browser) {
+  tool("configs --entity-type users --entity-name alice --alter --add-config SCRAM-SHA-256=[password=secret]");
+  const judged = await open(browser, CONSOLE_WITH_LOGIN);
+  await judged.goto("/");
+  await shows(judged, "Log in");
+  await judge(judged);
+  await judged.goto(`${CONSOLE}/topics/orders/delete`);
+  await judge(judged);
+  await judged.close();
+
+  const page = await open(browser, CONSOLE_WITH_LOGIN, { javaScriptEnabled: false });
+  await page.goto("/topics/notes/delete");
+  await page.getByLabel("User").fill("alice");
+  await page.getByLabel("Password").fill("secret");
+  await go(page, button(page, "Log in"));
+  for (const [typed, said] of [["note", "Nothing was deleted."], ["notes", "The topic is deleted."]]) {
+    await page.getByLabel("Type its name").fill(typed);
+    await go(page, button(page, "Delete the topic"));
+    await shows(page, said);
+  }
+  assert.doesNotMatch(tool("topics --list"), /notes/);
+  for (const [section, text] of [["Cluster", "3 of 3"], ["Topics", "orders"], ["Groups", "Groups"], ["Changes", "Deleted."]]) {
+    await go(page, link(page, section));
+    await shows(page, text);
+  }
+  await go(page, button(page, "Log out alice"));
+  await shows(page, "Log in");
+}
+
+async function lookAtTheCluster(page) {
+  await page.goto("/changes");
+  // Asked at another broker, which has told this one.
+  await shows(page, /topic notesDeleted\..*klamm-console\/alice/, "tr");
+  await shows(page, /retention\.ms = 3600000/, "tr");
+  await judge(page, { wide: "changes" });
+  await page.goto("/topics");
+  await shows(page, /^orders3 × 3[\d.]+ KiB[1-9][\d.]*7 d\d+/, "tr");
+  await judge(page, { wide: "topics" });
+  await go(page, link(page, "orders"));
+  await shows(page, "invoicing");
+  await judge(page, { wide: "topic" });
+  await go(page, link(page, "Cluster"));
+  await shows(page, /all replicas are in sync.*Produced [1-9].*active.*% used.*orders/s);
+  await judge(page, { wide: "cluster", isWhole: true });
+  await go(page, link(page, "Broker 2"));
+  await shows(page, /^klamm\.console\.users.*the broker's file/, "tr");
+  await page.goto("/topics/none");
+  await shows(page, "There is no topic none.");
+  await judge(page);
+}
+
+async function healthy(page, browser) {
+  const closeShop = openShop();
+  await createByKeyboard(page);
+  await produceAndFollow(page, browser);
+  await findMessages(page);
+  await configureAndExtend(page);
+  await lookAtGroups(page);
+  await comeFromAnotherSite(browser);
+  await deleteWithALoginAndNoScripts(browser);
+  await lookAtTheCluster(page);
+  await setOffsets(page);
+  closeShop();
+}
+
+async function troubled(page) {
+  await page.goto("/");
+  await shows(page, /^stock0no leader.*Broker 3 is fenced/, "tr");
+  await shows(page, /^payments0under minimum2 of 3, 3 neededBroker 3 is fenced/, "tr");
+  await shows(page, /^Controller 3not heard from/, "tr");
+  await judge(page, { wide: "trouble" });
+  await page.goto("/topics/stock/messages");
+  await shows(page, "has no leader");
+  await page.goto("/changes");
+  await shows(page, /broker 3Fenced.*the controller/, "tr");
+}
+
+async function main() {
+  const browser = await launch();
+  try {
+    await { healthy, troubled }[process.argv[2]](await open(browser, CONSOLE), browser);
+  } finally {
+    await browser.close();
+  }
+}
+
+main().then(
+  () => process.exit(0),
+  (error) => {
+    console.error(error);
+    process.exit(1);
+  },
+);

@@ -1,0 +1,65 @@
+//! The console in a real browser: Chromium walks through every page of a cluster of three, by mouse and by keyboard, wide and
+//! narrow, light and dark, with and without scripts, and axe-core looks at each. Then a node is killed, and it looks again.
+//!
+//! The walk is `clients/browser/walk.js`. With `--record` its pictures become those of `docs/console`.
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::case::Setting;
+use crate::layout;
+use crate::node::{Implementation, Member, Quorum, Role, free_ports};
+use crate::program::Program;
+use crate::toolbox::commands;
+
+pub(crate) fn check(setting: &Setting<'_>) -> Result<()> {
+    let ports: [u16; 9] = free_ports()?;
+    let member = |(id, ports): (i32, &[u16])| {
+        let role = Role::Combined {
+            controller_port: ports[1],
+        };
+        (
+            Member::new(Implementation::Klamm, role, id, ports[0], setting.directory),
+            ports[2],
+        )
+    };
+    let (mut members, consoles): (Vec<Member>, Vec<u16>) = (1..).zip(ports.chunks(3)).map(member).unzip();
+    let quorum = Quorum::dynamic(&members.iter().collect::<Vec<_>>(), members.len());
+    for (member, console) in members.iter_mut().zip(&consoles) {
+        // The second has a login.
+        let users = if member.id == 2 { "alice" } else { "" };
+        let keys = [
+            ("klamm.console.listeners", &*format!(":{console}")),
+            ("klamm.console.users", users),
+            ("offsets.topic.num.partitions", "3"),
+            ("transaction.state.log.num.partitions", "3"),
+            ("share.coordinator.state.topic.num.partitions", "3"),
+            ("group.initial.rebalance.delay.ms", "0"),
+        ];
+        member.format(&quorum, &keys)?;
+        member.launch()?;
+    }
+    members.iter_mut().try_for_each(Member::wait_until_it_serves)?;
+    let pictures = match setting.options.record {
+        true => layout::project().join("docs/console"),
+        false => setting.directory.join("pictures"),
+    };
+    let broker = members[0].address();
+    let walk = |part: &str| {
+        Program::new(commands().join("console-walk"), &[part])
+            .variable("KLAMM", layout::klamm())
+            .variable("BROKER", &broker)
+            .variable("CONSOLE", format!("http://localhost:{}", consoles[0]))
+            .variable("CONSOLE_WITH_LOGIN", format!("http://localhost:{}", consoles[1]))
+            .variable("PICTURES", &pictures)
+            .time_max(WALK_TIME_MAX)
+            .succeed()
+    };
+    walk("healthy")?;
+    members[2].kill()?;
+    walk("troubled")?;
+    members[..2].iter_mut().try_for_each(Member::kill)
+}
+
+const WALK_TIME_MAX: Duration = Duration::from_secs(600);
