@@ -127,6 +127,10 @@ const LINES: &[Line] = lines! {
     "handshakes" conns_s "such connections a second" None;
     "acl-check" slowest_ns "an ACL check beside 10,000 ACLs, however these are spread, ns" AtMost(1000.0);
     "authorized-small" cpu_times "one record a request with an authorizer, CPU divided by that without" AtMost(1.03);
+    "console" median_ms "a page of the console, with 10,000 topics, 100,000 partitions and 2,000 groups, ms" None;
+    "console" slowest_ms "the slowest of them, ms" AtMost(200.0);
+    "console" more_mib "resident memory that they add at most, MiB" AtMost(30.0);
+    "unseen-console" cpu_times "one record a request with a console that is not looked at, CPU divided by that without" AtMost(1.03);
     "controller-memory" idle_rss_mib "resident memory of an idle dedicated controller, MiB" AtMost(20.0);
     "config-change" p50_ms "a config change with three controllers, p50 ms" RatioAtMost(0.2);
     "config-change" p99_ms "a config change with three controllers, p99 ms" None;

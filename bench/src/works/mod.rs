@@ -5,6 +5,7 @@ mod codecs;
 mod cold_reader;
 mod commits;
 mod compacted;
+mod console;
 mod controller_scale;
 mod failover;
 mod groups;
@@ -70,7 +71,7 @@ pub(crate) fn is_wanted(only: &[String], work: &str) -> bool {
 type Work = fn(&Bench, &mut Journal, Implementation) -> anyhow::Result<()>;
 
 /// The works that share a node.
-const NODES: [(&[&str], Work); 19] = [
+const NODES: [(&[&str], Work); 21] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -86,6 +87,8 @@ const NODES: [(&[&str], Work); 19] = [
     (&["shares"], shares::measure),
     (&["tls", "handshakes"], secured::measure),
     (&["acls"], acls::measure),
+    (&["console"], console::measure),
+    (&["unseen-console"], console::measure_unseen),
     (&["failover"], failover::measure),
     (&["replicas"], replicas::measure),
     (&["controller-scale"], controller_scale::measure),

@@ -1,0 +1,172 @@
+//! The console of a node with many topics, partitions and groups: how long its pages take, how much memory they leave, and what
+//! it costs producers while no page is open. Apache Kafka has none.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use klamm_protocol::messages::offset_commit_request::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use serde_json::Value;
+
+use crate::implementation::Implementation;
+use crate::journal::{Journal, Run, figures};
+use crate::node::Node;
+use crate::server::free_port;
+use crate::wire::{Connection, produce_frame};
+use crate::works::{Bench, load};
+
+pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
+    if implementation != Implementation::Klamm {
+        return Ok(());
+    }
+    let (topics, port) = (bench.plan.console_topics, free_port()?);
+    journal.progress.step(&format!("console: {topics} topics"));
+    let mut node = Node::format(implementation, "console", &[(LISTENERS, &format!(":{port}"))])?;
+    node.start_with_topic("started", 1)?;
+    fill(&mut node.connect()?, topics)?;
+    thread::sleep(Duration::from_secs(bench.plan.idle_seconds));
+    let before_mib = node.process()?.resident_mib()?;
+    let (mut times, mut most_mib) = (Vec::new(), before_mib);
+    for _ in 0..bench.plan.console_rounds {
+        for path in PAGES {
+            let began = Instant::now();
+            get(port, path)?;
+            times.push((began.elapsed().as_secs_f64() * 1000.0, path));
+            most_mib = most_mib.max(node.process()?.resident_mib()?);
+        }
+        thread::sleep(Duration::from_secs(1));
+    }
+    // Pages that are fast because they show nothing do not count.
+    wait_until("the groups are shown with their lag", || {
+        Ok(get(port, "/groups")?.contains("steady"))
+    })?;
+    node.kill()?;
+    times.sort_by(|a, b| a.0.total_cmp(&b.0));
+    let (slowest_ms, slowest) = *times.last().context("no page was asked for")?;
+    journal.add(Run {
+        implementation,
+        work: "console",
+        command: format!("GET of {} pages once a second; the slowest was {slowest}", PAGES.len()),
+        figures: figures([
+            ("median_ms", times[times.len() / 2].0),
+            ("slowest_ms", slowest_ms),
+            ("more_mib", most_mib - before_mib),
+        ]),
+    });
+    Ok(())
+}
+
+/// The same small requests on a node with a console and on one without, in turns.
+pub(super) fn measure_unseen(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
+    if implementation != Implementation::Klamm {
+        return Ok(());
+    }
+    let mut nodes = [
+        Node::format(implementation, "with-console", &[(LISTENERS, ":0")])?,
+        Node::format(implementation, "without-console", &[])?,
+    ];
+    nodes
+        .iter_mut()
+        .try_for_each(|node| node.start_with_topic("started", 1))?;
+    for _ in 0..bench.plan.console_rounds {
+        let cost = |node: &Node| {
+            let run = load::run_small(bench, node, "unseen-console", &[])?;
+            run.figures
+                .get("cpu_us_per_req")
+                .and_then(Value::as_f64)
+                .context("no CPU time was measured")
+        };
+        journal.add(Run {
+            implementation,
+            work: "unseen-console",
+            command: "kload -m small on a node with klamm.console.listeners, then on one without".to_owned(),
+            figures: figures([("cpu_times", cost(&nodes[0])? / cost(&nodes[1])?)]),
+        });
+    }
+    nodes.iter_mut().try_for_each(Node::stop)
+}
+
+/// Every fifth topic has records in all partitions, and a group that has not read the last of them.
+fn fill(connection: &mut Connection, topics: usize) -> Result<()> {
+    let names: Vec<String> = (0..topics).map(|number| format!("topic-{number}")).collect();
+    for names in names.chunks(500) {
+        let code = connection.create_topics(names, PARTITIONS, 1)?;
+        ensure!(code.is_none(), "topics are refused with {code:?}");
+    }
+    connection.find_coordinator("group-0")?;
+    for (number, topic) in names.iter().enumerate().step_by(5) {
+        for partition in (0..PARTITIONS).chain(0..PARTITIONS) {
+            let frame = produce_frame(topic, partition, br#"{"order":4711,"state":"paid"}"#)?;
+            wait_until("a record is taken", || Ok(connection.produce(&frame)?.is_none()))?;
+        }
+        let partitions = (0..PARTITIONS).map(|partition_index| OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset: 1,
+            ..Default::default()
+        });
+        let request = OffsetCommitRequest {
+            group_id: format!("group-{number}"),
+            topics: vec![OffsetCommitRequestTopic {
+                name: topic.clone(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        wait_until("offsets are committed", || {
+            let response = connection.call(&request, COMMIT_VERSION)?;
+            Ok(response
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .all(|one| one.error_code == 0))
+        })?;
+    }
+    Ok(())
+}
+
+fn wait_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
+    for _ in 0..1200 {
+        if is_so()? {
+            return Ok(());
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+    bail!("not within two minutes: {what}")
+}
+
+fn get(port: u16, path: &str) -> Result<String> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    ensure!(answer.starts_with("HTTP/1.1 200"), "{path} is answered with {answer}");
+    Ok(answer)
+}
+
+const LISTENERS: &str = "klamm.console.listeners";
+const PARTITIONS: i32 = 10;
+/// The last that names topics.
+const COMMIT_VERSION: i16 = 9;
+const PAGES: [&str; 16] = [
+    "/",
+    "/brokers/1",
+    "/topics",
+    "/topics?sort=size&page=70",
+    "/topics?sort=lag&q=5",
+    "/topics/topic-5",
+    "/topics/topic-5/messages",
+    "/topics/topic-5/messages?key=k",
+    "/topics/topic-5/messages/3/1",
+    "/topics/topic-5/configs",
+    "/topics/topic-5/delete",
+    "/groups",
+    "/groups?sort=time&page=9",
+    "/group?id=group-5",
+    "/group/offsets?id=group-5",
+    "/changes",
+];
