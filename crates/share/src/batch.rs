@@ -67,7 +67,11 @@ pub(crate) fn combine(batches: impl Iterator<Item = StateBatch>, start: Offset) 
             Some(before) if before.is_followed_by(&part) => before.last = last,
             _ => combined.push(part),
         }
-        at = last + 1;
+        // There is no offset behind the greatest.
+        let Some(next) = last.0.checked_add(1) else {
+            return combined;
+        };
+        at = Offset(next);
     }
 }
 
@@ -105,6 +109,13 @@ mod tests {
         check(-1, &[(0, 5, 0, 1), (0, 9, 0, 2)], &[(0, 9, 0, 2)]);
         check(5, &[(0, 4, 2, 1), (0, 9, 0, 1)], &[(5, 9, 0, 1)]);
         check(-1, &[(9, 0, 2, 1)], &[]);
+        let (min, max) = (i64::MIN, i64::MAX);
+        check(
+            -1,
+            &[(0, max, 0, 1), (max, max, 2, 1)],
+            &[(0, max - 1, 0, 1), (max, max, 2, 1)],
+        );
+        check(min, &[(min, max, 0, 1)], &[(min, max, 0, 1)]);
     }
 
     /// Against the plain definition, offset by offset.
