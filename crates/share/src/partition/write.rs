@@ -113,8 +113,9 @@ impl SharePartition {
         self.settle(self.next_fetch);
     }
 
-    /// The write that will have what has just changed.
-    pub(super) fn write_later(&mut self) -> WriteId {
+    /// The write that will have what has just changed. There is one even without news: its answer shows whether the coordinator
+    /// still takes this leader's word.
+    pub fn write_later(&mut self) -> WriteId {
         self.is_write_due = true;
         self.next_write()
     }

@@ -10,20 +10,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use klamm_io::{Clock, Io, Monotonic, time};
-use klamm_replica::{Event, Events, Isolation, Parked, Partition, PartitionError, Waiting, Wake};
+use klamm_io::{Clock, Monotonic, time};
+use klamm_replica::{Event, Events, Parked, Partition, PartitionError, Waiting, Wake};
 use klamm_share::{
     AcknowledgementBatch, AcquireRequest, AcquiredRecords, DeadLetters, OffsetRange, Refusal, ShareCall,
-    SharePartition, SharePartitionKey, ShareResponse, StateBatch, StateWrite, WriteId,
+    SharePartition, SharePartitionKey, ShareResponse, StateWrite, WriteId,
 };
-use klamm_types::{ErrorCode, LeaderEpoch, Offset};
+use klamm_types::Offset;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use super::Shared;
+use super::loading::load;
 use super::log_read::{BatchesRead, ReadLimits};
 use super::settings::ShareSettings;
-use crate::share::metrics::{GroupMetrics, ShareMetrics};
-use crate::share::{SharePersister, ShareStateError};
+use crate::share::ShareStateError;
+use crate::share::metrics::GroupMetrics;
 
 /// Why a share partition does not do what it is asked.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -68,6 +70,9 @@ struct Open {
     settings: ShareSettings,
     /// Requests that wait for a write.
     acknowledging: Vec<(WriteId, oneshot::Sender<Result<(), SharePartitionError>>)>,
+    /// No record is delivered until this write is over. While the group had no members its offsets may have been set, and then
+    /// the coordinator refuses the write.
+    confirming: Option<WriteId>,
     /// When the task wakes by itself.
     alarm: Option<Duration>,
     /// Records that were taken back because their time was up.
@@ -105,6 +110,23 @@ pub(super) enum Look {
 pub(super) struct AcquiredPart {
     pub(super) region: Option<klamm_log::FileRegion>,
     pub(super) records: Vec<AcquiredRecords>,
+}
+
+impl Open {
+    fn new(partition: SharePartition, settings: ShareSettings) -> Self {
+        Self {
+            partition,
+            settings,
+            acknowledging: Vec::new(),
+            confirming: None,
+            alarm: None,
+            lock_timeouts: 0,
+        }
+    }
+
+    fn can_acquire(&self) -> bool {
+        self.confirming.is_none() && self.partition.can_acquire()
+    }
 }
 
 impl AcquiredPart {
@@ -147,13 +169,14 @@ impl LedPartition {
                 Stage::Loading => return Ok(Look::Nothing),
                 Stage::Closed(Some(error)) => return Err(error.clone()),
                 Stage::Closed(None) => return Ok(Look::Closed),
-                Stage::Open(open) if self.is_closing() || !open.partition.can_acquire() => return Ok(Look::Nothing),
+                Stage::Open(open) if self.is_closing() || !open.can_acquire() => return Ok(Look::Nothing),
                 Stage::Open(open) => (
                     open.partition.next_fetch_offset(),
                     ReadLimits {
                         bytes,
                         min_one_message,
-                        until: open.partition.end_offset() + i64::from(request.records_max).max(1),
+                        new_from: open.partition.end_offset(),
+                        new_count: i64::from(request.records_max),
                         isolation: open.settings.isolation,
                     },
                 ),
@@ -259,6 +282,17 @@ impl LedPartition {
         self.work.notify_one();
     }
 
+    /// A member reads it, which takes a [`close`](Self::close) back. False if it is too late for that.
+    pub(super) fn resume(&self) -> bool {
+        let mut stage = self.stage.lock();
+        let was_closing = self.is_closing() && self.is_closing.swap(false, Ordering::AcqRel);
+        if was_closing && let Stage::Open(open) = &mut *stage {
+            open.confirming = Some(open.partition.write_later());
+            self.work.notify_one();
+        }
+        !matches!(*stage, Stage::Closed(None))
+    }
+
     fn is_closing(&self) -> bool {
         self.is_closing.load(Ordering::Acquire)
     }
@@ -306,7 +340,7 @@ impl LedPartition {
     /// Bytes that a member could be given, as far as the limits let it. What lies on a disk counts as enough.
     pub(super) fn available_bytes(&self, bytes: u32) -> usize {
         let (from, isolation) = match &*self.stage.lock() {
-            Stage::Open(open) if !self.is_closing() && open.partition.can_acquire() => {
+            Stage::Open(open) if !self.is_closing() && open.can_acquire() => {
                 (open.partition.next_fetch_offset(), open.settings.isolation)
             }
             Stage::Closed(_) => return usize::MAX,
@@ -319,25 +353,25 @@ impl LedPartition {
     }
 
     /// Runs until the partition is led no more, the coordinator refuses what it is told, or no member is left.
-    pub(super) async fn keep(
-        &self,
-        io: &Io,
-        (persister, metrics): (&SharePersister, &ShareMetrics),
-        (settings, bury): (impl Fn() -> Option<ShareSettings>, impl Fn(DeadLetters)),
-    ) {
-        let begin = io.clock.monotonic();
-        let end = match self.load(io, persister, settings).await {
-            Ok(open) => {
-                metrics.load_ms.record(millis_since(&*io.clock, begin));
-                *self.stage.lock() = Stage::Open(open.into());
-                self.call_waiting();
-                self.run(&*io.clock, (persister, metrics), bury).await.err()
-            }
-            Err(error) => Some(error),
-        };
-        let before = std::mem::replace(&mut *self.stage.lock(), Stage::Closed(end.clone()));
+    pub(super) async fn keep(&self, shared: &Shared, bury: impl Fn(DeadLetters)) -> Result<(), SharePartitionError> {
+        let clock = &*shared.io.clock;
+        let begin = clock.monotonic();
+        let (partition, settings) = load(shared, &self.key, &self.log).await?;
+        shared.metrics.load_ms.record(millis_since(clock, begin));
+        shared.with_settings(&self.key.group, |newest| {
+            let mut open = Open::new(partition, newest.unwrap_or(settings));
+            open.partition.configure(open.settings.partition);
+            *self.stage.lock() = Stage::Open(open.into());
+        });
+        self.call_waiting();
+        self.run(shared, bury).await
+    }
+
+    /// The task is over: requests that wait hear why.
+    pub(super) fn end(&self, error: Option<SharePartitionError>) {
+        let before = std::mem::replace(&mut *self.stage.lock(), Stage::Closed(error.clone()));
         if let Stage::Open(open) = before {
-            let error = end.unwrap_or(SharePartitionError::Unknown);
+            let error = error.unwrap_or(SharePartitionError::Unknown);
             for (_, reply) in open.acknowledging {
                 // The member may have gone.
                 let _ = reply.send(Err(error.clone()));
@@ -346,70 +380,8 @@ impl LedPartition {
         self.waiting.wake(Event::Role);
     }
 
-    async fn load(
-        &self,
-        io: &Io,
-        persister: &SharePersister,
-        settings: impl Fn() -> Option<ShareSettings>,
-    ) -> Result<Open, SharePartitionError> {
-        let leader_epoch = self.log.leader_epoch();
-        let call = ShareCall::Read {
-            key: self.key.clone(),
-            leader_epoch,
-        };
-        let ShareResponse::State(Some(state)) = persister.ask(call).await? else {
-            return Err(unreadable("the share coordinator knows nothing of the partition").into());
-        };
-        let settings =
-            settings().ok_or_else(|| unreadable("the group's configuration is out of the broker's bounds"))?;
-        let start = match state.start {
-            Offset::UNKNOWN => self.first_start(io, settings).await?,
-            start => start,
-        };
-        let end = self.log.log_end_offset().ok_or(PartitionError::Offline);
-        let end = end.map_err(|error| SharePartitionError::Log(Arc::new(error)))?;
-        // A log that is shorter was cut by an unclean election: what comes there now are other records.
-        let (start, batches) = match start > end {
-            true => (end, Vec::new()),
-            false => (start, cut(&state.batches, end)),
-        };
-        let epochs = (leader_epoch, state.state_epoch);
-        let partition = SharePartition::load(settings.partition, epochs, start, &batches);
-        Ok(Open {
-            partition: partition.map_err(|error| unreadable(&error.to_string()))?,
-            settings,
-            acknowledging: Vec::new(),
-            alarm: None,
-            lock_timeouts: 0,
-        })
-    }
-
-    /// Where a group begins that has not read the partition before.
-    async fn first_start(&self, io: &Io, settings: ShareSettings) -> Result<Offset, SharePartitionError> {
-        let (log, query) = (self.log.clone(), settings.reset.query(io.clock.wall()));
-        let search = move || log.list_offset(query, Isolation::ReadUncommitted, LeaderEpoch::NONE);
-        let found = io.disk_threads.look_cold(search).await;
-        match found.map_err(|error| SharePartitionError::Log(Arc::new(error)))? {
-            Some(found) => Ok(found.offset),
-            // All records are older: the next ones are wanted.
-            None => {
-                let end = self.log.list_offset(
-                    klamm_replica::OffsetQuery::Latest,
-                    Isolation::ReadUncommitted,
-                    LeaderEpoch::NONE,
-                );
-                let end = end.map_err(|error| SharePartitionError::Log(Arc::new(error)))?;
-                Ok(end.map_or(Offset::ZERO, |end| end.offset))
-            }
-        }
-    }
-
-    async fn run(
-        &self,
-        clock: &dyn Clock,
-        (persister, metrics): (&SharePersister, &ShareMetrics),
-        bury: impl Fn(DeadLetters),
-    ) -> Result<(), SharePartitionError> {
+    async fn run(&self, shared: &Shared, bury: impl Fn(DeadLetters)) -> Result<(), SharePartitionError> {
+        let (clock, persister, metrics) = (&*shared.io.clock, &shared.persister, &shared.metrics);
         let wake = Wake::new();
         let _parked = self.log.park(&wake, Events::of(&[Event::Role, Event::Start]));
         let mut epoch = self.log.leader_epoch();
@@ -421,6 +393,7 @@ impl LedPartition {
                 return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
             }
             epoch = now_at;
+            shared.follow_configuration();
             let Some(Turn { write, deadline, dead }) = self.turn(clock, writing.is_some()) else {
                 return Ok(());
             };
@@ -476,6 +449,8 @@ impl LedPartition {
         open.lock_timeouts += u64::try_from(released).unwrap_or(0);
         let write = open.partition.take_write();
         if self.is_closing() && write.is_none() && !is_writing && !open.partition.is_archiving() {
+            // Under the same lock, or a member could resume it meanwhile and be given records that nothing keeps.
+            *stage = Stage::Closed(None);
             return None;
         }
         open.alarm = open.partition.next_deadline();
@@ -499,6 +474,7 @@ impl LedPartition {
             return Err(error.into());
         }
         let write = open.partition.written(answer.is_ok());
+        open.confirming.take_if(|id| *id <= write);
         let over = open
             .acknowledging
             .extract_if(.., |(id, _)| *id <= write)
@@ -538,21 +514,4 @@ fn elapsed(clock: &dyn Clock) -> Duration {
 
 fn at(elapsed: Duration) -> Monotonic {
     Monotonic::default().plus(elapsed)
-}
-
-/// What is known of records before `end`.
-fn cut(batches: &[StateBatch], end: Offset) -> Vec<StateBatch> {
-    let known = batches.iter().filter(|batch| batch.first < end);
-    let cut = known.map(|batch| StateBatch {
-        last: batch.last.min(end - 1),
-        ..*batch
-    });
-    cut.collect()
-}
-
-fn unreadable(reason: &str) -> ShareStateError {
-    ShareStateError::Refused {
-        code: ErrorCode::UNKNOWN_SERVER_ERROR,
-        message: reason.to_owned(),
-    }
 }

@@ -15,8 +15,11 @@ pub(super) struct ReadLimits {
     pub(super) bytes: u32,
     /// Whether the first batch is given whole even if it is larger.
     pub(super) min_one_message: bool,
-    /// Batches from here on are of no use.
-    pub(super) until: Offset,
+    /// No member has had a record from here on.
+    pub(super) new_from: Offset,
+    /// Batches behind so many new offsets are of no use. They count from the first batch that there is: compaction leaves gaps
+    /// of any width.
+    pub(super) new_count: i64,
     pub(super) isolation: Isolation,
 }
 
@@ -46,7 +49,7 @@ impl BatchesRead {
         let Some(region) = read.region else {
             return Ok(None);
         };
-        let found = Self::look_through(from, region, read.aborted.unwrap_or_default(), limits.until)?;
+        let found = Self::look_through(from, region, read.aborted.unwrap_or_default(), limits)?;
         Ok((!found.batches.is_empty()).then_some(found))
     }
 
@@ -54,7 +57,7 @@ impl BatchesRead {
         from: Offset,
         region: FileRegion,
         aborted: Vec<AbortedTxn>,
-        until: Offset,
+        limits: ReadLimits,
     ) -> Result<Self, LogError> {
         let mut read = Self {
             from,
@@ -65,6 +68,8 @@ impl BatchesRead {
         };
         let mut aborted = AbortedTransactions::new(aborted);
         region.visit_headers(|position, header| {
+            let first = read.batches.first().map_or(header.base_offset(), |batch| batch.first);
+            let until = first.max(limits.new_from) + limits.new_count.max(1);
             if header.base_offset() >= until || read.batches.len() >= BATCHES_MAX {
                 return ControlFlow::Break(());
             }

@@ -4,6 +4,7 @@
 //! broker, or another broker leads.
 
 mod led_partition;
+mod loading;
 mod log_read;
 mod settings;
 
@@ -78,6 +79,13 @@ pub struct ShareRead {
 /// What becomes of an acknowledgement.
 #[derive(Debug)]
 pub struct Acknowledged(Option<oneshot::Receiver<Result<(), SharePartitionError>>>);
+
+/// The task of a partition. However it ends, by a panic too, the partition is closed and forgotten: the next fetch opens another.
+struct Keeper {
+    shared: Arc<Shared>,
+    led: Arc<LedPartition>,
+    outcome: Result<(), SharePartitionError>,
+}
 
 type Read = Result<ShareRead, SharePartitionError>;
 type Opened = Result<Arc<LedPartition>, SharePartitionError>;
@@ -170,6 +178,7 @@ impl SharePartitions {
         partition: TopicIdPartition,
         batches: &[AcknowledgementBatch<'_>],
     ) -> Result<Acknowledged, SharePartitionError> {
+        self.0.follow_configuration();
         let key = key(group, partition.topic_id, partition.partition);
         let led = self.0.held.lock().get(&key).cloned();
         match led {
@@ -184,6 +193,7 @@ impl SharePartitions {
 
     /// The session of a member with this broker has ended: others can have its records.
     pub fn release(&self, group: &Arc<str>, member: &str, partitions: &[TopicIdPartition]) {
+        self.0.follow_configuration();
         for partition in partitions {
             let key = key(group, partition.topic_id, partition.partition);
             let led = self.0.held.lock().get(&key).cloned();
@@ -215,7 +225,7 @@ impl SharePartitions {
         let key = key(group, log.topic_id(), log.name().partition);
         let mut held = self.0.held.lock();
         // One that has ended is forgotten a moment later.
-        let is_same = |known: &&Arc<LedPartition>| Arc::ptr_eq(&known.log, log) && !known.is_closed();
+        let is_same = |known: &&Arc<LedPartition>| Arc::ptr_eq(&known.log, log) && known.resume();
         if let Some(known) = held.get(&key).filter(is_same) {
             return Ok(known.clone());
         }
@@ -223,23 +233,35 @@ impl SharePartitions {
         let led = Arc::new(LedPartition::new(key.clone(), log.clone(), metrics));
         held.insert(key, led.clone());
         drop(held);
-        let (shared, kept) = (self.0.clone(), led.clone());
-        self.0.tasks.spawn(TaskKind::SharePartition, async move {
-            let settings = || shared.settings(&kept.key.group);
-            let bury = |letters: DeadLetters| {
-                let (shared, led) = (shared.clone(), kept.clone());
-                // A queue that does not answer holds up no other record.
-                shared.tasks.clone().spawn(TaskKind::SharePartition, async move {
-                    let of_group = (&led.key, &led.metrics);
-                    shared.dead_letters.keep(of_group, &led.log, &letters).await;
-                    led.note_archived(letters.range);
-                });
-            };
-            let shown = (&shared.persister, &shared.metrics);
-            kept.keep(&shared.io, shown, (settings, bury)).await;
-            shared.forget(&kept);
-        });
+        let keeper = Keeper {
+            shared: self.0.clone(),
+            led: led.clone(),
+            outcome: Err(SharePartitionError::Unknown),
+        };
+        self.0.tasks.spawn(TaskKind::SharePartition, keeper.run());
         Ok(led)
+    }
+}
+
+impl Keeper {
+    async fn run(mut self) {
+        let bury = |letters: DeadLetters| {
+            let (shared, led) = (self.shared.clone(), self.led.clone());
+            // A queue that does not answer holds up no other record.
+            self.shared.tasks.spawn(TaskKind::SharePartition, async move {
+                let of_group = (&led.key, &led.metrics);
+                shared.dead_letters.keep(of_group, &led.log, &letters).await;
+                led.note_archived(letters.range);
+            });
+        };
+        self.outcome = self.led.keep(&self.shared, bury).await;
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.led.end(self.outcome.clone().err());
+        self.shared.forget(&self.led);
     }
 }
 
@@ -272,17 +294,23 @@ impl Shared {
         ShareSettings::of(group, &published.image, &self.config.load(), has_dead_letter_queue)
     }
 
-    /// Has the partitions follow what is configured for their groups.
+    /// For a partition that opens: a change of the configuration comes before these settings, or finds the partition open.
+    fn with_settings(&self, group: &str, open: impl FnOnce(Option<ShareSettings>)) {
+        let _known = self.configured_by.lock();
+        open(self.settings(group));
+    }
+
+    /// Has the partitions follow what is configured for their groups; to be called before anything is decided about records. The
+    /// lock is held until all have followed, so that no other request finds the change noted and not yet in force.
     fn follow_configuration(&self) {
         let newest = self.metadata.load();
         let mut known = self.configured_by.lock();
-        if known.last_offset == newest.last_offset {
+        if known.last_offset >= newest.last_offset {
             return;
         }
         let is_same = known.image.configs.resources.ptr_eq(&newest.image.configs.resources)
             && known.image.features.level(SHARE_VERSION) == newest.image.features.level(SHARE_VERSION);
         *known = newest;
-        drop(known);
         if is_same {
             return;
         }

@@ -1,0 +1,109 @@
+//! How a leader takes a share partition up: it reads what the share coordinator knows, and holds that against the log.
+//!
+//! What the leader decides by itself here, the coordinator has before any record is delivered. The next leader would decide
+//! otherwise, by the log of then, and pass over records that no member has acknowledged.
+
+use std::sync::Arc;
+
+use klamm_io::Io;
+use klamm_replica::{Isolation, OffsetQuery, Partition, PartitionError};
+use klamm_share::{Change, ShareCall, SharePartition, SharePartitionKey, ShareResponse, StateBatch};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset};
+
+use super::settings::ShareSettings;
+use super::{SharePartitionError, Shared};
+use crate::share::ShareStateError;
+
+pub(super) async fn load(
+    shared: &Shared,
+    key: &SharePartitionKey,
+    log: &Arc<Partition>,
+) -> Result<(SharePartition, ShareSettings), SharePartitionError> {
+    let leader_epoch = log.leader_epoch();
+    let call = ShareCall::Read {
+        key: key.clone(),
+        leader_epoch,
+    };
+    let ShareResponse::State(Some(state)) = shared.persister.ask(call).await? else {
+        return Err(unreadable("the share coordinator knows nothing of the partition").into());
+    };
+    let settings = shared.settings(&key.group);
+    let settings = settings.ok_or_else(|| unreadable("the group's configuration is out of the broker's bounds"))?;
+    let start = match state.start {
+        Offset::UNKNOWN => first_start(&shared.io, log, settings).await?,
+        // An administrator can set any number.
+        start => start.max(Offset::ZERO),
+    };
+    let end = log.log_end_offset().ok_or_else(|| of_log(PartitionError::Offline))?;
+    // A log that is shorter has lost its tail: what comes there now are other records.
+    let is_cut = start > end || state.batches.last().is_some_and(|batch| batch.last >= end);
+    let start = start.min(end);
+    let batches = within(&state.batches, start, end);
+    let state_epoch = state.state_epoch;
+    let partition = SharePartition::load(settings.partition, (leader_epoch, state_epoch), start, &batches);
+    let partition = partition.map_err(|error| unreadable(&error.to_string()))?;
+    if is_cut {
+        // A follower's log may be shorter too, and no leader epoch fences the call below.
+        if !log.is_leader() || log.leader_epoch() != leader_epoch {
+            return Err(of_log(PartitionError::NotLeader));
+        }
+        // No write takes an acknowledgement back.
+        let call = ShareCall::Initialize {
+            key: key.clone(),
+            state_epoch,
+            start,
+        };
+        shared.persister.ask(call).await?;
+    }
+    if is_cut || start != state.start {
+        let change = Change {
+            leader_epoch,
+            start: partition.start_offset(),
+            delivery_complete_count: partition.delivery_complete_count(),
+            batches,
+        };
+        let call = ShareCall::Write {
+            key: key.clone(),
+            state_epoch,
+            change,
+        };
+        shared.persister.ask(call).await?;
+    }
+    Ok((partition, settings))
+}
+
+/// Where a group begins that has not read the partition before.
+async fn first_start(io: &Io, log: &Arc<Partition>, settings: ShareSettings) -> Result<Offset, SharePartitionError> {
+    let (log, query) = (log.clone(), settings.reset.query(io.clock.wall()));
+    let search = move || {
+        let find = |query| log.list_offset(query, Isolation::ReadUncommitted, LeaderEpoch::NONE);
+        match find(query)? {
+            // All records are older: the next ones are wanted.
+            None => find(OffsetQuery::Latest),
+            found => Ok(found),
+        }
+    };
+    let found = io.disk_threads.look_cold(search).await.map_err(of_log)?;
+    Ok(found.map_or(Offset::ZERO, |found| found.offset))
+}
+
+/// What is known of records from `start` on and before `end`.
+fn within(batches: &[StateBatch], start: Offset, end: Offset) -> Vec<StateBatch> {
+    let cut = batches.iter().map(|batch| StateBatch {
+        first: batch.first.max(start),
+        last: batch.last.min(end - 1),
+        ..*batch
+    });
+    cut.filter(|batch| batch.first <= batch.last).collect()
+}
+
+fn of_log(error: PartitionError) -> SharePartitionError {
+    SharePartitionError::Log(Arc::new(error))
+}
+
+fn unreadable(reason: &str) -> ShareStateError {
+    ShareStateError::Refused {
+        code: ErrorCode::UNKNOWN_SERVER_ERROR,
+        message: reason.to_owned(),
+    }
+}
