@@ -1,7 +1,7 @@
 //! Dead letter queues of share groups (KIP-1191): topics in which it stands which records a group has given up, and why.
 //!
 //! A record there points to the one that was given up, in its headers. Its key and value are those of the other only if the group
-//! wants copies. What a queue cannot take is given up all the same: the group goes on.
+//! wants copies, and they fit. What a queue cannot take is given up all the same: the group goes on.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,7 +19,7 @@ use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceReq
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits, RecordHeader};
 use klamm_replica::{Isolation, Partition, ReadFrom, ReadRequest};
 use klamm_share::{ArchiveReason, DeadLetters, SharePartitionKey};
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 use crate::broker_channels::BrokerChannels;
 use crate::coordinators::CurrentConfig;
@@ -56,6 +56,8 @@ struct Queue {
 
 /// Key and value.
 type Original = (Option<Vec<u8>>, Option<Vec<u8>>);
+/// Names and values.
+type Headers = [(&'static str, String); 6];
 
 /// Whether a group has such a queue.
 pub(super) fn has_queue(group: &str, published: &PublishedImage, config: &CurrentConfig) -> bool {
@@ -119,37 +121,28 @@ impl DeadLetterQueues {
             }
             false => (BTreeMap::new(), last),
         };
-        let now = self.io.clock.wall();
-        let mut batch = BatchBuilder::new(BatchSpec::default());
-        let mut at = from;
-        while at <= known_to {
-            let (record_key, value) = originals
-                .get(&at)
-                .map_or((None, None), |(key, value)| (key.as_deref(), value.as_deref()));
-            let values = headers(key, log, at, letters);
-            let headers: Vec<RecordHeader<'_>> = values
-                .iter()
-                .map(|(name, value)| RecordHeader {
-                    key: name.as_bytes(),
-                    value: Some(value.as_bytes()),
-                })
-                .collect();
-            let size = record_key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + HEADERS_BYTES;
-            if !batch.is_empty() && batch.plain_size_bytes() + size > queue.batch_bytes_max {
-                break;
-            }
-            batch.push_with_headers(now, record_key, value, &headers);
-            at += 1;
+        let build = |originals: &BTreeMap<Offset, Original>, last: Offset| {
+            let headers = |offset| headers(key, log, offset, letters);
+            let now = self.io.clock.wall();
+            letter_batch(now, (from, last), originals, headers, queue.batch_bytes_max)
+        };
+        let (batch, mut after) = build(&originals, known_to);
+        let mut kept = self.produce_counted(&queue, batch, metrics).await;
+        // The queue may compress what it gets into more than it takes, or have smaller segments.
+        if matches!(kept, Err(NotKept::Refused(_))) && !originals.is_empty() {
+            let pointers;
+            (pointers, after) = build(&BTreeMap::new(), after - 1);
+            kept = self.produce_counted(&queue, pointers, metrics).await;
         }
+        kept?;
+        metrics.dead_letters.add(u64::try_from(after - from).unwrap_or(0));
+        Ok(after)
+    }
+
+    async fn produce_counted(&self, queue: &Queue, batch: Vec<u8>, metrics: &GroupMetrics) -> Result<(), NotKept> {
         metrics.dead_letter_requests.add(1);
-        match self.produce(&queue, batch.build()).await {
-            Ok(()) => metrics.dead_letters.add(u64::try_from(at - from).unwrap_or(0)),
-            Err(error) => {
-                metrics.dead_letter_failures.add(1);
-                return Err(error);
-            }
-        }
-        Ok(at)
+        let produced = self.produce(queue, batch).await;
+        produced.inspect_err(|_| metrics.dead_letter_failures.add(1))
     }
 
     /// The queue of a group, which is made first if it may be.
@@ -275,6 +268,38 @@ impl DeadLetterQueues {
     }
 }
 
+/// The letters of as many offsets as fit in one batch, and the offset that comes next.
+fn letter_batch(
+    now: Timestamp,
+    (first, last): (Offset, Offset),
+    originals: &BTreeMap<Offset, Original>,
+    headers: impl Fn(Offset) -> Headers,
+    bytes_max: usize,
+) -> (Vec<u8>, Offset) {
+    let mut batch = BatchBuilder::new(BatchSpec::default());
+    let empty_bytes = batch.plain_size_bytes();
+    let mut at = first;
+    while at <= last {
+        let values = headers(at);
+        let headers = values.each_ref().map(|(name, value)| RecordHeader {
+            key: name.as_bytes(),
+            value: Some(value.as_bytes()),
+        });
+        let texts = values.iter().map(|(name, value)| name.len() + value.len());
+        let pointer_bytes = texts.sum::<usize>() + FRAMING_BYTES;
+        let size = |(key, value): &Original| key.iter().chain(value).map(Vec::len).sum::<usize>() + pointer_bytes;
+        // A copy that no batch can hold is left out. Its letter still says where the record is.
+        let copy = originals.get(&at).filter(|copy| empty_bytes + size(copy) <= bytes_max);
+        if !batch.is_empty() && batch.plain_size_bytes() + copy.map_or(pointer_bytes, size) > bytes_max {
+            break;
+        }
+        let (key, value) = copy.map_or((None, None), |(key, value)| (key.as_deref(), value.as_deref()));
+        batch.push_with_headers(now, key, value, &headers);
+        at += 1;
+    }
+    (batch.build(), at)
+}
+
 /// Records as the log has them, and up to which offset it was read; beyond the first batch no more than [`ORIGINALS_BYTES_MAX`].
 fn originals(log: &Partition, from: Offset, last: Offset) -> (BTreeMap<Offset, Original>, Offset) {
     let mut found = BTreeMap::new();
@@ -324,12 +349,7 @@ fn originals(log: &Partition, from: Offset, last: Offset) -> (BTreeMap<Offset, O
 }
 
 /// What a record of the queue says of the one that was given up.
-fn headers(
-    key: &SharePartitionKey,
-    log: &Partition,
-    offset: Offset,
-    letters: &DeadLetters,
-) -> [(&'static str, String); 6] {
+fn headers(key: &SharePartitionKey, log: &Partition, offset: Offset, letters: &DeadLetters) -> Headers {
     let message = match letters.reason {
         ArchiveReason::Rejected => "Offset rejected by client.",
         ArchiveReason::DeliveryCountExceeded => "Offset delivery count exceeded the threshold.",
@@ -358,6 +378,6 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const TIMEOUT_MS: i32 = 30_000;
 /// Of keys and values that are copied at a time.
 const ORIGINALS_BYTES_MAX: usize = 1024 * 1024;
-/// More than the headers of a record take, names of groups and topics included.
-const HEADERS_BYTES: usize = 1024;
+/// No less than the lengths and numbers of a record and its headers take.
+const FRAMING_BYTES: usize = 48;
 const TARGET: &str = "kafka.server.share.SharePartition";
