@@ -1,7 +1,7 @@
 //! From where share groups read on, and how many records they have before them: share coordinators know the one, and the leaders
 //! of the partitions, where these end, the other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -9,7 +9,7 @@ use klamm_replica::{Isolation, OffsetQuery, ReplicaManager};
 use klamm_share::{ShareCall, SharePartitionKey, ShareResponse, ShareState};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicIdPartition};
 
-use super::SharePersister;
+use super::{SHARE_GROUP_STATE_TOPIC, SharePersister};
 use crate::broker_channels::BrokerChannels;
 use crate::publisher::MetadataCache;
 
@@ -50,25 +50,11 @@ impl ShareOffsets {
     /// One result for each partition. An error says that the partition's end is not known; where no coordinator knows of the
     /// group, there is nothing, as if it had never read.
     pub async fn describe(&self, group: &str, partitions: &[TopicIdPartition]) -> Vec<Result<ShareOffset, ErrorCode>> {
-        let group: Arc<str> = group.into();
-        let calls = partitions.iter().map(|partition| {
-            ShareCall::Summarize(SharePartitionKey {
-                group: group.clone(),
-                topic_id: partition.topic_id,
-                partition: partition.partition,
-            })
-        });
-        let answers = self.persister.ask_all(calls.collect()).await;
-        let states = answers.into_iter().map(|answer| match answer {
-            Ok(ShareResponse::State(state)) => state,
-            _ => None,
-        });
-        let states: Vec<Option<Arc<ShareState>>> = states.collect();
-        let known = partitions.iter().zip(&states);
-        let counted = known.filter(|(_, state)| state.as_ref().is_some_and(|state| is_counted(state)));
+        let states = self.states(group.into(), partitions.iter().copied().collect()).await;
+        let counted = states.iter().filter(|(_, state)| is_counted(state));
         let ends = self.ends(counted.map(|(partition, _)| *partition)).await;
-        let describe = |(partition, state): (&TopicIdPartition, Option<Arc<ShareState>>)| {
-            let Some(state) = state else {
+        let describe = |partition: &TopicIdPartition| {
+            let Some(state) = states.get(partition) else {
                 return Ok(ShareOffset {
                     start: Offset::UNKNOWN,
                     leader_epoch: LeaderEpoch(0),
@@ -77,7 +63,7 @@ impl ShareOffsets {
             };
             let lag = match ends.get(partition) {
                 None => -1,
-                Some(end) => (*end)? - state.start - i64::from(state.delivery_complete_count),
+                Some(end) => ((*end)? - state.start).saturating_sub(state.delivery_complete_count.into()),
             };
             Ok(ShareOffset {
                 start: state.start,
@@ -85,7 +71,42 @@ impl ShareOffsets {
                 lag,
             })
         };
-        partitions.iter().zip(states).map(describe).collect()
+        partitions.iter().map(describe).collect()
+    }
+
+    /// Of those partitions that a coordinator knows.
+    async fn states(
+        &self,
+        group: Arc<str>,
+        partitions: BTreeSet<TopicIdPartition>,
+    ) -> BTreeMap<TopicIdPartition, Arc<ShareState>> {
+        // No share group has read anything yet, and no coordinator would come however long it is waited for.
+        if self
+            .metadata
+            .load()
+            .image
+            .topics
+            .named(SHARE_GROUP_STATE_TOPIC)
+            .is_none()
+        {
+            return BTreeMap::new();
+        }
+        let calls = partitions.iter().map(|partition| {
+            ShareCall::Summarize(SharePartitionKey {
+                group: group.clone(),
+                topic_id: partition.topic_id,
+                partition: partition.partition,
+            })
+        });
+        let answers = self.persister.ask_all(calls.collect()).await;
+        let states = partitions
+            .into_iter()
+            .zip(answers)
+            .filter_map(|(partition, answer)| match answer {
+                Ok(ShareResponse::State(state)) => Some((partition, state?)),
+                _ => None,
+            });
+        states.collect()
     }
 
     /// Where partitions end for their readers.

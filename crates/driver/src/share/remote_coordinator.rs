@@ -49,10 +49,10 @@ macro_rules! ask {
 pub(super) async fn ask_elsewhere(channels: &BrokerChannels, to: NodeId, calls: &[ShareCall]) -> Vec<Answer> {
     let unanswered = |reason: &str| Err(ShareStateError::NoCoordinator(reason.to_owned()));
     match ask(channels, to, calls).await {
-        Ok(mut answers) => {
+        Ok(answers) => {
             let answer = |call: &ShareCall| {
                 let key = call.key().map(|key| (key.topic_id, key.partition.0));
-                let answer = key.and_then(|key| answers.remove(&key));
+                let answer = key.and_then(|key| answers.get(&key).cloned());
                 answer.unwrap_or_else(|| unanswered("the share coordinator said nothing of a partition"))
             };
             calls.iter().map(answer).collect()

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use klamm_coordinator::{GroupCall, GroupResponse};
-use klamm_driver::ShareOffsets;
+use klamm_driver::ShareOffset;
 use klamm_protocol::Refusable;
 use klamm_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -94,24 +94,24 @@ async fn describe_group(
             }
         }
     }
-    for (name, topic_id, partitions) in wanted {
-        let found = describe_topic(offsets, &group.group_id, (name, topic_id), &partitions).await;
-        told.insert(0, found);
-    }
-    Ok(told)
+    let keys = wanted.iter().flat_map(|(_, topic_id, partitions)| {
+        partitions.iter().map(|index| TopicIdPartition {
+            topic_id: *topic_id,
+            partition: (*index).into(),
+        })
+    });
+    // All at once: a coordinator that is away is waited for only once.
+    let keys: Vec<_> = keys.collect();
+    let mut found = offsets.describe(&group.group_id, &keys).await.into_iter();
+    let known = wanted.into_iter().map(|topic| described_topic(topic, &mut found));
+    Ok(known.chain(told).collect())
 }
 
-async fn describe_topic(
-    offsets: &ShareOffsets,
-    group: &str,
-    (topic_name, topic_id): (String, Uuid),
-    partitions: &[i32],
+/// Takes from `found` one result for each partition of the topic.
+fn described_topic(
+    (topic_name, topic_id, partitions): (String, Uuid, Vec<i32>),
+    found: impl Iterator<Item = Result<ShareOffset, ErrorCode>>,
 ) -> DescribedTopic {
-    let keys = partitions.iter().map(|index| TopicIdPartition {
-        topic_id,
-        partition: (*index).into(),
-    });
-    let found = offsets.describe(group, &keys.collect::<Vec<_>>()).await;
     let partitions = partitions.iter().zip(found).map(|(partition_index, found)| {
         let partition_index = *partition_index;
         match found {
