@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::access::Access;
 use crate::authorization::Authorization;
@@ -9,6 +10,7 @@ use crate::principal::Principal;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
+    pub(crate) connection: ConnectionId,
     /// The listener it came in by.
     pub(crate) listener: Arc<str>,
     pub(crate) peer: SocketAddr,
@@ -16,6 +18,17 @@ pub(crate) struct Client {
     pub(crate) host: Arc<str>,
     pub(crate) principal: Arc<Principal>,
     pub(crate) access: Access,
+}
+
+/// Tells connections apart. The peer's address does not: kernels and NATs use one port for several destinations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ConnectionId(u64);
+
+impl ConnectionId {
+    pub(crate) fn new() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
 }
 
 impl Client {
@@ -33,6 +46,7 @@ impl Client {
     ) -> Self {
         let host = java_address(peer.ip());
         Self {
+            connection: ConnectionId::new(),
             access: authorization.map_or(Access::Everything, |by| by.access(&principal, &host, (&listener, peer))),
             listener,
             peer,

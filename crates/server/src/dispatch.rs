@@ -187,7 +187,10 @@ impl Apis {
 
     /// The same client, as the principal that it has proved to be.
     pub(crate) fn authenticated(&self, client: Client, principal: Principal) -> Client {
-        Client::known(client.listener, client.peer, principal, self.authorization())
+        Client {
+            connection: client.connection,
+            ..Client::known(client.listener, client.peer, principal, self.authorization())
+        }
     }
 
     /// As [`Self::authenticated`], by a certificate.
@@ -218,7 +221,7 @@ impl Apis {
     /// A connection is over, by the peer's doing or by that of this node.
     pub(crate) fn connection_ended(&self, client: &Client, is_by_peer: bool) {
         match self {
-            Self::Broker(broker) => broker.resources.client_disconnected(client.peer),
+            Self::Broker(broker) => broker.resources.client_disconnected(client.connection),
             Self::Controller(node) => node.links.end(client, is_by_peer),
         }
     }

@@ -5,23 +5,21 @@
 //! nothing: nodes give connections up for many reasons.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::Arc;
 
 use klamm_controller::{Link, NodeLink};
 use klamm_driver::ControllerHandle;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
-use crate::client::Client;
+use crate::client::{Client, ConnectionId};
 
 pub(crate) struct NodeLinks {
     controller: ControllerHandle,
     nodes: Mutex<Nodes>,
 }
 
-/// By listener and address of the peer: an open connection has one entry at most.
-type Nodes = BTreeMap<(Arc<str>, SocketAddr), NodeId>;
+/// An open connection has one entry at most.
+type Nodes = BTreeMap<ConnectionId, NodeId>;
 
 impl NodeLinks {
     pub(crate) fn new(controller: ControllerHandle) -> Self {
@@ -52,7 +50,7 @@ impl NodeLinks {
 }
 
 fn noted(nodes: &mut Nodes, client: &Client, node: NodeId) -> Option<Link> {
-    let connection = (client.listener.clone(), client.peer);
+    let connection = client.connection;
     if node == NodeId::NONE || nodes.get(&connection) == Some(&node) {
         return None;
     }
@@ -63,7 +61,7 @@ fn noted(nodes: &mut Nodes, client: &Client, node: NodeId) -> Option<Link> {
 
 /// The node that has no connection any more.
 fn ended(nodes: &mut Nodes, client: &Client) -> Option<NodeId> {
-    let node = nodes.remove(&(client.listener.clone(), client.peer))?;
+    let node = nodes.remove(&client.connection)?;
     nodes.values().all(|other| *other != node).then_some(node)
 }
 
@@ -73,7 +71,9 @@ mod tests {
 
     #[test]
     fn a_node_is_gone_with_its_last_connection() {
-        let client = |port: u16| Client::new("CONTROLLER".into(), SocketAddr::from(([127, 0, 0, 1], port)), None);
+        // They come from one address, as connections to several addresses of this node can.
+        let clients = [(); 6].map(|()| Client::new("CONTROLLER".into(), ([127, 0, 0, 1], 5000).into(), None));
+        let client = |number: usize| clients[number].clone();
         let mut nodes = Nodes::new();
         let [two, three] = [NodeId(2), NodeId(3)];
         assert_eq!(noted(&mut nodes, &client(1), two), Some(Link::Connected));

@@ -2,11 +2,12 @@
 //! all. A session ends with the connection that began it, and with it the member's hold on records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use klamm_types::{ErrorCode, TopicIdPartition};
 use parking_lot::Mutex;
+
+use crate::client::ConnectionId;
 
 /// All share sessions of a broker, bounded.
 #[derive(Debug)]
@@ -21,8 +22,7 @@ pub(crate) struct ShareSessions {
 #[derive(Debug, Default)]
 struct State {
     sessions: BTreeMap<ShareMember, Session>,
-    /// By the client's address: no two connections have the same at a time.
-    by_connection: BTreeSet<(SocketAddr, ShareMember)>,
+    by_connection: BTreeSet<(ConnectionId, ShareMember)>,
     partitions: usize,
     /// Sessions that ended with their connections.
     evictions: u64,
@@ -37,10 +37,10 @@ pub(crate) struct ShareMember {
 
 #[derive(Debug)]
 struct Session {
-    connection: SocketAddr,
+    connection: ConnectionId,
     /// Of the request that comes next.
     epoch: i32,
-    /// In the order in which they were named; one that had records goes to the end.
+    /// In the order in which they were named; one that had records goes to the end, so that each has its turn.
     partitions: Vec<Known>,
 }
 
@@ -56,8 +56,6 @@ struct Known {
 pub(crate) struct EndedSession {
     pub(crate) member: ShareMember,
     pub(crate) partitions: Vec<TopicIdPartition>,
-    /// Whether no other member of the group has a session here.
-    pub(crate) is_last: bool,
 }
 
 impl ShareSessions {
@@ -83,51 +81,67 @@ impl ShareSessions {
         self.state.lock().evictions
     }
 
-    /// Begins the session of a member, in place of one that it had.
+    /// Begins the session of a member, in place of one that it had. If there is no room, that one is left for the caller to end.
     pub(crate) fn begin(
         &self,
         member: &ShareMember,
-        connection: SocketAddr,
-        partitions: Vec<TopicIdPartition>,
+        connection: ConnectionId,
+        partitions: &[TopicIdPartition],
     ) -> Result<(), ErrorCode> {
-        let mut state = self.state.lock();
-        state.remove(member);
+        if partitions.len() > self.partitions_max {
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
         let mut session = Session {
             connection,
             epoch: 1,
             partitions: Vec::new(),
         };
-        session.add(partitions, false);
-        let is_full = state.sessions.len() >= self.sessions_max
-            || state.partitions.saturating_add(session.partitions.len()) > self.partitions_max;
+        session.add(partitions, partitions.iter().copied().collect(), false);
+        let mut state = self.state.lock();
+        let former = state.sessions.get(member).map(|former| former.partitions.len());
+        let is_full = state.sessions.len() - usize::from(former.is_some()) >= self.sessions_max
+            || state.partitions - former.unwrap_or(0) + session.partitions.len() > self.partitions_max;
         if is_full {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
+        state.remove(member);
         state.partitions += session.partitions.len();
         state.by_connection.insert((connection, member.clone()));
         state.sessions.insert(member.clone(), session);
         Ok(())
     }
 
-    /// Takes the next request of a session; gives all partitions that it reads from now on.
+    /// Takes the next request of a session; gives all partitions that it reads from now on. A session that has no room to grow
+    /// is told as not found, and left for the caller to end.
     pub(crate) fn go_on(
         &self,
         member: &ShareMember,
         epoch: i32,
-        added: Vec<TopicIdPartition>,
+        added: &[TopicIdPartition],
         forgotten: &BTreeSet<TopicIdPartition>,
     ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
-        let mut state = self.state.lock();
-        let session = state.next(member, epoch)?;
-        let before = session.partitions.len();
-        session.add(added, true);
-        session.partitions.retain(|known| !forgotten.contains(&known.partition));
-        let (after, all) = (session.partitions.len(), session.all());
-        state.partitions = state.partitions + after - before;
-        if state.partitions > self.partitions_max {
-            state.remove(member);
+        if added.len() > self.partitions_max {
             return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         }
+        let new = added.iter().filter(|partition| !forgotten.contains(partition));
+        let mut new: BTreeSet<_> = new.copied().collect();
+        let mut state = self.state.lock();
+        let total = state.partitions;
+        let session = state.next(member, epoch)?;
+        let of_others = total - session.partitions.len();
+        let mut kept = 0;
+        for known in &session.partitions {
+            new.remove(&known.partition);
+            kept += usize::from(!forgotten.contains(&known.partition));
+        }
+        let total = of_others + kept + new.len();
+        if total > self.partitions_max {
+            return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
+        }
+        session.partitions.retain(|known| !forgotten.contains(&known.partition));
+        session.add(added, new, true);
+        let all = session.all();
+        state.partitions = total;
         Ok(all)
     }
 
@@ -150,28 +164,35 @@ impl ShareSessions {
 
     /// Which partitions of a response the member is to hear of, given for each whether it has records, and whether an error.
     pub(crate) fn report(&self, member: &ShareMember, found: &[(TopicIdPartition, bool, bool)]) -> Vec<bool> {
+        let places = found.iter().enumerate();
+        let places: BTreeMap<_, _> = places.map(|(place, (partition, ..))| (*partition, place)).collect();
+        let mut is_told = vec![true; found.len()];
         let mut state = self.state.lock();
         let Some(session) = state.sessions.get_mut(member) else {
-            return vec![true; found.len()];
+            return is_told;
         };
-        let mut is_told = Vec::with_capacity(found.len());
-        for (partition, has_records, is_error) in found {
-            let Some(index) = session
-                .partitions
-                .iter()
-                .position(|known| known.partition == *partition)
-            else {
-                is_told.push(true);
-                continue;
+        let served = session.partitions.extract_if(.., |known| {
+            let Some(place) = places.get(&known.partition) else {
+                return false;
             };
-            let known = &mut session.partitions[index];
-            is_told.push(*has_records || *is_error || known.must_report);
-            known.must_report = *is_error;
-            if *has_records {
-                session.partitions[index..].rotate_left(1);
-            }
-        }
+            let (_, has_records, is_error) = found[*place];
+            is_told[*place] = has_records || is_error || known.must_report;
+            known.must_report = is_error;
+            has_records
+        });
+        let served: Vec<_> = served.collect();
+        session.partitions.extend(served);
         is_told
+    }
+
+    /// Runs `close` if no member of the group has a session here. None begins one meanwhile: it would be given records of
+    /// partitions that are about to forget who has them.
+    pub(crate) fn if_none_of(&self, group: &Arc<str>, close: impl FnOnce()) {
+        let state = self.state.lock();
+        let next = state.sessions.range(ShareMember::before_all(group)..).next();
+        if next.is_none_or(|(next, _)| next.group != *group) {
+            close();
+        }
     }
 
     /// Ends the session of a member, if it has one.
@@ -180,7 +201,7 @@ impl ShareSessions {
     }
 
     /// Ends what a connection began.
-    pub(crate) fn disconnect(&self, connection: SocketAddr) -> Vec<EndedSession> {
+    pub(crate) fn disconnect(&self, connection: ConnectionId) -> Vec<EndedSession> {
         let mut state = self.state.lock();
         let first = (connection, ShareMember::before_all(&"".into()));
         let of_connection = state
@@ -220,19 +241,17 @@ impl State {
         let session = self.sessions.remove(member)?;
         self.partitions -= session.partitions.len();
         self.by_connection.remove(&(session.connection, member.clone()));
-        let next = self.sessions.range(ShareMember::before_all(&member.group)..).next();
         Some(EndedSession {
             member: member.clone(),
             partitions: session.all(),
-            is_last: next.is_none_or(|(next, _)| next.group != member.group),
         })
     }
 }
 
 impl Session {
-    fn add(&mut self, partitions: Vec<TopicIdPartition>, must_report: bool) {
-        let mut known: BTreeSet<_> = self.partitions.iter().map(|known| known.partition).collect();
-        let new = partitions.into_iter().filter(|partition| known.insert(*partition));
+    /// Adds those that are `new`, each once and in the order in which they were `named`.
+    fn add(&mut self, named: &[TopicIdPartition], mut new: BTreeSet<TopicIdPartition>, must_report: bool) {
+        let new = named.iter().copied().filter(|partition| new.remove(partition));
         self.partitions
             .extend(new.map(|partition| Known { partition, must_report }));
         // There are thousands of sessions, which hardly ever change.
@@ -256,6 +275,7 @@ mod tests {
     use klamm_types::{PartitionId, Uuid};
 
     use super::*;
+    use crate::client::Client;
 
     fn partition(index: i32) -> TopicIdPartition {
         TopicIdPartition {
@@ -271,8 +291,10 @@ mod tests {
         }
     }
 
-    fn address(port: u16) -> SocketAddr {
-        ([127, 0, 0, 1], port).into()
+    fn is_unused(sessions: &ShareSessions) -> bool {
+        let mut is_unused = false;
+        sessions.if_none_of(&"g".into(), || is_unused = true);
+        is_unused
     }
 
     #[test]
@@ -281,19 +303,17 @@ mod tests {
         let (a, nobody) = (member("g", "a"), member("g", "b"));
         let none = BTreeSet::new();
         sessions
-            .begin(&a, address(1), vec![partition(0), partition(1), partition(0)])
+            .begin(&a, ConnectionId::new(), &[partition(0), partition(1), partition(0)])
             .unwrap();
         assert_eq!(
-            sessions.go_on(&a, 2, Vec::new(), &none),
+            sessions.go_on(&a, 2, &[], &none),
             Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH)
         );
         assert_eq!(
-            sessions.go_on(&nobody, 1, Vec::new(), &none),
+            sessions.go_on(&nobody, 1, &[], &none),
             Err(ErrorCode::SHARE_SESSION_NOT_FOUND)
         );
-        let all = sessions
-            .go_on(&a, 1, vec![partition(2)], &[partition(0)].into())
-            .unwrap();
+        let all = sessions.go_on(&a, 1, &[partition(2)], &[partition(0)].into()).unwrap();
         assert_eq!(all, [partition(1), partition(2)]);
         assert_eq!(sessions.acknowledge(&a, 2), Ok(()));
         assert_eq!(
@@ -304,7 +324,7 @@ mod tests {
         assert_eq!(sessions.usage()[1].0, 2);
         let ended = sessions.end(&a).unwrap();
         assert_eq!(ended.partitions, [partition(1), partition(2)]);
-        assert!(ended.is_last);
+        assert!(is_unused(&sessions));
         assert_eq!(sessions.end(&a), None);
         assert_eq!(sessions.usage()[1].0, 0);
     }
@@ -313,20 +333,47 @@ mod tests {
     fn sessions_end_with_their_connection() {
         let sessions = ShareSessions::new(2);
         let [a, b, c] = ["a", "b", "c"].map(|id| member("g", id));
-        sessions.begin(&a, address(1), Vec::new()).unwrap();
-        sessions.begin(&b, address(1), Vec::new()).unwrap();
-        let full = sessions.begin(&c, address(2), Vec::new());
+        let [first, second, third] = [(); 3].map(|()| ConnectionId::new());
+        sessions.begin(&a, first, &[]).unwrap();
+        sessions.begin(&b, first, &[]).unwrap();
+        let full = sessions.begin(&c, second, &[]);
         assert_eq!(full, Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
         // The member comes again by another connection before the old one is found dead.
-        sessions.begin(&a, address(3), Vec::new()).unwrap();
-        let ended = |port| {
-            let ended = sessions.disconnect(address(port)).into_iter();
-            ended.map(|ended| (ended.member, ended.is_last)).collect::<Vec<_>>()
+        sessions.begin(&a, third, &[]).unwrap();
+        let ended = |connection| {
+            let ended = sessions.disconnect(connection).into_iter();
+            (
+                ended.map(|ended| ended.member).collect::<Vec<_>>(),
+                is_unused(&sessions),
+            )
         };
-        assert_eq!(ended(1), [(b, false)]);
-        assert_eq!(ended(3), [(a, true)]);
-        assert_eq!(ended(3), []);
+        assert_eq!(ended(first), (vec![b], false));
+        assert_eq!(ended(third), (vec![a], true));
+        assert_eq!(ended(third), (vec![], true));
         assert_eq!(sessions.evictions(), 2);
+    }
+
+    #[test]
+    fn a_session_does_not_end_with_another_connection_from_its_address() {
+        let sessions = ShareSessions::new(2);
+        let [own, other] = [(); 2].map(|()| Client::new("CLIENTS".into(), ([10, 0, 0, 7], 5000).into(), None));
+        sessions.begin(&member("g", "a"), own.connection, &[]).unwrap();
+        assert_eq!(sessions.disconnect(other.connection), []);
+    }
+
+    #[test]
+    fn a_session_without_room_still_says_what_is_to_be_released() {
+        let sessions = ShareSessions::new(2);
+        let [a, b] = ["a", "b"].map(|id| member("g", id));
+        let many: Vec<_> = (0..600).map(partition).collect();
+        sessions.begin(&b, ConnectionId::new(), &many).unwrap();
+        sessions.begin(&a, ConnectionId::new(), &[partition(7)]).unwrap();
+        let grown = sessions.go_on(&a, 1, &many, &BTreeSet::new());
+        assert_eq!(grown, Err(ErrorCode::SHARE_SESSION_NOT_FOUND));
+        let begun = sessions.begin(&a, ConnectionId::new(), &many);
+        assert_eq!(begun, Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
+        assert_eq!(sessions.end(&a).unwrap().partitions, [partition(7)]);
+        assert_eq!(sessions.usage()[1].0, 600);
     }
 
     #[test]
@@ -337,15 +384,15 @@ mod tests {
             let found = found.map(|(index, has_records, is_error)| (partition(index), has_records, is_error));
             assert_eq!(sessions.report(&a, &found), expected);
         };
-        sessions.begin(&a, address(1), vec![partition(0)]).unwrap();
-        sessions.go_on(&a, 1, vec![partition(1)], &BTreeSet::new()).unwrap();
+        sessions.begin(&a, ConnectionId::new(), &[partition(0)]).unwrap();
+        sessions.go_on(&a, 1, &[partition(1)], &BTreeSet::new()).unwrap();
         check([(0, false, false), (1, false, false)], [false, true]);
         check([(0, true, false), (1, false, false)], [true, false]);
         check([(1, false, true), (0, false, false)], [true, false]);
         check([(1, false, false), (0, false, false)], [true, false]);
         check([(1, false, false), (0, false, false)], [false, false]);
         sessions.report(&a, &[(partition(0), true, false)]);
-        let all = sessions.go_on(&a, 2, Vec::new(), &BTreeSet::new()).unwrap();
+        let all = sessions.go_on(&a, 2, &[], &BTreeSet::new()).unwrap();
         assert_eq!(all, [partition(1), partition(0)]);
     }
 }

@@ -3,13 +3,15 @@
 //! By version: more time for records, and for how long they are given, from 2. The answer comes when the share coordinators know
 //! of it. ShareFetch carries the same beside what it asks for.
 
+use std::collections::BTreeMap;
+
 use klamm_driver::{Acknowledged, SharePartitionError};
 use klamm_protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use klamm_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeResponse, ShareAcknowledgeTopicResponse,
 };
 use klamm_share::{AcknowledgeType, AcknowledgementBatch};
-use klamm_types::{ErrorCode, Offset, TopicIdPartition};
+use klamm_types::{ErrorCode, Offset, TopicIdPartition, Uuid};
 
 use crate::access::Operation;
 use crate::error_code::{Failure, of_share_partition};
@@ -58,8 +60,9 @@ pub(crate) fn handle(
             acquisition_lock_timeout_ms: session.record_lock_ms(&member.group),
             ..Default::default()
         };
+        let mut places = BTreeMap::new();
         for (partition, outcome) in outcomes {
-            push(&session, &mut response, partition, outcome);
+            push(&session, &mut response, &mut places, partition, outcome);
         }
         response
     }
@@ -194,9 +197,11 @@ pub(super) async fn written(outcomes: Outcomes) -> Vec<(TopicIdPartition, Result
     results
 }
 
+/// `places` says where each topic is in the response.
 fn push(
     session: &Session<'_>,
     response: &mut ShareAcknowledgeResponse,
+    places: &mut BTreeMap<Uuid, usize>,
     partition: TopicIdPartition,
     outcome: Result<(), Failure>,
 ) {
@@ -227,7 +232,8 @@ fn push(
         }
     }
     let topics = &mut response.responses;
-    match topics.iter_mut().find(|topic| topic.topic_id == partition.topic_id) {
+    let place = *places.entry(partition.topic_id).or_insert(topics.len());
+    match topics.get_mut(place) {
         Some(topic) => topic.partitions.push(data),
         None => topics.push(ShareAcknowledgeTopicResponse {
             topic_id: partition.topic_id,

@@ -5,7 +5,7 @@
 //! records, so that the answer comes soon. Records come as whole batches, in which the member finds those that it was given. A
 //! member that is over its quota gets its records, and is then held back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,20 +95,24 @@ fn begin(session: &Session<'_>, request: ShareFetchRequest, wait_max: Duration) 
     let wanted = match epoch {
         INITIAL_EPOCH if !said.is_empty() => return Err(ErrorCode::INVALID_REQUEST),
         INITIAL_EPOCH => {
-            let peer = session.call.client.peer;
-            group.sessions().begin(&member, peer, named.clone())?;
-            named
+            let connection = session.call.client.connection;
+            group.sessions().begin(&member, connection, &named).map(|()| named)
         }
-        FINAL_EPOCH => group.sessions().check(&member).map(|()| Vec::new())?,
-        epoch => group.sessions().go_on(&member, epoch, named, &forgotten)?,
+        FINAL_EPOCH => group.sessions().check(&member).map(|()| Vec::new()),
+        epoch => group.sessions().go_on(&member, epoch, &named, &forgotten),
     };
+    // A member that is told so begins anew, and acknowledges nothing of what it has.
+    if let Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED | ErrorCode::SHARE_SESSION_NOT_FOUND) = wanted {
+        group.end_session(&member);
+    }
+    let wanted = wanted?;
     let acknowledged = acknowledge(session, &member, is_renewal, said);
     let (quota_wait_ms, quota_room) = session.broker.quotas.before_fetch(session.call);
     let max_bytes = request.max_bytes.min(session.broker.fetch_max_bytes).min(quota_room);
     let max_bytes = u32::try_from(max_bytes).unwrap_or(0);
     let gets_some = !is_renewal && quota_wait_ms == 0 && max_bytes > 0 && request.max_records > 0;
     let (mut led, mut refused) = (Vec::with_capacity(wanted.len()), Vec::new());
-    for partition in rotated(wanted, epoch) {
+    for partition in wanted {
         match locate(session, partition) {
             Ok(log) if gets_some => led.push(log),
             Ok(_) => {}
@@ -159,17 +163,6 @@ fn named(topics: Vec<klamm_protocol::messages::share_fetch_request::FetchTopic>)
         }
     }
     (named, said)
-}
-
-/// Each request begins with another partition, so that none is always the last.
-fn rotated(mut partitions: Vec<TopicIdPartition>, epoch: i32) -> Vec<TopicIdPartition> {
-    if let Ok(epoch) = usize::try_from(epoch)
-        && !partitions.is_empty()
-    {
-        let count = partitions.len();
-        partitions.rotate_left(epoch % count);
-    }
-    partitions
 }
 
 fn locate(session: &Session<'_>, partition: TopicIdPartition) -> Result<Arc<Partition>, ErrorCode> {
@@ -228,20 +221,24 @@ fn respond(
             group.end_session(&member);
         }
     }
-    for (partition, outcome) in acknowledged {
-        let failure = Some(outcome.err().unwrap_or_default());
-        match told.iter_mut().find(|told| told.partition == partition) {
-            Some(told) => told.acknowledged = failure,
-            None => told.push(Told {
-                partition,
-                read: Ok(ShareRead::default()),
-                acknowledged: failure,
-            }),
-        }
-    }
+    add_acknowledged(&mut told, acknowledged);
     let mut reply = Outgoing::default();
     encode(session, &member, (told, quota_wait_ms), &mut reply)?;
     Ok(reply)
+}
+
+fn add_acknowledged(told: &mut Vec<Told>, acknowledged: Vec<(TopicIdPartition, Result<(), Failure>)>) {
+    let outcomes = acknowledged.into_iter();
+    let outcomes = outcomes.map(|(partition, outcome)| (partition, outcome.err().unwrap_or_default()));
+    let mut outcomes: BTreeMap<_, _> = outcomes.collect();
+    for told in &mut *told {
+        told.acknowledged = outcomes.remove(&told.partition);
+    }
+    told.extend(outcomes.into_iter().map(|(partition, failure)| Told {
+        partition,
+        read: Ok(ShareRead::default()),
+        acknowledged: Some(failure),
+    }));
 }
 
 fn encode(
@@ -256,13 +253,15 @@ fn encode(
     };
     let mut slots: Vec<FileRegion> = Vec::new();
     let mut bytes = 0.0;
+    let mut places = BTreeMap::new();
     for told in told {
         let region = told.read.as_ref().ok().and_then(|read| read.region.as_ref());
         bytes += region.map_or(0.0, |region| f64::from(region.len));
         let partition = told.partition;
         let data = partition_data(session, told, &mut slots, &mut response.node_endpoints);
         let topics = &mut response.responses;
-        match topics.iter_mut().find(|topic| topic.topic_id == partition.topic_id) {
+        let place = *places.entry(partition.topic_id).or_insert(topics.len());
+        match topics.get_mut(place) {
             Some(topic) => topic.partitions.push(data),
             None => topics.push(ShareFetchableTopicResponse {
                 topic_id: partition.topic_id,

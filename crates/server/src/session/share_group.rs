@@ -1,7 +1,5 @@
 //! The way from a handler to what members of share groups read and acknowledge.
 
-use std::sync::Arc;
-
 use klamm_config::keys;
 use klamm_coordinator::group_config;
 use klamm_driver::{SHARE_GROUP_STATE_TOPIC, ShareOffsets, SharePartitions};
@@ -10,6 +8,7 @@ use klamm_types::ErrorCode;
 
 use super::{Resources, Session};
 use crate::access::{Operation, Resource};
+use crate::client::ConnectionId;
 use crate::share_sessions::{EndedSession, ShareMember, ShareSessions};
 
 /// A share group with which the client may do what it asked for.
@@ -89,21 +88,16 @@ impl Resources {
     }
 
     /// Ends the share sessions that a connection began.
-    pub(crate) fn client_disconnected(&self, peer: std::net::SocketAddr) {
-        for ended in self.share_sessions.disconnect(peer) {
+    pub(crate) fn client_disconnected(&self, connection: ConnectionId) {
+        for ended in self.share_sessions.disconnect(connection) {
             self.release(&ended);
         }
     }
 
     fn release(&self, ended: &EndedSession) {
-        let EndedSession {
-            member,
-            partitions,
-            is_last,
-        } = ended;
+        let EndedSession { member, partitions } = ended;
         self.share_partitions.release(&member.group, &member.id, partitions);
-        if *is_last {
-            self.share_partitions.close(&Arc::clone(&member.group));
-        }
+        let close = || self.share_partitions.close(&member.group);
+        self.share_sessions.if_none_of(&member.group, close);
     }
 }
