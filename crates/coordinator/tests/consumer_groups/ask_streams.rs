@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! > streams g m1 reads=foo>~r+~r*c      StreamsGroupHeartbeat that joins, with a topology; also p=process i= tags=a:1 at=host:80 v=
-//! > streams g m1 epoch=2 owned=0:0/1    one that stays, with its active tasks; standby=1:0 shutdown=1 offsets=1:0 knows=endpoint epoch
+//! > streams g m1 epoch=2 owned=0:0/1    one that stays, with its active tasks; standby=1:0 shutdown=1 offsets=1:0 ends=1:0
+//!                                       knows=endpoint epoch
 //! ```
 //! A topology's subtopologies stand between `+`: what each reads, what it writes to after `>`, its changelogs after `*`. `~` marks
 //! repartition topics, `~r/3` one with three partitions; `&` at the end copartitions all that is read.
@@ -53,6 +54,7 @@ pub(crate) fn beat(group_id: String, member_id: String, words: &Words<'_>) -> St
         }),
         client_tags: tags,
         task_offsets: words.partitions("offsets").map(offsets),
+        task_end_offsets: words.partitions("ends").map(offsets),
         shutdown_application: words.text("shutdown").is_some(),
         group_id,
         member_id,

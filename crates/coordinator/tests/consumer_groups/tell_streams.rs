@@ -237,7 +237,14 @@ fn described(group: &DescribedGroup) -> String {
     let topics: Vec<String> = topics.collect();
     let members = group.members.iter().map(|member| {
         let (assigned, target) = (tasks(&member.assignment), tasks(&member.target_assignment));
-        format!(" {}({} [{assigned}] [{target}])", member.member_id, member.member_epoch)
+        let offsets = match member.task_offsets.len() {
+            0 => String::new(),
+            count => format!(" {count} offsets"),
+        };
+        format!(
+            " {}({} [{assigned}] [{target}]{offsets})",
+            member.member_id, member.member_epoch
+        )
     });
     format!(
         "{} {}/{} {}{}",

@@ -1,6 +1,6 @@
 //! Streams groups: what a topology comes to with the topics that there are, and what a heartbeat's answer says of it.
 
-use crate::script::{check, check_with};
+use crate::script::{Script, check, check_with};
 
 #[test]
 fn internal_topics_are_asked_for_first() {
@@ -175,4 +175,74 @@ fn client_tags_are_missed() {
          > streams g m1 epoch=2 v=0
          = m1 2",
     );
+}
+
+/// Plays the commands with the topic bar of three partitions, and gives the answer to the last one.
+fn answer(commands: &[&str]) -> String {
+    let mut script = Script::new("");
+    script.play("topics bar=3");
+    let lines = commands.iter().flat_map(|command| script.play(command));
+    lines.filter(|line| line.starts_with('=')).last().unwrap()
+}
+
+#[test]
+fn a_refused_heartbeat_hides_no_change_of_the_topics() {
+    for refused in ["owned=0:9", "offsets=0:1,0:1"] {
+        let refused = format!("streams g m1 epoch=2 {refused}");
+        let commands = [
+            "streams g m1 reads=bar",
+            "topics bar=4",
+            &refused,
+            "streams g m1 epoch=2",
+        ];
+        assert!(answer(&commands[..3]).starts_with("= INVALID_REQUEST"));
+        assert_eq!(answer(&commands), "= m1 3 0:0/1/2/3");
+    }
+}
+
+#[test]
+fn a_join_that_comes_to_nothing_leaves_no_task_offsets() {
+    for (join, expected) in [
+        ("streams g m2 reads=bar offsets=0:1", true),
+        ("streams g m2 reads=bar offsets=0:1 ends=0:1,0:1", false),
+        ("fails streams g m2 reads=bar offsets=0:1", false),
+    ] {
+        let commands = [
+            "streams g m1 reads=bar",
+            join,
+            "wait 1",
+            "streams g m2 reads=bar",
+            "streams-describe g",
+        ];
+        assert_eq!(answer(&commands).contains("1 offsets"), expected, "{join}");
+    }
+}
+
+#[test]
+fn a_topology_is_refused_before_it_takes_long() {
+    let many = |text: &str, count: usize, between: &str| vec![text; count].join(between);
+    for (reads, expected) in [
+        (many("wide", 101, "+"), "The topology has 101000 tasks"),
+        (
+            many("wide", 1001, ","),
+            "The topology has 1000 tasks with 1001000 inputs",
+        ),
+        ("bar>~r+~r/2147483647".to_owned(), "The topology has 2147483650 tasks"),
+        (many("bar", 100_000, ","), "The topology names more than"),
+        (many("x", 250, ""), "A subtopology or a topic has a name of more than"),
+    ] {
+        let answer = answer(&["topics wide=1000", &format!("streams g m1 reads={reads}")]);
+        assert!(
+            answer.starts_with(&format!("= STREAMS_INVALID_TOPOLOGY {expected}")),
+            "{answer}"
+        );
+    }
+}
+
+/// With a round through all subtopologies for each link, this takes minutes.
+#[test]
+fn a_long_chain_may_be_named_backwards() {
+    let links = (0..10_000).map(|link| format!("~r{link}>~r{}+", link - 1));
+    let join = format!("streams g m1 reads={}bar>~r9999", links.collect::<String>());
+    assert_eq!(answer(&[&join]), "= m1 2 nothing");
 }

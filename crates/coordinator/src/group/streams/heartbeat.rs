@@ -109,8 +109,10 @@ impl Decider<'_> {
         self.note_task_offsets(request, &readiness.configured)?;
         let group_epoch = self.update_group_epoch(&after, &readiness, has_changed);
         let target = self.target(group_epoch, &after, &readiness.configured, &mut statuses);
-        after.current = self.reconcile(&after, &target, owned.as_ref())?;
+        let current = self.reconcile(&after, &target, owned.as_ref());
+        after.current = current.inspect_err(|_| drop(self.soft.task_offsets.remove(&after.member_id)))?;
 
+        self.note_readiness(&readiness, group_epoch);
         let settings = self.settings();
         self.time_session(&after.member_id, settings.session_timeout_ms);
         if request.shutdown_application {
@@ -233,16 +235,17 @@ impl Decider<'_> {
         if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
             return Ok(());
         }
-        let offsets = self
-            .soft
-            .task_offsets
-            .entry(request.member_id.as_str().into())
-            .or_default();
-        if let Some(current) = &request.task_offsets {
-            offsets.current = task_offsets(current, configured)?;
+        // Both are checked first: no session would remove the entry of a member whose join is refused.
+        let checked = |offsets: Option<&[TaskOffset]>| offsets.map(|all| task_offsets(all, configured)).transpose();
+        let current = checked(request.task_offsets.as_deref())?;
+        let end = checked(request.task_end_offsets.as_deref())?;
+        let member_id = request.member_id.as_str().into();
+        let offsets = self.soft.task_offsets.entry(member_id).or_default();
+        if let Some(current) = current {
+            offsets.current = current;
         }
-        if let Some(end) = &request.task_end_offsets {
-            offsets.end = task_offsets(end, configured)?;
+        if let Some(end) = end {
+            offsets.end = end;
         }
         Ok(())
     }

@@ -204,6 +204,7 @@ impl StreamsGroups {
                 decider.time_session(&member.member_id, timeout_ms);
                 decider.time_revocation(member);
             }
+            decider.soft.task_offsets.retain(|id, _| group.member(id).is_some());
             decider.delete_leftovers();
             Ok(())
         });

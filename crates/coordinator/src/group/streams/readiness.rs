@@ -63,7 +63,7 @@ impl Decider<'_> {
         })
     }
 
-    /// Looks at the topics again if one of them may have changed.
+    /// Looks at the topics again if one of them may have changed. Nothing is remembered of it yet: the heartbeat may be refused.
     pub(super) fn ready(&mut self, topology: &Topology, member_id: &Arc<str>) -> Result<Readiness, Refused> {
         let epochs = *self.group.epochs();
         let modern = &mut self.decision.modern;
@@ -74,9 +74,6 @@ impl Decider<'_> {
             metadata_hash = modern
                 .hashes
                 .group_hash(topology.required_topics.iter(), self.decision.image);
-            if !self.group.is_empty() {
-                modern.note_hash(&self.group_id, epochs.group_epoch);
-            }
         }
         let configured = match known.filter(|_| metadata_hash == epochs.metadata_hash) {
             Some(known) => known,
@@ -92,7 +89,6 @@ impl Decider<'_> {
             };
             self.tell(event);
         }
-        self.soft.configured = Some(configured.clone());
         Ok(Readiness {
             validated_topology_epoch: configured.is_ready().then_some(topology.epoch),
             configured,
@@ -124,9 +120,14 @@ impl Decider<'_> {
             metadata_hash: readiness.metadata_hash,
             validated_topology_epoch: after.validated_topology_epoch,
         });
-        if !self.group.is_empty() {
-            self.decision.modern.note_hash(&self.group_id, epoch);
-        }
         epoch
+    }
+
+    /// The heartbeat is accepted, so the records of the group epoch have what it saw of the topics.
+    pub(super) fn note_readiness(&mut self, readiness: &Readiness, group_epoch: i32) {
+        self.soft.configured = Some(readiness.configured.clone());
+        if !self.group.is_empty() {
+            self.decision.modern.note_hash(&self.group_id, group_epoch);
+        }
     }
 }

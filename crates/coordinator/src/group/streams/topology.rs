@@ -73,6 +73,7 @@ pub(super) fn to_record(topology: &SentTopology) -> Result<StreamsGroupTopologyV
     if topology.epoch < 0 {
         return invalid("Topology epoch must be non-negative.".to_owned());
     }
+    check_size(topology)?;
     let mut ids = BTreeSet::new();
     let mut subtopologies = Vec::with_capacity(topology.subtopologies.len());
     for subtopology in &topology.subtopologies {
@@ -116,6 +117,36 @@ pub(super) fn to_record(topology: &SentTopology) -> Result<StreamsGroupTopologyV
     })
 }
 
+/// Other groups wait while a topology is looked at, so one that no application has is refused before that.
+fn check_size(topology: &SentTopology) -> Result<(), Refused> {
+    let invalid = |message: String| Err(Refused::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
+    let mut parts = 0;
+    for subtopology in &topology.subtopologies {
+        let internal = subtopology.repartition_source_topics.iter();
+        let internal = internal.chain(&subtopology.state_changelog_topics);
+        let names = subtopology
+            .source_topics
+            .iter()
+            .chain(&subtopology.repartition_sink_topics);
+        let names = names.chain(internal.clone().map(|topic| &topic.name));
+        let names = names.chain([&subtopology.subtopology_id]);
+        if names.clone().any(|name| name.len() > NAME_BYTES_MAX) {
+            return invalid(format!(
+                "A subtopology or a topic has a name of more than {NAME_BYTES_MAX} bytes."
+            ));
+        }
+        let groups = subtopology.copartition_groups.iter();
+        let groups = groups.map(|group| 1 + group.source_topics.len() + group.repartition_source_topics.len());
+        parts += names.count() + groups.sum::<usize>() + internal.map(|topic| topic.topic_configs.len()).sum::<usize>();
+        if parts > PARTS_MAX {
+            return invalid(format!(
+                "The topology names more than {PARTS_MAX} subtopologies, topics and configurations."
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn topic_info(topic: &SentTopicInfo) -> TopicInfo {
     let configs = topic.topic_configs.iter().map(|config| TopicConfig {
         key: config.key.clone(),
@@ -130,3 +161,8 @@ fn topic_info(topic: &SentTopicInfo) -> TopicInfo {
         ..Default::default()
     }
 }
+
+/// No topic has a longer name, and Kafka Streams numbers its subtopologies.
+const NAME_BYTES_MAX: usize = 249;
+/// With names as Kafka Streams makes them, several times what a batch of `__consumer_offsets` holds by default.
+const PARTS_MAX: usize = 100_000;

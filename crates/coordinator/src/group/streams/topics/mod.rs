@@ -75,6 +75,7 @@ fn configure(topology: &Topology, image: &MetadataImage) -> Result<ConfiguredTop
     let subtopologies = topology.subtopologies.iter();
     let subtopologies = subtopologies.map(|(id, subtopology)| Ok((id.clone(), counts.configured(subtopology)?)));
     let subtopologies: BTreeMap<_, _> = subtopologies.collect::<Result<_, Unfit>>()?;
+    check_task_count(&subtopologies)?;
     let missing_topics = missing_topics(&subtopologies, image)?;
     let names = missing_topics.iter().map(|topic| topic.name.as_str());
     let problem = (!missing_topics.is_empty()).then(|| {
@@ -102,6 +103,22 @@ fn check_sources(topology: &Topology, image: &MetadataImage) -> Result<(), Unfit
     }
     let detail = format!("Source topics {} are missing.", summary(missing.into_iter()));
     Err(Unfit::Topics(Status::new(StatusCode::MissingSourceTopics, detail)))
+}
+
+/// A few bytes of a topology can stand for millions of tasks, each of which takes the assignor time and memory.
+fn check_task_count(subtopologies: &BTreeMap<Arc<str>, ConfiguredSubtopology>) -> Result<(), Unfit> {
+    let (mut tasks, mut inputs) = (0_usize, 0_usize);
+    for subtopology in subtopologies.values() {
+        let sources = source_topics(&subtopology.topics).count();
+        tasks = tasks.saturating_add(subtopology.task_count);
+        inputs = inputs.saturating_add(subtopology.task_count.saturating_mul(sources));
+    }
+    if tasks > TASKS_MAX || inputs > INPUTS_MAX {
+        return Err(invalid_topology(format!(
+            "The topology has {tasks} tasks with {inputs} inputs. At most {TASKS_MAX} tasks with {INPUTS_MAX} inputs are supported."
+        )));
+    }
+    Ok(())
 }
 
 /// The internal topics that are to be made. One that is there must be as large as it is to be.
@@ -174,6 +191,10 @@ fn summary<'a>(topics: impl ExactSizeIterator<Item = &'a str>) -> String {
 }
 
 const SUMMARY_MAX: usize = 3;
+/// The first member's records take 12 bytes for each task, so a batch of `__consumer_offsets` holds fewer by default.
+const TASKS_MAX: usize = 100_000;
+/// Each task counted for every topic that it reads, as members are told where partitions can be queried.
+const INPUTS_MAX: usize = 1_000_000;
 
 impl PartitionCounts<'_> {
     fn configured(&self, subtopology: &Subtopology) -> Result<ConfiguredSubtopology, Unfit> {

@@ -62,28 +62,12 @@ impl<'a> PartitionCounts<'a> {
                 .filter(|topic| topic.partitions != 0)
                 .map(|topic| (topic.name.as_str(), topic.partitions)),
         );
-        loop {
-            let (mut is_done, mut has_progressed) = (true, false);
-            for subtopology in self.subtopologies() {
-                for sink in &subtopology.repartition_sink_topics {
-                    if decided.contains_key(sink.as_str()) {
-                        continue;
-                    }
-                    match self.largest_source(subtopology, &decided) {
-                        Some(partitions) => {
-                            decided.insert(sink, partitions);
-                            has_progressed = true;
-                        }
-                        None => is_done = false,
-                    }
-                }
-            }
-            if is_done {
-                break;
-            }
-            if !has_progressed {
-                return Err(invalid_topology(UNRESOLVED_LOOP.to_owned()));
-            }
+        self.follow_writers(&mut decided);
+        let mut sinks = self
+            .subtopologies()
+            .flat_map(|subtopology| &subtopology.repartition_sink_topics);
+        if !sinks.all(|sink| decided.contains_key(sink.as_str())) {
+            return Err(invalid_topology(UNRESOLVED_LOOP.to_owned()));
         }
         let is_written = |topic: &TopicInfo| decided.contains_key(topic.name.as_str());
         if !sources.into_iter().all(is_written) {
@@ -91,6 +75,34 @@ impl<'a> PartitionCounts<'a> {
         }
         self.decided = decided;
         Ok(())
+    }
+
+    /// Goes round the subtopologies, each deciding on its sinks as soon as one of its sources is known. A later round has only those
+    /// that have learnt something: a chain that is named backwards takes a round for each link.
+    fn follow_writers(&self, decided: &mut BTreeMap<&'a str, i32>) {
+        let subtopologies: Vec<&'a Subtopology> = self.subtopologies().collect();
+        let mut readers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for (index, subtopology) in subtopologies.iter().enumerate() {
+            for topic in &subtopology.repartition_source_topics {
+                readers.entry(&topic.name).or_default().push(index);
+            }
+        }
+        let mut is_done = vec![false; subtopologies.len()];
+        let mut due: BTreeSet<(usize, usize)> = (0..subtopologies.len()).map(|index| (0, index)).collect();
+        while let Some((round, index)) = due.pop_first() {
+            if is_done[index] {
+                continue;
+            }
+            let Some(partitions) = self.largest_source(subtopologies[index], decided) else {
+                continue;
+            };
+            is_done[index] = true;
+            for sink in &subtopologies[index].repartition_sink_topics {
+                decided.entry(sink).or_insert(partitions);
+                let readers = readers.remove(sink.as_str()).unwrap_or_default().into_iter();
+                due.extend(readers.map(|reader| (round + usize::from(reader <= index), reader)));
+            }
+        }
     }
 
     fn largest_source(&self, subtopology: &Subtopology, decided: &BTreeMap<&str, i32>) -> Option<i32> {
@@ -103,11 +115,12 @@ impl<'a> PartitionCounts<'a> {
     /// Topics that are joined with each other get equally many partitions, or cannot.
     fn copartition(&mut self) -> Result<(), Unfit> {
         let repartition = RepartitionTopics::of(self.topology);
+        let fixed_counts = self.counts(&repartition.fixed);
         for subtopology in self.subtopologies() {
             for group in &subtopology.copartition_groups {
                 let topics = members(subtopology, group);
                 if !topics.is_empty() {
-                    self.copartition_group(&topics, &repartition)?;
+                    self.copartition_group(&topics, &repartition, &fixed_counts)?;
                 }
             }
         }
@@ -118,6 +131,7 @@ impl<'a> PartitionCounts<'a> {
         &mut self,
         topics: &BTreeSet<&'a str>,
         repartition: &RepartitionTopics<'a>,
+        fixed_counts: &BTreeSet<i32>,
     ) -> Result<(), Unfit> {
         let (internal, external): (Vec<&'a str>, Vec<&'a str>) =
             topics.iter().partition(|topic| repartition.has(topic));
@@ -126,9 +140,9 @@ impl<'a> PartitionCounts<'a> {
         } else if external.is_empty() {
             // Kafka looks at those of the whole topology here, not only at the group's; another count than its own would make the
             // topics useless to it.
-            self.same_count(repartition.fixed.iter().copied(), &internal)?
+            self.same_count(fixed_counts, &internal)?
         } else {
-            self.same_count(external.iter().copied(), &external)?
+            self.same_count(&self.counts(&external), &external)?
         };
         for topic in internal {
             let own = self.get(topic).unwrap_or(0);
@@ -143,9 +157,12 @@ impl<'a> PartitionCounts<'a> {
         Ok(())
     }
 
-    /// How many partitions each of these topics has; if they differ, `told` are listed.
-    fn same_count(&self, topics: impl Iterator<Item = &'a str>, told: &[&str]) -> Result<i32, Unfit> {
-        let counts: BTreeSet<i32> = topics.filter_map(|topic| self.get(topic)).collect();
+    fn counts<'t>(&self, topics: impl IntoIterator<Item = &'t &'t str>) -> BTreeSet<i32> {
+        topics.into_iter().filter_map(|topic| self.get(topic)).collect()
+    }
+
+    /// The one number of partitions that some topics have; if they differ, `told` are listed.
+    fn same_count(&self, counts: &BTreeSet<i32>, told: &[&str]) -> Result<i32, Unfit> {
         if let (Some(count), 1) = (counts.first(), counts.len()) {
             return Ok(*count);
         }
