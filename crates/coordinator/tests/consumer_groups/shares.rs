@@ -202,7 +202,7 @@ fn a_topic_grows_and_goes() {
          current g m1 3<-2 bar:0/1/2
          state g initializing bar:3 initialized bar:0/1/2
          = m1 3 bar:0/1/2
-         initialize g 3 bar:3
+         initialize g 3 bar:3 from 0
          > done
          state g initialized bar:0/1/2/3
          > share g m1 epoch=3
@@ -370,7 +370,7 @@ fn a_group_that_is_joined_meanwhile_stays() {
          current g m1 3<-2 bar:1/2
          state g initializing bar:0 initialized bar:1/2
          = m1 3 bar:1/2
-         initialize g 3 bar:0",
+         initialize g 3 bar:0 from 0",
     );
 }
 

@@ -219,7 +219,11 @@ impl<'a> Decider<'a> {
         }
         let known = self.group.partitions();
         self.put_partitions(known.with_initializing(partitions.iter().copied(), self.decision.image));
-        let starts = partitions.iter().map(|partition| (*partition, LEFT_TO_THE_LEADER));
+        // All records of a partition that was added to a topic came after the group had begun to read that.
+        let starts = partitions.iter().map(|partition| match known.is_added(*partition) {
+            true => (*partition, 0),
+            false => (*partition, LEFT_TO_THE_LEADER),
+        });
         let action = ShareStateAction::Initialize {
             state_epoch,
             starts: starts.collect(),

@@ -91,6 +91,14 @@ impl StatePartitions {
         topic.is_some_and(|topic| topic.partitions.contains(&partition.partition.0))
     }
 
+    /// Whether the group had the topic before this partition. Kafka says so too where a topic's first initialization is tried
+    /// again, and then delivers all old records whatever is configured.
+    pub(super) fn is_added(&self, partition: TopicIdPartition) -> bool {
+        let initializing = self.initializing.get(&partition.topic_id);
+        self.initialized.contains_key(&partition.topic_id)
+            || initializing.is_some_and(|topic| !topic.partitions.contains(&partition.partition.0))
+    }
+
     /// The state of partitions is about to be initialized. What was to be deleted of their topics no longer is.
     pub(super) fn with_initializing(
         &self,
