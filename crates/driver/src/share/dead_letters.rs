@@ -68,24 +68,13 @@ pub(super) fn has_queue(group: &str, published: &PublishedImage, config: &Curren
 }
 
 impl DeadLetterQueues {
-    /// Ends when the queue has the records, or will not get them.
+    /// Ends when the queue has the records, or will not get them. Gives how many it will not get.
     pub(super) async fn keep(
         &self,
         (key, metrics): (&SharePartitionKey, &GroupMetrics),
         log: &Arc<Partition>,
         letters: &DeadLetters,
-    ) {
-        if let Err(error) = self.try_to_keep((key, metrics), log, letters).await {
-            tracing::error!(target: TARGET, "Failed to write to DLQ, proceeding to ARCHIVED regardless. {error}");
-        }
-    }
-
-    async fn try_to_keep(
-        &self,
-        (key, metrics): (&SharePartitionKey, &GroupMetrics),
-        log: &Arc<Partition>,
-        letters: &DeadLetters,
-    ) -> Result<(), NotKept> {
+    ) -> u64 {
         let mut next = letters.range.first;
         let mut attempts = 0;
         while next <= letters.range.last {
@@ -95,10 +84,18 @@ impl DeadLetterQueues {
                     time::sleep(RETRY_BACKOFF * 2_u32.pow(attempts)).await;
                     attempts += 1;
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    let (group, partition, last) = (&key.group, log.name(), letters.range.last);
+                    tracing::error!(
+                        target: TARGET,
+                        "Failed to write to DLQ, proceeding to ARCHIVED regardless. {error} Offsets {next} to {last} of \
+                         {partition} have no letter. kafka-share-groups.sh --group {group} --dead-letters show tells what to set."
+                    );
+                    return u64::try_from(last - next + 1).unwrap_or(0);
+                }
             }
         }
-        Ok(())
+        0
     }
 
     /// Writes what fits in one batch. Gives the offset that comes next.

@@ -13,6 +13,8 @@ pub(super) struct ShareMetrics {
     pub(super) looks: Counter,
     /// Fetches that waited in vain.
     pub(super) expired: Counter,
+    /// Without a group's label: those go with the group's last member, and this is one to alert on.
+    pub(super) dead_letters_lost: Counter,
     pub(super) load_ms: Histogram,
     pub(super) write_ms: Histogram,
     accepted: Counter,
@@ -39,6 +41,7 @@ impl ShareMetrics {
         Self {
             looks: metrics.counter(&LOOKS, Vec::new()),
             expired: metrics.counter(&EXPIRED, Vec::new()),
+            dead_letters_lost: metrics.counter(&DEAD_LETTERS_LOST, Vec::new()),
             load_ms: metrics.histogram(&LOAD_MS, Vec::new()),
             write_ms: metrics.histogram(&WRITE_MS, Vec::new()),
             accepted: said("Accept"),
@@ -139,6 +142,8 @@ metrics! {
     DEAD_LETTERS "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count"
         Some("kafka.server:type=ShareGroupMetrics,name=DeadLetterQueueRecordCount"),
         "Records that were written to a group's dead letter queue";
+    DEAD_LETTERS_LOST "klamm_share_dead_letters_lost_total" None,
+        "Records that were given up without a letter, because their group's dead letter queue did not take it";
     IN_FLIGHT_RECORDS "kafka_server_sharepartitionmetrics_inflightmessagecount"
         Some("kafka.server:type=SharePartitionMetrics,name=InFlightMessageCount"),
         "Records between the first that a share group is not done with and the last that it has acquired";

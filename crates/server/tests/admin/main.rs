@@ -15,6 +15,7 @@ mod produce;
 mod quotas;
 mod sasl;
 mod share_groups;
+mod share_progress;
 mod share_state;
 mod share_waiting;
 mod streams_groups;

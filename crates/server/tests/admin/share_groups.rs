@@ -34,7 +34,7 @@ pub(crate) struct Member {
     connection: Connection,
     topic_id: Uuid,
     epoch: i32,
-    session_epoch: i32,
+    pub(crate) session_epoch: i32,
 }
 
 /// First and last offset, and how often they were delivered.
@@ -173,12 +173,17 @@ pub(crate) async fn produce(node: &Node, count: usize) {
     for _ in 0..count {
         builder.push(Timestamp(1_700_000_000_000), None, Some(b"value"));
     }
+    produce_to(node, 0, builder).await;
+}
+
+pub(crate) async fn produce_to(node: &Node, index: i32, builder: BatchBuilder) {
     let request = ProduceRequest {
         acks: -1,
         timeout_ms: 1000,
         topic_data: vec![produce_request::TopicProduceData {
             topic_id: id(node, "t"),
             partition_data: vec![produce_request::PartitionProduceData {
+                index,
                 records: Some(Records::Bytes(builder.build().into())),
                 ..Default::default()
             }],
@@ -191,7 +196,7 @@ pub(crate) async fn produce(node: &Node, count: usize) {
 }
 
 /// Where the group reads on, and how many records it has before it.
-async fn offsets(node: &Node) -> (i64, i64) {
+pub(crate) async fn offsets(node: &Node) -> (i64, i64) {
     let request = DescribeShareGroupOffsetsRequest {
         groups: vec![
             describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
@@ -208,8 +213,13 @@ async fn offsets(node: &Node) -> (i64, i64) {
 }
 
 pub(crate) async fn with_topic(node: &Node) {
-    configure(node, &[("share.auto.offset.reset", "earliest")]).await;
     node.create_topic("t", 1).await;
+    with_coordinator(node, "earliest").await;
+}
+
+/// The group has a coordinator, and `reset` as its `share.auto.offset.reset`.
+pub(crate) async fn with_coordinator(node: &Node, reset: &str) {
+    configure(node, &[("share.auto.offset.reset", reset)]).await;
     let find = FindCoordinatorRequest {
         coordinator_keys: vec!["g".to_owned()],
         ..Default::default()
@@ -375,7 +385,7 @@ fn a_session_that_is_not_there_is_refused() {
 }
 
 /// The records of the group's dead letter queue: offset, value and reason of each.
-async fn dead_letters(node: &Node) -> Vec<(String, Option<Vec<u8>>, String)> {
+pub(crate) async fn dead_letters(node: &Node) -> Vec<(String, Option<Vec<u8>>, String)> {
     let Some(log) = node.replicas.named("dlq.g", PartitionId(0)) else {
         return Vec::new();
     };

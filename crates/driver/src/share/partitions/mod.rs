@@ -250,7 +250,8 @@ impl Keeper {
             // A queue that does not answer holds up no other record.
             self.shared.tasks.spawn(TaskKind::SharePartition, async move {
                 let of_group = (&led.key, &led.metrics);
-                shared.dead_letters.keep(of_group, &led.log, &letters).await;
+                let lost = shared.dead_letters.keep(of_group, &led.log, &letters).await;
+                shared.metrics.dead_letters_lost.add(lost);
                 led.note_archived(letters.range);
             });
         };
