@@ -31,7 +31,7 @@ keys! {
         medium("share.isolation.level", "read_uncommitted").one_of(&["read_committed", "read_uncommitted"]);
     /// Records of a partition that may be acquired at a time.
     SHARE_PARTITION_MAX_RECORD_LOCKS: i32 = medium("share.partition.max.record.locks", "2000").at_least(100);
-    /// Time for which a record is reserved for the member that acquired it.
+    /// Time for which a record is reserved for the member that acquired it; no less than group.share.min.record.lock.duration.ms.
     SHARE_RECORD_LOCK_DURATION_MS: i32 = medium("share.record.lock.duration.ms", "30000").at_least(1000);
     /// Whether members may prolong the lock of a record.
     SHARE_RENEW_ACKNOWLEDGE_ENABLE: bool = medium("share.renew.acknowledge.enable", "true");
@@ -51,9 +51,9 @@ keys! {
     STREAMS_INITIAL_REBALANCE_DELAY_MS: i32 = medium("streams.initial.rebalance.delay.ms", "3000").at_least(0);
     /// Standby copies of each stateful task.
     STREAMS_NUM_STANDBY_REPLICAS: i32 = medium("streams.num.standby.replicas", "0").at_least(0);
-    /// Copies of tasks that are made ready to be moved, at a time.
+    /// Has no effect: as in Apache Kafka 4.4, no warm-up tasks are assigned.
     STREAMS_NUM_WARMUP_REPLICAS: i32 = medium("streams.num.warmup.replicas", "2").at_least(0).internal();
-    /// Tags of clients over which the copies of a task are spread.
+    /// Client tags that members are told to have. As in Apache Kafka 4.4, the sticky assignor places no task by them.
     STREAMS_RACK_AWARE_ASSIGNMENT_TAGS: Vec<String> = low("streams.rack.aware.assignment.tags", "");
     /// A member that stays silent this long is removed.
     STREAMS_SESSION_TIMEOUT_MS: i32 = medium("streams.session.timeout.ms", "45000").at_least(1);

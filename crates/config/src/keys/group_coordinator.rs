@@ -4,7 +4,7 @@ use crate::definition::{high, keys, low, medium};
 use crate::validator::Validator::OneOfIgnoringCase;
 
 keys! {
-    /// Rebalance protocols offered: classic, consumer, share, streams.
+    /// Rebalance protocols offered: classic, consumer, streams. Share groups go by the feature share.version alone.
     GROUP_COORDINATOR_REBALANCE_PROTOCOLS: Vec<String> = medium(
         "group.coordinator.rebalance.protocols",
         "classic,consumer,streams",
@@ -98,7 +98,7 @@ keys! {
     GROUP_STREAMS_NUM_STANDBY_REPLICAS: i32 = medium("group.streams.num.standby.replicas", "0").at_least(0);
     /// Most standby copies that a streams group may be given.
     GROUP_STREAMS_MAX_STANDBY_REPLICAS: i32 = medium("group.streams.max.standby.replicas", "2").at_least(0);
-    /// Copies that may be warming up at a time before a task moves to them.
+    /// Has no effect: as in Apache Kafka 4.4, no warm-up tasks are assigned.
     GROUP_STREAMS_NUM_WARMUP_REPLICAS: i32 = medium("group.streams.num.warmup.replicas", "2").at_least(0).internal();
     /// Most warm-up copies that a streams group may be given.
     GROUP_STREAMS_MAX_WARMUP_REPLICAS: i32 = medium("group.streams.max.warmup.replicas", "20").at_least(0).internal();
@@ -111,10 +111,10 @@ keys! {
     /// Smallest interval of task offset reports that a streams group may be given.
     GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS: i32 =
         medium("group.streams.min.task.offset.interval.ms", "15000").at_least(1).internal();
-    /// Client tags over which standby copies are spread.
+    /// Client tags that members are told to have. As in Apache Kafka 4.4, the sticky assignor places no task by them.
     GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS: Vec<String> =
         low("group.streams.rack.aware.assignment.tags", "").set_of(&[]);
-    /// Plug-in that keeps descriptions of topologies.
+    /// Java plug-in that keeps descriptions of topologies. Apache Kafka keeps none without one, and Klamm loads none.
     GROUP_STREAMS_TOPOLOGY_DESCRIPTION_PLUGIN_CLASS: Option<String> =
         medium("group.streams.topology.description.plugin.class", "").class();
     /// Partitions of __consumer_offsets; not to be changed once it exists.
