@@ -57,6 +57,14 @@ pub(crate) struct Committed {
 }
 
 impl Admin {
+    /// `Classic`, `Consumer`, `Share` or `Streams`; nothing if there is no such group.
+    pub(crate) async fn group_type(&self, group: &str) -> Result<Option<String>, ClientError> {
+        let mut listed = self.list_groups(&[], &[]).await?.into_iter();
+        Ok(listed
+            .find(|listed| listed.group_id == group)
+            .map(|listed| listed.group_type))
+    }
+
     /// The groups that all brokers know of; the filters are left to them.
     pub(crate) async fn list_groups(
         &self,

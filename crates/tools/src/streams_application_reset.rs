@@ -1,4 +1,4 @@
-//! `kafka-streams-application-reset`: has a stopped Kafka Streams application of the classic protocol begin anew: new offsets
+//! `kafka-streams-application-reset`: has a stopped Kafka Streams application begin anew: new offsets
 //! for its input topics, and an end for the topics that it has made for itself.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::{Coordinated, EARLIEST_TIMESTAMP, EndpointKind, LATEST_TIMESTAMP};
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::leave_group_response::LeaveGroupResponse;
+use klamm_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin::Admin;
 use crate::date_time;
 use crate::failure::{Failure, Outcome};
-use crate::group_admin::MemberDescription;
 use crate::group_command::exclude;
 use crate::java;
 use crate::offset_reset::{self, Plan, in_java_order, listed};
@@ -91,6 +91,17 @@ const SCENARIOS: [&str; 7] = [
     "shift-by",
 ];
 
+/// Of the heartbeat with which a member leaves for good.
+const LEAVING_EPOCH: i32 = -1;
+
+/// Of a group of any type.
+struct Member {
+    id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+}
+
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let options = Options::parse_or_table(OPTIONS, args)?;
     if !args.is_empty() {
@@ -126,7 +137,7 @@ async fn reset(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let servers = options.value("bootstrap-server")?.unwrap_or("localhost:9092");
     let application = options.value("application-id")?.unwrap_or_default();
     let admin = Admin::new(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-    remove_members(&admin, application, options.has("force"), terminal).await?;
+    remove_members(&admin, options, application, terminal).await?;
     let topics = admin.list_topics().await?.into_iter().filter_map(|topic| topic.name);
     let mut topics: Vec<String> = topics.collect();
     java::hash_order(&mut topics, 16, |topic| java::hash_text(topic));
@@ -139,17 +150,13 @@ async fn reset(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     if has_all { Ok(()) } else { Err(Failure::Said) }
 }
 
-async fn remove_members(admin: &Admin, group: &str, is_forced: bool, terminal: &mut Terminal<'_>) -> Outcome {
-    let members = match admin.describe_group(group).await {
-        Ok(described) => described.members,
-        Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => return Ok(()),
-        Err(error) => return Err(error.into()),
-    };
+async fn remove_members(admin: &Admin, options: &Options, group: &str, terminal: &mut Terminal<'_>) -> Outcome {
+    let (members, is_streams_group) = members_of(admin, group, terminal).await?;
     if members.is_empty() {
         return Ok(());
     }
-    if !is_forced {
-        let shown = |member: &MemberDescription| {
+    if !options.has("force") {
+        let shown = |member: &Member| {
             format!(
                 "(memberId={}, groupInstanceId={}, clientId={}, host={})",
                 member.id,
@@ -167,6 +174,71 @@ async fn remove_members(admin: &Admin, group: &str, is_forced: bool, terminal: &
         )));
     }
     terminal.line(format!("Force deleting all active members in the group: {group}"))?;
+    match (options.has("dry-run"), is_streams_group) {
+        (true, _) => Ok(()),
+        (false, true) => leave_streams_group(admin, group, members).await,
+        (false, false) => leave_group(admin, group, members).await,
+    }
+}
+
+/// Also whether they are those of a streams group. Kafka's tool overlooks these, and deletes the topics of an application that runs.
+async fn members_of(admin: &Admin, group: &str, terminal: &mut Terminal<'_>) -> Result<(Vec<Member>, bool), Failure> {
+    match admin.describe_group(group).await {
+        Ok(described) => {
+            let members = described.members.into_iter().map(|member| Member {
+                id: member.id,
+                instance_id: member.instance_id,
+                client_id: member.client_id,
+                host: member.host,
+            });
+            return Ok((members.collect(), false));
+        }
+        Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => {}
+        Err(error) => return Err(error.into()),
+    }
+    match admin.group_type(group).await?.as_deref() {
+        Some("Streams") => {
+            let (_, described) = admin.describe_streams_group(group, false).await?;
+            let members = described.members.into_iter().map(|member| Member {
+                id: member.member_id,
+                instance_id: member.instance_id,
+                client_id: member.client_id,
+                host: member.client_host,
+            });
+            Ok((members.collect(), true))
+        }
+        Some(other) => Err(Failure::message(format!(
+            "'{group}' is a group of the type {other}, and no application of Kafka Streams."
+        ))),
+        // A group whose offsets have expired is gone, while its topics are still there.
+        None => {
+            terminal.error_line(format!("WARN: There is no group '{group}'. Is --application-id right?"))?;
+            Ok((Vec::new(), false))
+        }
+    }
+}
+
+/// No request removes such members but their own last heartbeats.
+async fn leave_streams_group(admin: &Admin, group: &str, members: Vec<Member>) -> Outcome {
+    for member in members {
+        let request = StreamsGroupHeartbeatRequest {
+            group_id: group.to_owned(),
+            member_id: member.id,
+            member_epoch: LEAVING_EPOCH,
+            instance_id: member.instance_id,
+            ..Default::default()
+        };
+        let code = |r: &StreamsGroupHeartbeatResponse| ErrorCode(r.error_code);
+        let key = Coordinated::Group(group);
+        let response = admin.client.send_to_coordinator(key, &request, code).await?;
+        if response.error_code != ErrorCode::UNKNOWN_MEMBER_ID.0 {
+            klamm_client::ClientError::check(response.error_code, response.error_message.as_deref())?;
+        }
+    }
+    Ok(())
+}
+
+async fn leave_group(admin: &Admin, group: &str, members: Vec<Member>) -> Outcome {
     let identities = members.into_iter().map(|member| MemberIdentity {
         member_id: member.id,
         group_instance_id: member.instance_id,

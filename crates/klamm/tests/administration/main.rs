@@ -7,5 +7,6 @@ mod leaderless;
 mod log_dirs;
 mod reassign_partitions;
 mod scrubbing;
+mod streams_applications;
 mod topics;
 mod transactions;

@@ -32,6 +32,10 @@ pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Te
         } else if has_table(&described) {
             let rows = rows(admin, &described).await?;
             offsets(&group, &rows, is_verbose, terminal)?;
+        } else {
+            terminal.error_line(format!(
+                "Streams group '{group}' has no members. Its offsets are shown by: klamm lag --group {group}"
+            ))?;
         }
     }
     if is_told { Ok(()) } else { Err(Failure::Said) }

@@ -64,7 +64,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("offsets", "Describe the offsets, which is the default."),
     flag(
         "topology",
-        "Describe the topology, as far as a plugin of the broker keeps it.",
+        "Describe the topology. Only Apache Kafka with a plugin keeps such descriptions; Klamm has none.",
     ),
     flag(
         "reset-offsets",

@@ -13,7 +13,7 @@ use crate::group_command::{print_error, row};
 use crate::java;
 use crate::offset_reset::{self, Plan, in_java_order, wrapped};
 use crate::options::Options;
-use crate::streams_admin::subtopologies;
+use crate::streams_admin::{source_topics, subtopologies};
 use crate::terminal::Terminal;
 
 pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
@@ -27,9 +27,12 @@ pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Termi
         let plan = match state.as_str() {
             "" => reset_group(admin, options, &group, terminal).await?,
             "Empty" | "Dead" => {
+                let topics = topics_to_delete(admin, options, &group, terminal).await?;
                 let plan = reset_group(admin, options, &group, terminal).await?;
-                if options.has("execute") {
-                    delete_internal_topics(admin, options, &group, terminal).await?;
+                // An application that loses its state and keeps its offsets never gets that state back.
+                let is_refused = plan.is_empty() && !options.has("all-input-topics");
+                if !is_refused {
+                    delete_internal_topics(admin, &group, &topics, terminal).await?;
                 }
                 plan
             }
@@ -78,7 +81,7 @@ async fn reset_group(
     Ok(plan)
 }
 
-/// The partitions that the command line names. One that the group has no offset for spoils all.
+/// The partitions that the command line names. One that the group neither reads nor has an offset for spoils all.
 async fn scope(
     admin: &Admin,
     options: &Options,
@@ -102,7 +105,14 @@ async fn scope(
     }
     offset_reset::check_exist(admin, &partitions).await?;
     let committed = admin.committed_offsets(group).await.map_err(|error| wrapped(&error))?;
-    if partitions.iter().all(|tp| committed.contains_key(tp)) {
+    // A partition that never had a record has no offset.
+    let described = admin.describe_streams_group(group, false).await.ok();
+    let sources = described.as_ref().map(|(_, described)| source_topics(described));
+    let sources = sources.unwrap_or_default();
+    if partitions
+        .iter()
+        .all(|tp| committed.contains_key(tp) || sources.contains(tp.topic.as_str()))
+    {
         return Ok(partitions);
     }
     let sentence = format!("One or more topics are not part of the group '{group}'.");
@@ -110,16 +120,43 @@ async fn scope(
     Ok(BTreeSet::new())
 }
 
-async fn delete_internal_topics(admin: &Admin, options: &Options, group: &str, terminal: &mut Terminal<'_>) -> Outcome {
-    let topics: Vec<String> = match options.has("delete-all-internal-topics") {
-        true => internal_topics_of(admin, group, terminal).await?,
-        false => options.values("delete-internal-topic").map(str::to_owned).collect(),
-    };
+/// Kafka's tool deletes whatever topic is named, be it another application's.
+async fn topics_to_delete(
+    admin: &Admin,
+    options: &Options,
+    group: &str,
+    terminal: &mut Terminal<'_>,
+) -> Result<Vec<String>, Failure> {
+    if options.has("delete-all-internal-topics") {
+        return internal_topics_of(admin, group, terminal).await;
+    }
+    let named: Vec<String> = options.values("delete-internal-topic").map(str::to_owned).collect();
+    if named.is_empty() {
+        return Ok(named);
+    }
+    let internal = internal_topics_of(admin, group, terminal).await?;
+    match named.iter().find(|topic| !internal.contains(topic)) {
+        None => Ok(named),
+        Some(topic) => Err(Failure::message(format!(
+            "'{topic}' is no internal topic of the group '{group}', which has [{}]. Nothing of that group was changed.",
+            internal.join(", ")
+        ))),
+    }
+}
+
+async fn delete_internal_topics(admin: &Admin, group: &str, topics: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     if topics.is_empty() {
         return Ok(());
     }
-    let deleted = admin.delete_topics(&topics).await?;
-    let Some(error) = deleted.into_iter().find_map(|(_, outcome)| outcome.err()) else {
+    let mut first_error = None;
+    for (topic, outcome) in admin.delete_topics(topics).await? {
+        match outcome {
+            // Standard output may be a CSV file.
+            Ok(()) => terminal.error_line(format!("Deleted internal topic {topic}."))?,
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    let Some(error) = first_error else {
         return Ok(());
     };
     let why = match error.code() {

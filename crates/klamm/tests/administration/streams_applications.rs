@@ -1,0 +1,111 @@
+//! The tools that reset an application of Kafka Streams delete only its own topics, and only once it has stopped and is reset.
+
+use std::time::Duration;
+
+use klamm_client::{Client, ClientConfig, Coordinated, Endpoint, EndpointKind};
+use klamm_io::time;
+use klamm_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+use klamm_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use klamm_types::ErrorCode;
+
+use crate::cluster::{Cluster, with_cluster};
+
+const CHANGELOG: &str = "app-counts-changelog";
+
+/// The application `app` reads `orders`, and has committed nothing. Its one member joins with epoch 0, and leaves with -1.
+async fn heartbeat(cluster: &Cluster, member_epoch: i32) {
+    let subtopology = Subtopology {
+        subtopology_id: "0".to_owned(),
+        source_topics: vec!["orders".to_owned()],
+        state_changelog_topics: vec![TopicInfo {
+            name: CHANGELOG.to_owned(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let request = StreamsGroupHeartbeatRequest {
+        group_id: "app".to_owned(),
+        member_id: "member".to_owned(),
+        member_epoch,
+        rebalance_timeout_ms: 30_000,
+        process_id: Some("process".to_owned()),
+        topology: (member_epoch == 0).then(|| Topology {
+            subtopologies: vec![subtopology],
+            ..Default::default()
+        }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    };
+    let bootstrap = vec![Endpoint::new("n1", 9092)];
+    let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+    let code = |response: &StreamsGroupHeartbeatResponse| ErrorCode(response.error_code);
+    let response = client
+        .send_to_coordinator(Coordinated::Group("app"), &request, code)
+        .await;
+    assert_eq!(response.unwrap().error_code, 0);
+}
+
+async fn start(cluster: &Cluster) {
+    for topic in ["orders", "payments", CHANGELOG] {
+        cluster
+            .output(&format!("topics --create --partitions 2 --topic {topic}"))
+            .await;
+    }
+    time::sleep(Duration::from_secs(1)).await;
+    heartbeat(cluster, 0).await;
+}
+
+/// Runs a tool, and gives all that it printed.
+async fn check(cluster: &Cluster, line: &str, code: u8, topics_left: &[&str]) -> String {
+    let said = cluster.run(line).await;
+    time::sleep(Duration::from_secs(1)).await;
+    let topics = cluster.output("topics --list --exclude-internal").await;
+    let topics: Vec<&str> = topics.lines().collect();
+    assert_eq!((said.code, &topics[..]), (code, topics_left), "{line}: {said:?}");
+    said.out + &said.err
+}
+
+#[test]
+fn an_application_that_runs_is_reset_only_by_force() {
+    with_cluster(|cluster| async move {
+        start(&cluster).await;
+        let all = [CHANGELOG, "orders", "payments"];
+        let reset = "streams-application-reset --application-id app";
+        check(&cluster, &format!("{reset} --force --dry-run"), 0, &all).await;
+        assert!(check(&cluster, reset, 1, &all).await.contains("is still active"));
+        check(
+            &cluster,
+            &format!("{reset} --force --input-topics orders"),
+            0,
+            &all[1..],
+        )
+        .await;
+    });
+}
+
+#[test]
+fn only_internal_topics_go_with_a_reset_of_offsets() {
+    with_cluster(|cluster| async move {
+        start(&cluster).await;
+        heartbeat(&cluster, -1).await;
+        let all = [CHANGELOG, "orders", "payments"];
+        let described = check(&cluster, "streams-groups --group app --describe", 0, &all).await;
+        assert!(described.contains("klamm lag --group app"), "{described}");
+        let reset = "streams-groups --group app --reset-offsets --to-earliest --execute";
+        for foreign in ["orders", "payments"] {
+            let line = format!("{reset} --input-topic orders --delete-internal-topic {foreign}");
+            assert!(check(&cluster, &line, 1, &all).await.contains("is no internal topic"));
+        }
+        let refused = format!("{reset} --input-topic payments --delete-all-internal-topics");
+        assert!(
+            check(&cluster, &refused, 0, &all)
+                .await
+                .contains("not part of the group")
+        );
+        let line = format!("{reset} --input-topic orders --delete-internal-topic {CHANGELOG}");
+        let said = check(&cluster, &line, 0, &all[1..]).await;
+        assert!(said.contains("Deleted internal topic app-counts-changelog."), "{said}");
+    });
+}
