@@ -85,13 +85,13 @@ fn dead_letters_are_replayed_once() {
         cluster.run("topics", &format!("--create --partitions 1 --topic {topic}"));
     }
     cluster.configure_group("share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.g");
-    assert_eq!(
-        cluster.dead_letters("show"),
-        "\nShare group 'g' has no dead letters to replay.\n"
-    );
     cluster.run(
         "topics",
         "--create --partitions 1 --topic dlq.g --config errors.deadletterqueue.group.enable=true",
+    );
+    assert_eq!(
+        cluster.dead_letters("show"),
+        "\nShare group 'g' has no dead letters to replay.\n"
     );
     let orders = "h:1\tk1\tfirst\nh:2\tk2\tsecond\n";
     let payments = "h:3\tk3\tthird\n";
@@ -173,5 +173,43 @@ fn a_record_that_is_gone_is_replayed_from_its_copy() {
         cluster.dead_letters("show"),
         "\nShare group 'g' has no dead letters to replay.\n"
     );
+    node.stop();
+}
+
+#[test]
+fn a_copy_outlasts_its_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let node = Node::dev(&dir.path().join("data"), port);
+    let cluster = Cluster {
+        server: format!("127.0.0.1:{port}"),
+    };
+    cluster.run("topics", "--create --partitions 1 --topic orders");
+    cluster.run(
+        "topics",
+        "--create --partitions 1 --topic dlq.g --config errors.deadletterqueue.group.enable=true",
+    );
+    cluster.configure_group("share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.g");
+    cluster.configure_group("errors.deadletterqueue.copy.record.enable=true");
+    cluster.produce("orders", "h:1\tk1\told\n");
+    cluster.reject("orders", 1, 1);
+    let misspelt = klamm()
+        .args(["share-groups", "--bootstrap-server", &cluster.server])
+        .args("--group g --dead-letters show --topic ordrs".split(' '))
+        .output();
+    assert!(misspelt.unwrap().stderr.ends_with(b"There are some of: orders\n"));
+
+    cluster.run("topics", "--delete --topic orders");
+    while cluster.run("topics", "--list").contains("orders") {}
+    let (refused, is_success) = cluster.try_run("share-groups", "--group g --dead-letters replay --execute", "");
+    assert!(
+        !is_success && refused.contains("The queue keeps its copy."),
+        "{refused}"
+    );
+    // Another record has its offset now.
+    cluster.run("topics", "--create --partitions 1 --topic orders");
+    cluster.produce("orders", "h:2\tk2\tnew\n");
+    cluster.dead_letters("replay --execute");
+    assert_eq!(cluster.records("orders", 2), "h:2\tk2\tnew\nNO_HEADERS\tk1\told\n");
     node.stop();
 }

@@ -84,8 +84,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("enable-systest-events", "Tell when the consumer stops."),
 ];
 
-const ABOUT: &str =
-    "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.";
+const ABOUT: &str = "This tool helps to read data from Kafka topics using share groups and outputs it to standard output. A new group begins at the \
+     end of a topic, unless share.auto.offset.reset is set for it with kafka-configs.sh --entity-type groups.";
 /// Options that have new names.
 const RENAMED: [(&str, &str); 2] = [
     ("consumer-property", "command-property"),
@@ -102,10 +102,23 @@ struct Plan {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
+    if args.iter().any(|arg| arg == "--from-beginning") {
+        let instead = share_consumer_config::how_to_set("GROUP", "share.auto.offset.reset", "earliest");
+        return Err(Failure::message(format!(
+            "from-beginning is not a recognized option. {instead}"
+        )));
+    }
     let options = Options::parse_or_table(OPTIONS, args)?;
     options.help_or_version(ABOUT, terminal)?;
     check(&options)?;
     let properties = consumer_properties(&options, terminal)?;
+    // Java's consumer passes over these without a word, and scripts may have them.
+    for key in ["share.auto.offset.reset", "share.isolation.level"] {
+        if let (Some(value), Some(group)) = (properties.get(key), properties.get("group.id")) {
+            let instead = share_consumer_config::how_to_set(group, key, value);
+            terminal.error_line(format!("WARN {key} has no effect here. {instead}"))?;
+        }
+    }
     let plan = Plan::of(&options, terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     let client = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;

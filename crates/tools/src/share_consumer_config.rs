@@ -1,4 +1,5 @@
-//! A share consumer's configuration from Kafka's properties; keys without meaning here are left alone.
+//! A share consumer's configuration from Kafka's properties; keys of other consumers that would be believed to hold
+//! are refused, as by Java's, and the rest are left alone.
 
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use klamm_config::Properties;
 use crate::failure::Failure;
 
 pub(crate) fn of(properties: &Properties) -> Result<ShareConfig, Failure> {
-    let mut config = ShareConfig::new(properties.get("group.id").unwrap_or_default());
+    let group = properties.get("group.id").unwrap_or_default();
+    check_keys(properties, group)?;
+    let mut config = ShareConfig::new(group);
     config.rack = properties.get("client.rack").map(str::to_owned);
     if let Some(mode) = chosen(properties, "share.acknowledgement.mode", ["implicit", "explicit"])? {
         config.acknowledgement = match mode {
@@ -37,6 +40,26 @@ pub(crate) fn of(properties: &Properties) -> Result<ShareConfig, Failure> {
     Ok(config)
 }
 
+fn check_keys(properties: &Properties, group: &str) -> Result<(), Failure> {
+    for (key, of_group) in REFUSED {
+        let Some(value) = properties.get(key) else {
+            continue;
+        };
+        let instead = of_group.map(|of_group| format!(" {}", how_to_set(group, of_group, value)));
+        return Err(Failure::message(format!(
+            "{key} cannot be set when using a share group.{}",
+            instead.unwrap_or_default()
+        )));
+    }
+    Ok(())
+}
+
+pub(crate) fn how_to_set(group: &str, key: &str, value: &str) -> String {
+    format!(
+        "It is set for the whole group: kafka-configs.sh --alter --entity-type groups --entity-name {group} --add-config {key}={value}"
+    )
+}
+
 fn chosen(properties: &Properties, key: &str, known: [&'static str; 2]) -> Result<Option<&'static str>, Failure> {
     let Some(text) = properties.get(key).map(str::trim) else {
         return Ok(None);
@@ -49,6 +72,20 @@ fn chosen(properties: &Properties, key: &str, known: [&'static str; 2]) -> Resul
         ))
     })
 }
+
+/// With the key of the group's configuration that takes its place.
+const REFUSED: [(&str, Option<&str>); 10] = [
+    ("auto.offset.reset", Some("share.auto.offset.reset")),
+    ("isolation.level", Some("share.isolation.level")),
+    ("session.timeout.ms", Some("share.session.timeout.ms")),
+    ("heartbeat.interval.ms", Some("share.heartbeat.interval.ms")),
+    ("enable.auto.commit", None),
+    ("group.instance.id", None),
+    ("group.protocol", None),
+    ("group.remote.assignor", None),
+    ("interceptor.classes", None),
+    ("partition.assignment.strategy", None),
+];
 
 #[cfg(test)]
 mod tests {
@@ -71,5 +108,10 @@ mod tests {
         let refused = of("share.acquire.mode=all").unwrap_err().to_string();
         assert!(refused.ends_with("batch_optimized, record_limit"), "{refused}");
         assert!(of("max.poll.records=-1").is_err());
+        let refused = of("group.id=g auto.offset.reset=earliest").unwrap_err().to_string();
+        assert!(
+            refused.ends_with("--entity-name g --add-config share.auto.offset.reset=earliest"),
+            "{refused}"
+        );
     }
 }

@@ -47,7 +47,7 @@ const PROGRAM: Program = Program {
         one(
             "--ack-pattern",
             "What becomes of records, in turn by their offsets: accept, release, reject and renew, with commas between. \
-             A record that is renewed comes again, and has the next turn then.",
+             A record that is renewed comes again, and has the next turn then. Needs --acknowledgement-mode sync or async.",
         ),
         one(
             "--offset-reset-strategy",

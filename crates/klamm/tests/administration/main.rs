@@ -1,6 +1,7 @@
 //! Kafka's administrative tools against a cluster of simulated nodes: what they print, and when they are done.
 
 mod cluster;
+mod dead_letter_queues;
 mod first_records;
 mod leader_election;
 mod leaderless;

@@ -25,7 +25,7 @@ pub(super) async fn groups(admin: &Admin, options: &Options, terminal: &mut Term
         let refusal = match state.map(|listed| listed.group_state.as_str()) {
             None => Some((
                 ErrorCode::GROUP_ID_NOT_FOUND,
-                format!("Group '{group}' is not a share group."),
+                format!("Group '{group}' does not exist or is not a share group."),
             )),
             Some("Empty") => None,
             Some(_) => Some((

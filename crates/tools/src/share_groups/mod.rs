@@ -181,12 +181,21 @@ fn check(options: &Options) -> Outcome {
     }
     if options.has("dead-letters") {
         dead_letters::check(options)?;
+        exclude(options, "dead-letters", &SCENARIOS)?;
+        exclude(options, "dead-letters", &["all-topics", "export"])?;
+    }
+    // Kafka's tool takes --dry-run beside --delete, and deletes.
+    if options.has("dry-run") && !options.has("reset-offsets") && !options.has("dead-letters") {
+        return Err(Failure::usage(
+            "Only the options [reset-offsets] and [dead-letters] accept [dry-run]",
+        ));
     }
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "topic", &["list", "describe", "delete"])?;
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         return Err(Failure::usage(
-            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets.",
+            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, \
+             --dead-letters.",
         ));
     }
     Ok(())
@@ -268,9 +277,24 @@ mod tests {
             "--bootstrap-server b:1 --dead-letters replay --group g",
             "Option [dead-letters] takes the option: [execute] or [dry-run]",
         );
+        for action in ["--delete", "--delete-offsets --topic t"] {
+            check(
+                &format!("--bootstrap-server b:1 --group g {action} --dry-run"),
+                "Only the options [reset-offsets] and [dead-letters] accept [dry-run]",
+            );
+        }
+        check(
+            "--bootstrap-server b:1 --dead-letters replay --group g --execute --to-offset 3",
+            "Option \"[dead-letters]\" can't be used with option \"[to-offset]\"",
+        );
+        check(
+            "--bootstrap-server b:1 --dead-letters show --group g --topic t:1",
+            "Option [dead-letters] takes whole topics, without partitions",
+        );
         check(
             "--bootstrap-server b:1 --list --delete --all-groups",
-            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets.",
+            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, \
+             --dead-letters.",
         );
     }
 }

@@ -17,6 +17,7 @@ pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Termi
     match admin.describe_share_group(group).await {
         Ok((_, described)) if !matches!(described.group_state.as_str(), "Empty" | "Dead") => {
             terminal.error_line(format!("Share group '{group}' is not empty."))?;
+            terminal.error_line("Stop its members first: --describe --members lists them.")?;
             return Err(Failure::Said);
         }
         Ok(_) => {}

@@ -7,6 +7,7 @@
 mod progress;
 mod queue;
 mod reading;
+mod setup;
 
 use std::collections::BTreeSet;
 
@@ -38,6 +39,11 @@ pub(super) fn check(options: &Options) -> Outcome {
     if !options.has("group") {
         return Err(Failure::usage("Option [dead-letters] takes the option: [group]"));
     }
+    if options.values("topic").any(|topic| topic.contains(':')) {
+        return Err(Failure::usage(
+            "Option [dead-letters] takes whole topics, without partitions",
+        ));
+    }
     match action {
         "replay" => check_execution(options, "dead-letters"),
         _ => Ok(()),
@@ -47,12 +53,37 @@ pub(super) fn check(options: &Options) -> Outcome {
 pub(super) async fn run(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let group = options.value("group")?.unwrap_or_default();
     let topics = options.values("topic").map(str::to_owned).collect();
-    let mut queue = Queue::open(admin, group, topics).await?;
-    if options.value("dead-letters")? == Some("show") {
-        return show(&mut queue, group, terminal).await;
+    let name = setup::queue_name(admin, group).await?;
+    let fault = setup::fault(admin, &name).await?;
+    // Letters from before a fault can still be shown and replayed.
+    let mut queue = Queue::open(admin, &name, group, topics).await?;
+    match options.value("dead-letters")? {
+        Some("show") => show(&mut queue, group, terminal).await?,
+        _ => replay(admin, options, &mut queue, group, terminal).await?,
     }
+    let others = queue.other_topics().join(", ");
+    if !others.is_empty() {
+        terminal.error_line(format!(
+            "No dead letter is of a topic that --topic names. There are some of: {others}"
+        ))?;
+    }
+    match fault {
+        None => Ok(()),
+        Some(fault) => Err(Failure::message(format!(
+            "what share group '{group}' gives up gets no dead letter: {fault}"
+        ))),
+    }
+}
+
+async fn replay(
+    admin: &Admin,
+    options: &Options,
+    queue: &mut Queue<'_>,
+    group: &str,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
     let mut replay = Replay::new(admin, options.has("execute"));
-    let outcome = replay.run(&mut queue, terminal).await;
+    let outcome = replay.run(queue, terminal).await;
     let Replay { sent, lost, .. } = replay;
     let what = match options.has("execute") {
         true => "Replayed records",
@@ -157,7 +188,7 @@ impl<'a> Replay<'a> {
     /// Sends the records of these letters, and waits until they are acknowledged. Gives those that were refused.
     async fn send(&mut self, letters: Vec<Letter>, terminal: &mut Terminal<'_>) -> Result<Vec<Letter>, Failure> {
         let mut known: Option<(TopicPartition, Option<Originals>)> = None;
-        let mut deliveries = Vec::new();
+        let (mut deliveries, mut refused) = (Vec::new(), Vec::new());
         for letter in letters {
             let mut originals = match known.take_if(|(partition, _)| *partition == letter.original) {
                 Some((_, originals)) => originals,
@@ -166,10 +197,20 @@ impl<'a> Replay<'a> {
             let record = match &mut originals {
                 Some(originals) => {
                     let found = originals.find(letter.offset).await?;
+                    let found = found.filter(|record| letter.may_tell_of(record));
                     let found = found.map(|record| again(record, &letter.original));
                     found
                         .or_else(|| letter.copy())
                         .ok_or("it is gone, and the queue has no copy")
+                }
+                // The copy may be all that is left of it, and the topic may come back.
+                None if letter.copy().is_some() => {
+                    terminal.line(format!(
+                        "{letter} is refused: its partition is gone. The queue keeps its copy."
+                    ))?;
+                    known = Some((letter.original.clone(), None));
+                    refused.push(letter);
+                    continue;
                 }
                 None => Err("its partition is gone"),
             };
@@ -188,7 +229,6 @@ impl<'a> Replay<'a> {
         if let Some(producer) = &self.producer {
             producer.flush().await?;
         }
-        let mut refused = Vec::new();
         for (letter, delivery) in deliveries {
             match delivery.await {
                 Ok(_) => self.sent += 1,

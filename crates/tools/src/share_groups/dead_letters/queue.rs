@@ -1,14 +1,13 @@
 //! A dead letter queue as one share group sees it: what that gave up, and was not replayed yet.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use klamm_client::{ConsumedRecord, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ProducerRecord};
-use klamm_config::keys;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::progress::Progress;
 use super::reading::Reading;
-use crate::admin::{self, Admin};
+use crate::admin::Admin;
 use crate::failure::{Failure, Outcome};
 use crate::offset_reset::{listed, partitions_of};
 
@@ -18,6 +17,8 @@ pub(super) struct Queue<'a> {
     group: &'a str,
     /// Only records of these; of all topics if there are none.
     topics: Vec<String>,
+    /// Of the letters that were read and are not replayed yet, be they wanted or not.
+    topics_seen: BTreeSet<String>,
     /// Those with something to read. The first is being read.
     partitions: VecDeque<(Reading, Progress)>,
 }
@@ -31,18 +32,19 @@ pub(super) struct Letter {
 }
 
 impl<'a> Queue<'a> {
-    pub(super) async fn open(admin: &'a Admin, group: &'a str, topics: Vec<String>) -> Result<Self, Failure> {
-        let key = keys::group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME.name();
-        let configs = admin.describe_configs(admin::GROUP, group, false).await?;
-        let name = configs.into_iter().find(|config| config.name == key);
-        let Some(name) = name.and_then(|config| config.value).filter(|name| !name.is_empty()) else {
-            return Err(Failure::message(format!(
-                "share group '{group}' has no dead letter queue: {key} is not set."
-            )));
-        };
-        let partitions = match partitions_of(admin, &name).await {
-            // It is made for the first letter.
-            Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Vec::new(),
+    pub(super) async fn open(
+        admin: &'a Admin,
+        name: &str,
+        group: &'a str,
+        topics: Vec<String>,
+    ) -> Result<Self, Failure> {
+        let missing = [
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            ErrorCode::INVALID_TOPIC_EXCEPTION,
+        ];
+        let partitions = match partitions_of(admin, name).await {
+            // Brokers may be configured to make it for the first letter.
+            Err(error) if error.code().is_some_and(|code| missing.contains(&code)) => Vec::new(),
             partitions => partitions?,
         };
         let partitions = partitions.into_iter().collect();
@@ -65,7 +67,16 @@ impl<'a> Queue<'a> {
             group,
             partitions: partitions.collect(),
             topics,
+            topics_seen: BTreeSet::new(),
         })
+    }
+
+    /// The topics that have letters, if none of those that are wanted has any: a name may be misspelt.
+    pub(super) fn other_topics(&self) -> Vec<&str> {
+        match self.topics.is_empty() || self.topics.iter().any(|topic| self.topics_seen.contains(topic)) {
+            true => Vec::new(),
+            false => self.topics_seen.iter().map(String::as_str).collect(),
+        }
     }
 
     /// The next letters, as many as one fetch brings, in the order of the records that they tell of. It may bring none that count;
@@ -80,7 +91,11 @@ impl<'a> Queue<'a> {
             let is_wanted = |letter: &Letter| {
                 let topic = letter.original.topic.as_str();
                 let is_named = self.topics.is_empty() || self.topics.iter().any(|named| named == topic);
-                is_named && !progress.is_done(topic, letter.record.offset)
+                let is_open = !progress.is_done(topic, letter.record.offset);
+                if is_open && !self.topics_seen.contains(topic) {
+                    self.topics_seen.insert(topic.to_owned());
+                }
+                is_named && is_open
             };
             let letters = records.into_iter().filter_map(|record| Letter::of(record, self.group));
             let mut letters: Vec<Letter> = letters.filter(is_wanted).collect();
@@ -147,6 +162,11 @@ impl Letter {
             headers: Vec::new(),
             ..again(&self.record, &self.original)
         })
+    }
+
+    /// False if its copy shows that another record has the offset now: the topic was made anew, or its log had lost its tail.
+    pub(super) fn may_tell_of(&self, record: &ConsumedRecord) -> bool {
+        self.copy().is_none() || (&self.record.key, &self.record.value) == (&record.key, &record.value)
     }
 
     /// The letter itself, for the end of the queue.

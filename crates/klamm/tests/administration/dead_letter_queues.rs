@@ -1,0 +1,45 @@
+//! `share-groups --dead-letters` where something is amiss: an empty queue must not pass for good news.
+
+use std::time::Duration;
+
+use klamm_io::time;
+
+use crate::cluster::{Cluster, with_cluster};
+
+const MARK: &str = "--config errors.deadletterqueue.group.enable=true";
+
+/// Runs a tool, and gives all brokers time to hear of what it did.
+async fn change(cluster: &Cluster, line: &str) {
+    assert_eq!(cluster.run(line).await.code, 0, "{line}");
+    time::sleep(Duration::from_secs(1)).await;
+}
+
+async fn configure_group(cluster: &Cluster, config: &str) {
+    let line = format!("configs --alter --entity-type groups --entity-name g --add-config {config}");
+    change(cluster, &line).await;
+}
+
+#[test]
+fn a_queue_that_gets_no_letters_is_told_with_its_cure() {
+    with_cluster(|cluster| async move {
+        change(&cluster, "topics --create --topic dlq.unmarked").await;
+        change(&cluster, &format!("topics --create --topic dlq.good {MARK}")).await;
+        change(&cluster, &format!("topics --create --topic failed {MARK}")).await;
+        let compacted = format!("topics --create --topic dlq.compacted {MARK} --config cleanup.policy=compact");
+        change(&cluster, &compacted).await;
+        let check = async |queue: &str, expected: &str| {
+            configure_group(&cluster, &format!("errors.deadletterqueue.topic.name={queue}")).await;
+            let said = cluster.run("share-groups --group g --dead-letters show").await;
+            assert!(said.err.contains(expected), "{queue}: {said:?}");
+            assert_eq!(said.code, u8::from(!expected.is_empty()), "{queue}: {said:?}");
+        };
+        check("dlq.missing", "kafka-topics.sh --create --topic dlq.missing").await;
+        check("dlq.unmarked", "--add-config errors.deadletterqueue.group.enable=true").await;
+        check("failed", "does not begin with 'dlq.'").await;
+        check("dlq.compacted", "cleanup.policy=delete").await;
+        check("dlq.a/b", "no queue can have the name").await;
+        check("dlq.good", "").await;
+        change(&cluster, "features downgrade --feature share.version=1").await;
+        check("dlq.good", "upgrade --feature share.version=2").await;
+    });
+}

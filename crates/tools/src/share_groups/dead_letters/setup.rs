@@ -1,0 +1,101 @@
+//! Whether brokers can write to a group's dead letter queue. If they cannot, they give records up all the same, and an empty queue
+//! would look like good news.
+//!
+//! What the client may not ask for counts as being in order.
+
+use klamm_client::{ClientError, Target};
+use klamm_config::keys;
+use klamm_metadata::SHARE_VERSION;
+use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
+use klamm_types::{ErrorCode, validate_topic_name};
+
+use crate::admin::{self, Admin};
+use crate::failure::Failure;
+
+/// The topic that the group has as its queue.
+pub(super) async fn queue_name(admin: &Admin, group: &str) -> Result<String, Failure> {
+    let key = keys::group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME.name();
+    let configs = admin.describe_configs(admin::GROUP, group, false).await?;
+    let name = configs.into_iter().find(|config| config.name == key);
+    if let Some(name) = name.and_then(|config| config.value).filter(|name| !name.is_empty()) {
+        return Ok(name);
+    }
+    Err(Failure::message(match admin.group_type(group).await {
+        Ok(None) => format!("there is no group '{group}', and {key} is not set for that name."),
+        _ => format!(
+            "share group '{group}' has no dead letter queue: {key} is not set. kafka-configs.sh --alter --entity-type groups sets it."
+        ),
+    }))
+}
+
+/// What keeps brokers from writing to the queue, and how that is mended.
+pub(super) async fn fault(admin: &Admin, queue: &str) -> Result<Option<String>, Failure> {
+    let level = share_version(admin).await?;
+    if level < FIRST_LEVEL {
+        return Ok(Some(format!(
+            "{SHARE_VERSION} is {level}. Raise it: kafka-features.sh upgrade --feature {SHARE_VERSION}={FIRST_LEVEL}"
+        )));
+    }
+    if queue.starts_with("__") || validate_topic_name(queue).is_err() {
+        return Ok(Some(format!(
+            "no queue can have the name '{queue}'. Give the group another."
+        )));
+    }
+    let broker = admin.client.nodes().await?.first().map(|node| node.id.to_string());
+    let of_broker = admin
+        .describe_configs(admin::BROKER, &broker.unwrap_or_default(), false)
+        .await;
+    let of_broker = of_broker.unwrap_or_default();
+    let of_topic = admin.describe_configs(admin::TOPIC, queue, false).await;
+    let is_missing = of_topic.as_ref().err().and_then(ClientError::code) == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    let of_topic = of_topic.unwrap_or_default();
+    let value = |key: &str| {
+        let found = of_topic.iter().chain(&of_broker).find(|config| config.name == key);
+        found.and_then(|config| config.value.as_deref())
+    };
+    let prefix_key = keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX.name();
+    let enable_key = keys::topic::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE.name();
+    let creation_key = keys::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE.name();
+    Ok(
+        if let Some(prefix) = value(prefix_key).filter(|prefix| !queue.starts_with(prefix)) {
+            Some(format!(
+                "the name '{queue}' does not begin with '{prefix}', as the brokers' {prefix_key} demands."
+            ))
+        } else if is_missing && value(creation_key) == Some("false") {
+            Some(format!(
+                "there is no topic '{queue}'. Make it: kafka-topics.sh --create --topic {queue} --config {enable_key}=true"
+            ))
+        } else if value(enable_key) == Some("false") {
+            Some(format!(
+                "the topic is not marked as a queue. Mark it: kafka-configs.sh --alter --topic {queue} --add-config {enable_key}=true"
+            ))
+        } else if value("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+            Some(format!(
+                "a compacted topic takes no letter without a key. Change that: kafka-configs.sh --alter --topic {queue} --add-config \
+             cleanup.policy=delete"
+            ))
+        } else {
+            None
+        },
+    )
+}
+
+async fn share_version(admin: &Admin) -> Result<i16, ClientError> {
+    let request = ApiVersionsRequest {
+        client_software_name: "klamm".to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..ApiVersionsRequest::default()
+    };
+    let response = admin
+        .call("describeFeatures", Target::Any, &request, |r| ErrorCode(r.error_code))
+        .await?;
+    ClientError::check(response.error_code, None)?;
+    let finalized = response
+        .finalized_features
+        .iter()
+        .find(|feature| feature.name == SHARE_VERSION);
+    Ok(finalized.map_or(0, |feature| feature.max_version_level))
+}
+
+/// The first with dead letter queues.
+const FIRST_LEVEL: i16 = 2;
