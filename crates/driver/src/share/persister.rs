@@ -12,7 +12,7 @@ use super::remote_coordinator::ask_elsewhere;
 use super::{SHARE_GROUP_STATE_TOPIC, ShareCoordinators};
 use crate::broker_channels::BrokerChannels;
 use crate::coordinator_partition::coordinator_partition;
-use crate::publisher::MetadataCache;
+use crate::publisher::{MetadataCache, PublishedImage};
 
 /// The way to all share coordinators of the cluster. Clones share it.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ impl SharePersister {
     pub(crate) async fn ask_all(&self, calls: Vec<ShareCall>) -> Vec<Answer> {
         let mut answers: Vec<Answer> = calls.iter().map(|_| Err(no_answer())).collect();
         let mut open: Vec<usize> = (0..calls.len()).collect();
-        let deadline = self.io.clock.monotonic().plus(RETRY_MAX);
+        let mut deadline = None;
         let mut pause = RETRY_BACKOFF;
         loop {
             let asked = open.iter().map(|index| calls[*index].clone()).collect();
@@ -77,7 +77,9 @@ impl SharePersister {
                 answers[index] = reply;
             }
             open = again;
-            if open.is_empty() || self.io.clock.monotonic() >= deadline {
+            // From the first failure on: a request that times out takes longer than all the others may.
+            let now = self.io.clock.monotonic();
+            if open.is_empty() || now >= *deadline.get_or_insert(now.plus(RETRY_MAX)) {
                 return answers;
             }
             time::sleep(pause).await;
@@ -86,8 +88,10 @@ impl SharePersister {
     }
 
     async fn ask_once(&self, calls: Vec<ShareCall>) -> Vec<Answer> {
+        /// Of each call its place among all, and its coordinator's partition.
+        type Places = Vec<(usize, PartitionId)>;
         let mut answers: Vec<Answer> = calls.iter().map(|_| Err(no_answer())).collect();
-        let mut by_leader: BTreeMap<NodeId, (Vec<usize>, Vec<ShareCall>)> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, (Places, Vec<ShareCall>)> = BTreeMap::new();
         let mut here = Vec::new();
         for (index, call) in calls.into_iter().enumerate() {
             let Some((partition, leader)) = call.key().and_then(|key| self.coordinator(key)) else {
@@ -98,7 +102,7 @@ impl SharePersister {
                 continue;
             }
             let (indexes, elsewhere) = by_leader.entry(leader).or_default();
-            indexes.push(index);
+            indexes.push((index, partition));
             elsewhere.push(call);
         }
         // One broker that does not answer holds up only what is its own.
@@ -109,7 +113,7 @@ impl SharePersister {
                 // Whoever asked may have given up.
                 let _ = reply.send(ask_elsewhere(&channels, leader, &calls).await);
             });
-            (indexes, answered)
+            (leader, indexes, answered)
         });
         let elsewhere: Vec<_> = elsewhere.collect();
         for (index, submitted) in here {
@@ -119,8 +123,19 @@ impl SharePersister {
                 Err(error) => Err(ShareStateError::NoCoordinator(error.to_string())),
             };
         }
-        for (indexes, answered) in elsewhere {
-            for (index, answer) in indexes.into_iter().zip(answered.await.unwrap_or_default()) {
+        for (leader, indexes, answered) in elsewhere {
+            // A broker that has fallen silent is replaced long before the request to it times out.
+            let is_replaced = |published: &PublishedImage| {
+                let topic = published.image.topics.named(SHARE_GROUP_STATE_TOPIC);
+                let mut now = indexes.iter().filter_map(|(_, partition)| topic?.partition(*partition));
+                now.any(|now| now.leader != leader && now.leader != NodeId::NONE)
+            };
+            let answered = tokio::select! {
+                biased;
+                answered = answered => answered.unwrap_or_default(),
+                () = self.metadata.until(is_replaced) => Vec::new(),
+            };
+            for ((index, _), answer) in indexes.into_iter().zip(answered) {
                 answers[index] = answer;
             }
         }

@@ -8,6 +8,7 @@ mod leaderless;
 mod log_dirs;
 mod reassign_partitions;
 mod scrubbing;
+mod share_coordinators;
 mod streams_applications;
 mod topics;
 mod transactions;

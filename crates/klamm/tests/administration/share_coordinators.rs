@@ -1,0 +1,44 @@
+//! A share coordinator that falls silent while the leader of a partition waits for it.
+
+use std::time::Duration;
+
+use klamm_client::{
+    Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord, ShareConfig, ShareConsumer,
+};
+use klamm_io::time;
+
+use crate::cluster::with_cluster;
+
+#[test]
+fn an_acknowledgement_goes_to_the_next_coordinator() {
+    with_cluster(|mut cluster| async move {
+        for line in [
+            "topics --create --topic jobs --replica-assignment 1",
+            "topics --create --topic __consumer_offsets --replica-assignment 1",
+            "topics --create --topic __share_group_state --replica-assignment 2:3",
+            "configs --alter --entity-type groups --entity-name g --add-config share.auto.offset.reset=earliest",
+        ] {
+            assert_eq!(cluster.run(line).await.code, 0, "{line}");
+        }
+        let bootstrap = vec![Endpoint::new("n1", 9092)];
+        let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+        let producer = Producer::new(client.clone(), ProducerConfig::default());
+        let record = ProducerRecord {
+            topic: "jobs".to_owned(),
+            ..Default::default()
+        };
+        producer.send(record, cluster.io().clock.wall().0).await.unwrap();
+        producer.flush().await.unwrap();
+        let mut consumer = ShareConsumer::new(&client, ShareConfig::new("g"));
+        consumer.subscribe(vec!["jobs".to_owned()]);
+        assert_eq!(consumer.poll(Duration::from_secs(30)).await.unwrap().len(), 1);
+        cluster.power_off(2);
+        // Less than a request to the silent one takes to time out.
+        time::timeout(Duration::from_secs(25), consumer.commit())
+            .await
+            .unwrap()
+            .unwrap();
+        let described = cluster.output_of(1, "share-groups --group g --describe").await;
+        assert!(described.trim_end().ends_with(" 0"), "{described}");
+    });
+}
