@@ -111,15 +111,15 @@ impl ShareSessions {
         Ok(())
     }
 
-    /// Takes the next request of a session; gives all partitions that it reads from now on. A session that has no room to grow
-    /// is told as not found, and left for the caller to end.
+    /// Takes the next request of a session; gives all partitions that it reads from now on, and whether one is new. A session that
+    /// has no room to grow is told as not found, and left for the caller to end.
     pub(crate) fn go_on(
         &self,
         member: &ShareMember,
         epoch: i32,
         added: &[TopicIdPartition],
         forgotten: &BTreeSet<TopicIdPartition>,
-    ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
+    ) -> Result<(Vec<TopicIdPartition>, bool), ErrorCode> {
         if added.len() > self.partitions_max {
             return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         }
@@ -139,10 +139,11 @@ impl ShareSessions {
             return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         }
         session.partitions.retain(|known| !forgotten.contains(&known.partition));
+        let has_grown = !new.is_empty();
         session.add(added, new, true);
         let all = session.all();
         state.partitions = total;
-        Ok(all)
+        Ok((all, has_grown))
     }
 
     /// Takes a request of a session that names no partitions to read.
@@ -314,7 +315,7 @@ mod tests {
             Err(ErrorCode::SHARE_SESSION_NOT_FOUND)
         );
         let all = sessions.go_on(&a, 1, &[partition(2)], &[partition(0)].into()).unwrap();
-        assert_eq!(all, [partition(1), partition(2)]);
+        assert_eq!(all, (vec![partition(1), partition(2)], true));
         assert_eq!(sessions.acknowledge(&a, 2), Ok(()));
         assert_eq!(
             sessions.acknowledge(&a, INITIAL_EPOCH),
@@ -393,6 +394,6 @@ mod tests {
         check([(1, false, false), (0, false, false)], [false, false]);
         sessions.report(&a, &[(partition(0), true, false)]);
         let all = sessions.go_on(&a, 2, &[], &BTreeSet::new()).unwrap();
-        assert_eq!(all, [partition(1), partition(0)]);
+        assert_eq!(all, (vec![partition(1), partition(0)], false));
     }
 }

@@ -30,6 +30,8 @@ pub struct ShareOffset {
     pub lag: i64,
 }
 
+/// As a log is asked for it, and as ListOffsets names it.
+type End = (OffsetQuery, i64);
 type Ends = BTreeMap<TopicIdPartition, Result<Offset, ErrorCode>>;
 
 impl ShareOffsets {
@@ -52,7 +54,8 @@ impl ShareOffsets {
     pub async fn describe(&self, group: &str, partitions: &[TopicIdPartition]) -> Vec<Result<ShareOffset, ErrorCode>> {
         let states = self.states(group.into(), partitions.iter().copied().collect()).await;
         let counted = states.iter().filter(|(_, state)| is_counted(state));
-        let ends = self.ends(counted.map(|(partition, _)| *partition)).await;
+        let counted = counted.map(|(partition, _)| *partition);
+        let (starts, ends) = tokio::join!(self.ends(counted.clone(), EARLIEST), self.ends(counted, LATEST));
         let describe = |partition: &TopicIdPartition| {
             let Some(state) = states.get(partition) else {
                 return Ok(ShareOffset {
@@ -63,7 +66,13 @@ impl ShareOffsets {
             };
             let lag = match ends.get(partition) {
                 None => -1,
-                Some(end) => ((*end)? - state.start).saturating_sub(state.delivery_complete_count.into()),
+                Some(end) => {
+                    let end = (*end)?;
+                    let lag = (end - state.start).saturating_sub(state.delivery_complete_count.into());
+                    // What retention has removed is no work. The coordinator hears of it only while the group has members.
+                    let start = starts.get(partition).and_then(|start| start.ok());
+                    start.map_or(lag, |start| lag.min((end - start).max(0)))
+                }
             };
             Ok(ShareOffset {
                 start: state.start,
@@ -109,14 +118,14 @@ impl ShareOffsets {
         states.collect()
     }
 
-    /// Where partitions end for their readers.
-    async fn ends(&self, partitions: impl Iterator<Item = TopicIdPartition>) -> Ends {
+    /// Where partitions end for their readers, at the front or at the back.
+    async fn ends(&self, partitions: impl Iterator<Item = TopicIdPartition>, (query, timestamp): End) -> Ends {
         let mut ends = Ends::new();
         let mut elsewhere: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
         for partition in partitions {
             let led = self.replicas.identified(partition.topic_id, partition.partition);
             if let Some(led) = led.filter(|led| led.is_leader()) {
-                let end = led.list_offset(OffsetQuery::Latest, Isolation::ReadUncommitted, LeaderEpoch::NONE);
+                let end = led.list_offset(query, Isolation::ReadUncommitted, LeaderEpoch::NONE);
                 let end = end.ok().flatten().map(|end| end.offset);
                 ends.insert(partition, end.ok_or(ErrorCode::LEADER_NOT_AVAILABLE));
                 continue;
@@ -129,12 +138,12 @@ impl ShareOffsets {
             }
         }
         for (leader, partitions) in elsewhere {
-            ends.extend(self.ask_for_ends(leader, &partitions).await);
+            ends.extend(self.ask_for_ends(leader, &partitions, timestamp).await);
         }
         ends
     }
 
-    async fn ask_for_ends(&self, leader: NodeId, partitions: &[TopicIdPartition]) -> Ends {
+    async fn ask_for_ends(&self, leader: NodeId, partitions: &[TopicIdPartition], timestamp: i64) -> Ends {
         let published = self.metadata.load();
         let mut ends: Ends = partitions
             .iter()
@@ -146,7 +155,7 @@ impl ShareOffsets {
                 let topic = published.image.topics.get(partitions.first()?.topic_id)?;
                 let partitions = partitions.iter().map(|partition| ListOffsetsPartition {
                     partition_index: partition.partition.0,
-                    timestamp: LATEST,
+                    timestamp,
                     ..Default::default()
                 });
                 Some(ListOffsetsTopic {
@@ -188,5 +197,5 @@ fn is_counted(state: &ShareState) -> bool {
     state.start != Offset::UNKNOWN && state.delivery_complete_count != -1
 }
 
-/// As ListOffsets names it.
-const LATEST: i64 = -1;
+const EARLIEST: End = (OffsetQuery::Earliest, -2);
+const LATEST: End = (OffsetQuery::Latest, -1);

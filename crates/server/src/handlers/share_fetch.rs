@@ -26,7 +26,7 @@ use crate::error_code::{Failure, of_share_partition};
 use crate::handled::Handled;
 use crate::handlers::share_acknowledge::{Outcomes, Said, SaidBatch, acknowledge, leader, member_of, written};
 use crate::outgoing::Outgoing;
-use crate::session::Session;
+use crate::session::{Session, ShareGroup};
 use crate::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH, ShareMember};
 
 /// A request whose session is settled.
@@ -92,20 +92,10 @@ fn begin(session: &Session<'_>, request: ShareFetchRequest, wait_max: Duration) 
     });
     let forgotten: BTreeSet<_> = forgotten.collect();
     let (named, said) = named(request.topics);
-    let wanted = match epoch {
-        INITIAL_EPOCH if !said.is_empty() => return Err(ErrorCode::INVALID_REQUEST),
-        INITIAL_EPOCH => {
-            let connection = session.call.client.connection;
-            group.sessions().begin(&member, connection, &named).map(|()| named)
-        }
-        FINAL_EPOCH => group.sessions().check(&member).map(|()| Vec::new()),
-        epoch => group.sessions().go_on(&member, epoch, &named, &forgotten),
-    };
-    // A member that is told so begins anew, and acknowledges nothing of what it has.
-    if let Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED | ErrorCode::SHARE_SESSION_NOT_FOUND) = wanted {
-        group.end_session(&member);
+    if epoch == INITIAL_EPOCH && !said.is_empty() {
+        return Err(ErrorCode::INVALID_REQUEST);
     }
-    let wanted = wanted?;
+    let (wanted, is_new) = settle(session, group, &member, epoch, (named, &forgotten))?;
     let acknowledged = acknowledge(session, &member, is_renewal, said);
     let (quota_wait_ms, quota_room) = session.broker.quotas.before_fetch(session.call);
     let max_bytes = request.max_bytes.min(session.broker.fetch_max_bytes).min(quota_room);
@@ -124,6 +114,7 @@ fn begin(session: &Session<'_>, request: ShareFetchRequest, wait_max: Duration) 
         fetch: ShareFetch {
             group: member.group.clone(),
             member: member.id.clone(),
+            is_new,
             mode: match request.share_acquire_mode {
                 1 => AcquireMode::RecordLimit,
                 _ => AcquireMode::BatchOptimized,
@@ -142,6 +133,27 @@ fn begin(session: &Session<'_>, request: ShareFetchRequest, wait_max: Duration) 
         refused,
         quota_wait_ms,
     })
+}
+
+/// The partitions of the member's session from now on, and whether one of them is new.
+fn settle(
+    session: &Session<'_>,
+    group: ShareGroup<'_>,
+    member: &ShareMember,
+    epoch: i32,
+    (named, forgotten): (Vec<TopicIdPartition>, &BTreeSet<TopicIdPartition>),
+) -> Result<(Vec<TopicIdPartition>, bool), ErrorCode> {
+    let (sessions, connection) = (group.sessions(), session.call.client.connection);
+    let settled = match epoch {
+        INITIAL_EPOCH => sessions.begin(member, connection, &named).map(|()| (named, true)),
+        FINAL_EPOCH => sessions.check(member).map(|()| (Vec::new(), false)),
+        epoch => sessions.go_on(member, epoch, &named, forgotten),
+    };
+    // A member that is told so begins anew, and acknowledges nothing of what it has.
+    if let Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED | ErrorCode::SHARE_SESSION_NOT_FOUND) = settled {
+        group.end_session(member);
+    }
+    settled
 }
 
 /// The partitions that a request names, and what it says of records.

@@ -82,7 +82,7 @@ impl Member {
         .await
     }
 
-    async fn leave(&mut self) {
+    pub(crate) async fn leave(&mut self) {
         self.epoch = -1;
         assert_eq!(self.beat().await.error_code, 0);
     }

@@ -9,7 +9,7 @@ use klamm_protocol::messages::describe_share_group_offsets_request::{
 use klamm_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use klamm_protocol::messages::*;
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{ErrorCode, Uuid};
+use klamm_types::{ErrorCode, Offset, PartitionId, Uuid};
 
 use crate::fetch::id;
 use crate::node::{Node, with_node};
@@ -181,6 +181,87 @@ fn new_records_at_offsets_that_the_log_had_lost_are_not_acknowledged() {
             assert_eq!(next.fetch(&[]).await, [(0, 0, 2), (10, 19, 2)]);
         });
     }
+}
+
+#[test]
+fn a_session_that_lingers_keeps_no_state_of_a_group_that_was_set_back_or_deleted() {
+    for is_deleted in [false, true] {
+        with_node(PROPERTIES, move |node| async move {
+            with_topic(&node).await;
+            produce(&node, 10).await;
+            let mut a = Member::join(&node, "a").await;
+            assert_eq!(a.fetch(&[]).await, [(0, 9, 1)]);
+            assert_eq!(a.fetch(&[(0, 9, ACCEPT)]).await, []);
+            a.leave().await;
+            if is_deleted {
+                let delete = DeleteGroupsRequest {
+                    groups_names: vec!["g".to_owned()],
+                    ..Default::default()
+                };
+                assert_eq!(node.ask(&delete).await.results[0].error_code, 0);
+            } else {
+                let alter = AlterShareGroupOffsetsRequest {
+                    group_id: "g".to_owned(),
+                    topics: vec![alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
+                        topic_name: "t".to_owned(),
+                        partitions: vec![Default::default()],
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                };
+                assert_eq!(node.ask(&alter).await.error_code, 0);
+            }
+            let mut b = Member::join(&node, "b").await;
+            assert_eq!(b.fetch(&[]).await, [(0, 9, 1)], "{is_deleted}");
+        });
+    }
+}
+
+#[test]
+fn what_retention_has_removed_is_no_lag() {
+    with_node(PROPERTIES, |node| async move {
+        with_topic(&node).await;
+        let mut a = Member::join(&node, "a").await;
+        assert_eq!(a.fetch(&[]).await, []);
+        produce(&node, 10).await;
+        let log = node.replicas.named("t", PartitionId(0)).unwrap();
+        log.delete_records(Some(Offset(4))).unwrap();
+        time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(offsets(&node).await, (4, 6));
+        drop(a);
+        time::sleep(Duration::from_secs(1)).await;
+        log.delete_records(Some(Offset(10))).unwrap();
+        assert_eq!(offsets(&node).await, (4, 0));
+    });
+}
+
+#[test]
+fn a_marker_goes_to_no_member_and_is_no_lag() {
+    with_node(PROPERTIES, |node| async move {
+        with_topic(&node).await;
+        let mut a = Member::join(&node, "a").await;
+        let markers = WriteTxnMarkersRequest {
+            markers: vec![write_txn_markers_request::WritableTxnMarker {
+                producer_id: 7,
+                transaction_result: true,
+                topics: vec![write_txn_markers_request::WritableTxnMarkerTopic {
+                    name: "t".to_owned(),
+                    partition_indexes: vec![0],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        assert_eq!(
+            node.ask(&markers).await.markers[0].topics[0].partitions[0].error_code,
+            0
+        );
+        assert_eq!(a.fetch(&[]).await, []);
+        assert_eq!(offsets(&node).await, (1, 0));
+        produce(&node, 1).await;
+        assert_eq!(a.fetch(&[]).await, [(1, 1, 1)]);
+    });
 }
 
 #[test]

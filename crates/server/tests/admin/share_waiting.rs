@@ -45,6 +45,7 @@ fn fetch(node: &Node, member: &str, min_bytes: usize) -> impl Future<Output = Fo
     let request = ShareFetch {
         group: "g".into(),
         member: Arc::from(member),
+        is_new: false,
         mode: AcquireMode::RecordLimit,
         batch_size: 1,
         records_max: 1,

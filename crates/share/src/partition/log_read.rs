@@ -18,7 +18,7 @@ pub struct LogRead<'a> {
     /// The record batches that were read, from base to last offset, in order.
     pub batches: &'a [OffsetRange],
     /// What no member may see, in order: with `share.isolation.level` read_committed, the batches of aborted transactions.
-    /// Control batches may be among them; members pass over those by themselves.
+    /// Also batches without a record for members, such as markers.
     pub hidden: &'a [OffsetRange],
 }
 

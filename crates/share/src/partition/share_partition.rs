@@ -115,6 +115,11 @@ impl SharePartition {
         self.start
     }
 
+    /// As the coordinator told it.
+    pub fn state_epoch(&self) -> i32 {
+        self.state_epoch
+    }
+
     /// No member has had a record from here on.
     pub fn end_offset(&self) -> Offset {
         self.end

@@ -113,8 +113,8 @@ impl SharePartition {
         self.settle(self.next_fetch);
     }
 
-    /// The write that will have what has just changed. There is one even without news: its answer shows whether the coordinator
-    /// still takes this leader's word.
+    /// The write that will have what has just changed. The owner may ask for one where records were passed over: the
+    /// coordinator need not know of those, but the group's lag counts them until it does.
     pub fn write_later(&mut self) -> WriteId {
         self.is_write_due = true;
         self.next_write()

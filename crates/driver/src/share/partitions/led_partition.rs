@@ -24,8 +24,8 @@ use super::Shared;
 use super::loading::load;
 use super::log_read::{BatchesRead, ReadLimits};
 use super::settings::ShareSettings;
-use crate::share::ShareStateError;
 use crate::share::metrics::GroupMetrics;
+use crate::share::{SharePersister, ShareStateError};
 
 /// Why a share partition does not do what it is asked.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -70,9 +70,9 @@ struct Open {
     settings: ShareSettings,
     /// Requests that wait for a write.
     acknowledging: Vec<(WriteId, oneshot::Sender<Result<(), SharePartitionError>>)>,
-    /// No record is delivered until this write is over. While the group had no members its offsets may have been set, and then
-    /// the coordinator refuses the write.
-    confirming: Option<WriteId>,
+    /// A member has come, and the coordinator is to be asked before more is delivered. The group may have been set back or made
+    /// anew, while a dead letter or the session of a member that has long left the group kept the partition open.
+    is_in_doubt: bool,
     /// When the task wakes by itself.
     alarm: Option<Duration>,
     /// Records that were taken back because their time was up.
@@ -118,14 +118,14 @@ impl Open {
             partition,
             settings,
             acknowledging: Vec::new(),
-            confirming: None,
+            is_in_doubt: false,
             alarm: None,
             lock_timeouts: 0,
         }
     }
 
     fn can_acquire(&self) -> bool {
-        self.confirming.is_none() && self.partition.can_acquire()
+        !self.is_in_doubt && self.partition.can_acquire()
     }
 }
 
@@ -235,8 +235,12 @@ impl LedPartition {
         }
         let deadline = open.partition.next_deadline();
         let is_alarm_late = deadline.is_some_and(|deadline| open.alarm.is_none_or(|alarm| alarm > deadline));
+        // No acknowledgement will tell the coordinator of what was passed over.
+        if records.is_empty() {
+            open.partition.write_later();
+        }
         drop(stage);
-        if is_alarm_late {
+        if is_alarm_late || records.is_empty() {
             self.work.notify_one();
         }
         let region = read.region_of(&records);
@@ -282,12 +286,14 @@ impl LedPartition {
         self.work.notify_one();
     }
 
-    /// A member reads it, which takes a [`close`](Self::close) back. False if it is too late for that.
-    pub(super) fn resume(&self) -> bool {
+    /// A member reads it, perhaps for the first time, which takes a [`close`](Self::close) back. False if it is too late for that.
+    pub(super) fn resume(&self, is_new: bool) -> bool {
         let mut stage = self.stage.lock();
         let was_closing = self.is_closing() && self.is_closing.swap(false, Ordering::AcqRel);
-        if was_closing && let Stage::Open(open) = &mut *stage {
-            open.confirming = Some(open.partition.write_later());
+        if (is_new || was_closing)
+            && let Stage::Open(open) = &mut *stage
+        {
+            open.is_in_doubt = true;
             self.work.notify_one();
         }
         !matches!(*stage, Stage::Closed(None))
@@ -297,7 +303,7 @@ impl LedPartition {
         self.is_closing.load(Ordering::Acquire)
     }
 
-    /// Whether it has ended because no member was left.
+    /// Whether it has ended without an error, so that a fetch opens another.
     pub(super) fn is_closed(&self) -> bool {
         matches!(*self.stage.lock(), Stage::Closed(None))
     }
@@ -352,7 +358,7 @@ impl LedPartition {
         self.log.visible_bytes(from, bytes, isolation)
     }
 
-    /// Runs until the partition is led no more, the coordinator refuses what it is told, or no member is left.
+    /// Runs until the partition is led no more, the coordinator refuses what it is told or has another state, or no member is left.
     pub(super) async fn keep(&self, shared: &Shared, bury: impl Fn(DeadLetters)) -> Result<(), SharePartitionError> {
         let clock = &*shared.io.clock;
         let begin = clock.monotonic();
@@ -393,6 +399,9 @@ impl LedPartition {
                 return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
             }
             epoch = now_at;
+            if writing.is_none() && !self.is_current(persister).await {
+                return Ok(());
+            }
             shared.follow_configuration();
             let Some(Turn { write, deadline, dead }) = self.turn(clock, writing.is_some()) else {
                 return Ok(());
@@ -436,6 +445,26 @@ impl LedPartition {
         }
     }
 
+    /// Whether the coordinator still has the state that was loaded, if that is in doubt. A write would not show it: the epochs of a
+    /// group that is made anew begin anew. Its start is unknown then, which that of a partition that was loaded never is.
+    async fn is_current(&self, persister: &SharePersister) -> bool {
+        let state_epoch = match &*self.stage.lock() {
+            Stage::Open(open) if open.is_in_doubt => open.partition.state_epoch(),
+            _ => return true,
+        };
+        let is_current = match persister.ask(ShareCall::Summarize(self.key.clone())).await {
+            Ok(ShareResponse::State(state)) => {
+                state.is_some_and(|state| state.state_epoch == state_epoch && state.start != Offset::UNKNOWN)
+            }
+            // Without an answer, members keep what they have.
+            _ => true,
+        };
+        if is_current && let Stage::Open(open) = &mut *self.stage.lock() {
+            open.is_in_doubt = false;
+        }
+        is_current
+    }
+
     /// Does what is due. Nothing if all is done and no member is left.
     fn turn(&self, clock: &dyn Clock, is_writing: bool) -> Option<Turn> {
         if let Some(start) = self.log.log_start_offset() {
@@ -474,7 +503,6 @@ impl LedPartition {
             return Err(error.into());
         }
         let write = open.partition.written(answer.is_ok());
-        open.confirming.take_if(|id| *id <= write);
         let over = open
             .acknowledging
             .extract_if(.., |(id, _)| *id <= write)
@@ -497,8 +525,12 @@ impl LedPartition {
     }
 
     fn move_start(&self, start: Offset) {
-        if let Stage::Open(open) = &mut *self.stage.lock() {
+        if let Stage::Open(open) = &mut *self.stage.lock()
+            && start > open.partition.start_offset()
+        {
             open.partition.move_log_start(start);
+            open.partition.write_later();
+            self.work.notify_one();
         }
     }
 }

@@ -79,7 +79,9 @@ impl BatchesRead {
             };
             read.batches.push(range);
             read.ends.push(position + header.size_bytes() as u64);
-            if aborted.has(header) {
+            // Kafka hands markers out. librdkafka never acknowledges one that comes alone, which then holds the start offset until
+            // it is a dead letter.
+            if aborted.has(header) || header.is_control() || header.records_count() == 0 {
                 read.hidden.push(range);
             }
             ControlFlow::Continue(())
@@ -137,7 +139,7 @@ impl AbortedTransactions {
             return false;
         }
         match header.is_control() {
-            // The marker ends it. Readers pass over markers by themselves.
+            // The marker ends it.
             true => {
                 self.open.remove(&header.producer_id());
                 false

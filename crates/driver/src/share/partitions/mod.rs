@@ -58,6 +58,8 @@ pub(super) struct Shared {
 pub struct ShareFetch {
     pub group: Arc<str>,
     pub member: Arc<str>,
+    /// Whether its session has just begun, or has a partition more.
+    pub is_new: bool,
     pub mode: AcquireMode,
     /// Records that it wants to acknowledge together.
     pub batch_size: i32,
@@ -135,7 +137,7 @@ impl SharePartitions {
         let begin = clock.monotonic();
         let deadline = begin.plus(request.wait_max);
         let wake = Wake::with_places(logs.len());
-        let enter = |(number, log)| self.enter(&request.group, log, &wake, number);
+        let enter = |(number, log)| self.enter(request, log, &wake, number);
         let mut places: Vec<Place> = logs.iter().enumerate().map(enter).collect();
         // Where records may be had: at first and at the deadline everywhere, in between where the fetch was called.
         let (mut called, mut looks_everywhere) = (Vec::new(), true);
@@ -164,7 +166,7 @@ impl SharePartitions {
             (called, looks_everywhere) = (wake.take_ready(), false);
             for number in &called {
                 if places[*number].as_ref().is_ok_and(|(led, _)| led.is_closed()) {
-                    places[*number] = self.enter(&request.group, &logs[*number], &wake, *number);
+                    places[*number] = self.enter(request, &logs[*number], &wake, *number);
                 }
             }
         }
@@ -212,20 +214,20 @@ impl SharePartitions {
         }
     }
 
-    fn enter(&self, group: &Arc<str>, log: &Arc<Partition>, wake: &Wake, number: usize) -> Place {
-        let led = self.open(group, log)?;
+    fn enter(&self, request: &ShareFetch, log: &Arc<Partition>, wake: &Wake, number: usize) -> Place {
+        let led = self.open(&request.group, log, request.is_new)?;
         let parked = led.waiting.park(wake, number, Events::OF_CONSUMER);
         Ok((led, parked))
     }
 
-    fn open(&self, group: &Arc<str>, log: &Arc<Partition>) -> Opened {
+    fn open(&self, group: &Arc<str>, log: &Arc<Partition>, is_new: bool) -> Opened {
         if !log.is_leader() {
             return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
         }
         let key = key(group, log.topic_id(), log.name().partition);
         let mut held = self.0.held.lock();
         // One that has ended is forgotten a moment later.
-        let is_same = |known: &&Arc<LedPartition>| Arc::ptr_eq(&known.log, log) && known.resume();
+        let is_same = |known: &&Arc<LedPartition>| Arc::ptr_eq(&known.log, log) && known.resume(is_new);
         if let Some(known) = held.get(&key).filter(is_same) {
             return Ok(known.clone());
         }
