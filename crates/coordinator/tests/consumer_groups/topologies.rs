@@ -246,3 +246,38 @@ fn a_long_chain_may_be_named_backwards() {
     let join = format!("streams g m1 reads={}bar>~r9999", links.collect::<String>());
     assert_eq!(answer(&[&join]), "= m1 2 nothing");
 }
+
+#[test]
+fn tasks_of_a_topic_that_has_shrunk_are_given_up() {
+    let (owning, remade) = (
+        "streams g m1 epoch=2 owned=0:0/1/2",
+        ["delete-topic bar", "topics bar=2"],
+    );
+    let commands = [
+        "streams g m1 reads=bar",
+        remade[0],
+        remade[1],
+        owning,
+        owning,
+        "streams g m1 epoch=2 owned=0:0/1",
+    ];
+    assert_eq!(answer(&commands[..5]), "= m1 2 0:0/1");
+    assert_eq!(answer(&commands), "= m1 3");
+}
+
+#[test]
+fn the_endpoint_of_a_member_without_tasks_goes_with_it() {
+    let mut script = Script::new("");
+    for command in [
+        "topics one=1",
+        "streams g m1 reads=one at=a:80",
+        "streams g m2 reads=one at=b:80",
+        "streams g m2 epoch=-1",
+    ] {
+        script.play(command);
+    }
+    assert_eq!(
+        script.play("streams g m1 epoch=2 knows=2").last().unwrap(),
+        "+ a:80 one:0"
+    );
+}

@@ -105,6 +105,10 @@ impl Decider<'_> {
 
     /// Removes a member.
     pub(super) fn fence(&mut self, member: &Member) {
+        // The others hear of it even if they get none of its tasks.
+        if member.metadata.user_endpoint.is_some() {
+            self.soft.endpoint_epoch = self.soft.endpoint_epoch.wrapping_add(1);
+        }
         let (group, member) = (self.group_id.clone(), member.member_id.clone());
         self.soft.task_offsets.remove(&member);
         let tombstones = self.new_records().member_tombstones(&member);

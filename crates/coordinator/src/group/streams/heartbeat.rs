@@ -104,7 +104,7 @@ impl Decider<'_> {
         statuses.extend(self.stale_topology(&after));
         let readiness = self.ready(&topology, &after.member_id)?;
         if readiness.configured.is_ready() {
-            check_tasks(request, &readiness.configured)?;
+            check_tasks(request, &before, &readiness.configured)?;
         }
         self.note_task_offsets(request, &readiness.configured)?;
         let group_epoch = self.update_group_epoch(&after, &readiness, has_changed);
@@ -288,8 +288,13 @@ fn owned_tasks(request: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
     })
 }
 
-/// Whether the tasks that a member has are those of the topology.
-fn check_tasks(request: &StreamsGroupHeartbeatRequest, configured: &ConfiguredTopology) -> Result<(), Refused> {
+/// Whether the tasks that a member has are those of the topology, or were when it got them: a topic may have been made anew with
+/// fewer partitions. Kafka refuses such a member for good, and never tells it to give the tasks up.
+fn check_tasks(
+    request: &StreamsGroupHeartbeatRequest,
+    member: &Member,
+    configured: &ConfiguredTopology,
+) -> Result<(), Refused> {
     let invalid = |message: String| Err(Refused::new(ErrorCode::INVALID_REQUEST, message));
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     for tasks in lists.into_iter().flatten().flatten() {
@@ -298,7 +303,15 @@ fn check_tasks(request: &StreamsGroupHeartbeatRequest, configured: &ConfiguredTo
             return invalid(format!("Subtopology {id} does not exist in the topology."));
         };
         let is_task = |partition: &&i32| usize::try_from(**partition).is_ok_and(|partition| partition < task_count);
-        if let Some(partition) = tasks.partitions.iter().find(|partition| !is_task(partition)) {
+        let was_given = |partition: &i32| {
+            let task = TaskId::new(id, *partition);
+            member.current.assigned.has(&task) || member.current.pending_revocation.has(&task)
+        };
+        if let Some(partition) = tasks
+            .partitions
+            .iter()
+            .find(|partition| !is_task(partition) && !was_given(partition))
+        {
             return invalid(format!(
                 "Task {partition} for subtopology {id} is invalid. Number of tasks for this subtopology: {task_count}"
             ));
