@@ -299,7 +299,7 @@ impl Connection {
                     // It may wait for requests of other brokers, which need memory, too.
                     taken.give_back();
                 }
-                self.make_room();
+                self.make_room(reply.is_in_a_crowd());
                 self.flush(patience).await?;
                 let has_buffer = self.received.is_empty() && self.received.capacity() > 0;
                 let next = tokio::select! {
@@ -342,7 +342,10 @@ impl Connection {
     }
 
     /// While a request waits, others may need the memory.
-    fn make_room(&mut self) {
+    fn make_room(&mut self, is_in_a_crowd: bool) {
+        if is_in_a_crowd && self.received.is_empty() {
+            return self.give_buffers_back();
+        }
         let is_large = self.received.capacity() > BUSY_BUFFER_BYTES_MAX;
         if self.received.is_empty() && (is_large || self.limits.memory.is_bounded()) {
             self.received.rest();

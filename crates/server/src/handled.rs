@@ -26,6 +26,7 @@ pub(crate) struct LaterReply {
     reply: Pin<Box<dyn PollReply>>,
     /// Whether another thread works on a copy of the request, and waits for nothing.
     is_at_work: bool,
+    is_in_a_crowd: bool,
 }
 
 impl Handled {
@@ -37,6 +38,7 @@ impl Handled {
         Self::Later(LaterReply {
             reply: Box::pin(OfResponse { to, response }),
             is_at_work: false,
+            is_in_a_crowd: false,
         })
     }
 
@@ -45,6 +47,16 @@ impl Handled {
         Self::Later(LaterReply {
             reply: Box::pin(OfReplies { replies }),
             is_at_work: false,
+            is_in_a_crowd: false,
+        })
+    }
+
+    /// As [`Handled::later_with`], for a request of which thousands wait at a time.
+    pub(crate) fn in_a_crowd<R: Into<Replies>>(replies: impl Future<Output = R> + Send + 'static) -> Self {
+        Self::Later(LaterReply {
+            reply: Box::pin(OfReplies { replies }),
+            is_at_work: false,
+            is_in_a_crowd: true,
         })
     }
 
@@ -53,6 +65,7 @@ impl Handled {
         Self::Later(LaterReply {
             reply: Box::pin(OfReplies { replies }),
             is_at_work: true,
+            is_in_a_crowd: false,
         })
     }
 }
@@ -78,6 +91,12 @@ impl LaterReply {
     /// Whether the request is as much in memory as before.
     pub(crate) fn is_at_work(&self) -> bool {
         self.is_at_work
+    }
+
+    /// Whether its connection is to wait without buffers from the start. They are larger than all else that the request holds, and
+    /// a client that asks twice a second never pauses for long enough to lose them otherwise.
+    pub(crate) fn is_in_a_crowd(&self) -> bool {
+        self.is_in_a_crowd
     }
 
     /// Writes down what the request has changed once there is a reply, or nobody waits for one any more.

@@ -59,7 +59,7 @@ pub(crate) fn handle(session: &Session<'_>, body: &[u8], out: &mut Outgoing) -> 
     match begin(session, request, wait_max) {
         Ok(mut begun) => {
             let (broker, call) = (session.broker.clone(), call.to_owned());
-            Ok(Handled::later_with(async move {
+            Ok(Handled::in_a_crowd(async move {
                 let reads = read(&Session::new(&broker, call.as_call()), &begun).await;
                 let acknowledged = written(std::mem::take(&mut begun.acknowledged)).await;
                 respond(&Session::new(&broker, call.as_call()), begun, reads, acknowledged)

@@ -135,8 +135,10 @@ fn a_member_that_waits_holds_no_buffer() {
             max_wait_ms: 10_000,
             ..reader.fetch_request(&[])
         };
+        // Other connections give theirs back meanwhile.
+        time::sleep(Duration::from_secs(3)).await;
         let looking = async {
-            time::sleep(Duration::from_secs(3)).await;
+            time::sleep(Duration::from_millis(100)).await;
             assert_eq!(measured(&node, "klamm_connection_buffer_bytes"), 0);
             produce(&node, 1).await;
         };
