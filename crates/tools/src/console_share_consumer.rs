@@ -12,6 +12,7 @@ use klamm_io::time;
 use crate::admin;
 use crate::failure::{Failure, Outcome};
 use crate::formatter::{self, Formatter};
+use crate::group_command::feature_hint;
 use crate::java;
 use crate::options::{Opt, Options, flag, integer, text};
 use crate::properties;
@@ -146,6 +147,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
                  (org.apache.kafka.tools.consumer.ConsoleShareConsumer)",
             )?;
             terminal.error_line(java::exception(&error))?;
+            if let Some(hint) = feature_hint("share", &error) {
+                terminal.error_line(hint)?;
+            }
             Ok(())
         }
         other => other,

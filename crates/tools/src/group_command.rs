@@ -2,6 +2,9 @@
 
 use std::io;
 
+use klamm_client::ClientError;
+use klamm_types::ErrorCode;
+
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::options::Options;
@@ -32,6 +35,10 @@ pub(crate) fn print_error(terminal: &mut Terminal<'_>, message: &str) -> io::Res
 
 /// Tells what went wrong once the command line was understood. True for a failure that is told now.
 pub(crate) fn tell_failure(kind: &str, outcome: Outcome, terminal: &mut Terminal<'_>) -> Result<bool, Failure> {
+    let hint = match &outcome {
+        Err(Failure::Client(error)) => feature_hint(kind, error),
+        _ => None,
+    };
     let (message, trace) = match outcome {
         Ok(()) => return Ok(false),
         Err(Failure::Message(text)) => (text.clone(), text),
@@ -47,7 +54,14 @@ pub(crate) fn tell_failure(kind: &str, outcome: Outcome, terminal: &mut Terminal
         &format!("Executing {kind} group command failed due to {message}"),
     )?;
     terminal.error_line(trace)?;
+    hint.iter().try_for_each(|hint| terminal.error_line(hint))?;
     Ok(true)
+}
+
+/// Brokers answer UNSUPPORTED_VERSION for groups of a kind whose feature is not switched on.
+pub(crate) fn feature_hint(kind: &str, error: &ClientError) -> Option<String> {
+    let is_off = ["share", "streams"].contains(&kind) && error.code() == Some(ErrorCode::UNSUPPORTED_VERSION);
+    is_off.then(|| format!("The cluster may lack a feature: kafka-features.sh upgrade --feature {kind}.version=1"))
 }
 
 /// `used` excludes each of `others`.

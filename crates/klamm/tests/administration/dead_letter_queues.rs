@@ -41,5 +41,8 @@ fn a_queue_that_gets_no_letters_is_told_with_its_cure() {
         check("dlq.good", "").await;
         change(&cluster, "features downgrade --feature share.version=1").await;
         check("dlq.good", "upgrade --feature share.version=2").await;
+        change(&cluster, "features downgrade --feature share.version=0").await;
+        let said = cluster.run("share-groups --group g --describe").await;
+        assert!(said.err.ends_with("upgrade --feature share.version=1\n"), "{said:?}");
     });
 }
