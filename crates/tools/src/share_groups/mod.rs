@@ -224,17 +224,18 @@ mod tests {
 
     use super::*;
 
+    fn check(line: &str, expected: &str) {
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let failure = sim::run(1, |simulation| async move {
+            let (mut out, mut err) = (Vec::new(), Vec::new());
+            let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
+            run(&args, &mut terminal).await.unwrap_err().to_string()
+        });
+        assert_eq!(failure, expected, "{line}");
+    }
+
     #[test]
     fn wrong_command_lines_are_refused_in_kafkas_words() {
-        let check = |line: &str, expected: &str| {
-            let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let failure = sim::run(1, |simulation| async move {
-                let (mut out, mut err) = (Vec::new(), Vec::new());
-                let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
-                run(&args, &mut terminal).await.unwrap_err().to_string()
-            });
-            assert_eq!(failure, expected, "{line}");
-        };
         check("--list", "Missing required argument \"[bootstrap-server]\"");
         check(
             "--bootstrap-server b:1 --list --members",
@@ -277,6 +278,15 @@ mod tests {
             "--bootstrap-server b:1 --dead-letters replay --group g",
             "Option [dead-letters] takes the option: [execute] or [dry-run]",
         );
+        check(
+            "--bootstrap-server b:1 --list --delete --all-groups",
+            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, \
+             --dead-letters.",
+        );
+    }
+
+    #[test]
+    fn options_that_would_be_ignored_are_refused() {
         for action in ["--delete", "--delete-offsets --topic t"] {
             check(
                 &format!("--bootstrap-server b:1 --group g {action} --dry-run"),
@@ -290,11 +300,6 @@ mod tests {
         check(
             "--bootstrap-server b:1 --dead-letters show --group g --topic t:1",
             "Option [dead-letters] takes whole topics, without partitions",
-        );
-        check(
-            "--bootstrap-server b:1 --list --delete --all-groups",
-            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, \
-             --dead-letters.",
         );
     }
 }
