@@ -72,6 +72,13 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}."
           action: Open the group in the console; start its consumers if it has no members, and add some if all its partitions lag.
+      - alert: LagUnknown
+        expr: klamm_group_lag_unknown > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot tell how far some of its groups are behind."
+          action: Bring back the leaders of their partitions, or let the broker's own principal read their topics.
       - alert: ProducesAreSlow
         expr: kafka_network_requestmetrics_totaltimems{request="Produce", quantile="0.99"} > 500
         for: 10m

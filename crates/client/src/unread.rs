@@ -44,12 +44,16 @@ pub struct Unread {
     /// The timestamp of the first record that was not read, in milliseconds; nothing where there is none, for markers of
     /// transactions are no records.
     pub since: Option<i64>,
+    /// Whether what the group would read next was deleted before it did.
+    pub is_overtaken: bool,
 }
 
 impl Unread {
-    /// How long the first record has waited, `now` being in milliseconds since 1970; 0 where there is none.
+    /// How long the first record has waited, `now` being in milliseconds since 1970; 0 where there is none, or it has no time.
     pub fn seconds(&self, now: i64) -> f64 {
-        self.since.map_or(0.0, |since| (now - since).max(0) as f64 / 1000.0)
+        self.since
+            .filter(|since| *since > 0)
+            .map_or(0.0, |since| (now - since).max(0) as f64 / 1000.0)
     }
 }
 
@@ -135,7 +139,14 @@ pub async fn find_unread<B: AskBrokers>(
     for position in positions {
         let end = ends.get(&position.partition).copied();
         let end = end.unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
-        found.insert(position.key(), end.map(|end| Unread { end, since: None }));
+        found.insert(
+            position.key(),
+            end.map(|end| Unread {
+                end,
+                since: None,
+                is_overtaken: false,
+            }),
+        );
         if let Ok(end) = end
             && position.offset < end
         {
@@ -145,6 +156,7 @@ pub async fn find_unread<B: AskBrokers>(
                 next: position.offset,
                 bytes_max: BYTES_FIRST,
                 tries: 0,
+                is_overtaken: false,
             });
         }
     }
@@ -156,11 +168,17 @@ pub async fn find_unread<B: AskBrokers>(
         for mut search in round {
             let step = match find(&response, search.position) {
                 Some(data) => search.look(data),
+                None if response.throttle_time_ms > 0 => Step::Found(Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED)),
                 None => Step::Found(Err(ErrorCode::UNKNOWN_SERVER_ERROR)),
             };
             match step {
                 Step::Found(since) => {
-                    let unread = since.map(|since| Unread { end: search.end, since });
+                    let Search { end, is_overtaken, .. } = search;
+                    let unread = since.map(|since| Unread {
+                        end,
+                        since,
+                        is_overtaken,
+                    });
                     found.insert(search.position.key(), unread);
                 }
                 // First in its request: there its batch comes, however long it is.
@@ -181,6 +199,7 @@ pub async fn find_unread<B: AskBrokers>(
             .await?;
             for mut search in deleted {
                 if let Some(Ok(start)) = starts.get(&search.position.partition) {
+                    search.is_overtaken |= search.next < *start;
                     search.next = search.next.max(*start);
                 }
                 searches.push_back(search);
@@ -197,6 +216,7 @@ struct Search<'a> {
     next: i64,
     bytes_max: i32,
     tries: u32,
+    is_overtaken: bool,
 }
 
 enum Step {

@@ -179,9 +179,12 @@ async fn check(leader: &Leader, expected: &[Expected]) {
         .collect();
     let mut found = find_unread(leader, LEADER, &positions).await.unwrap();
     for (partition, offset, expected) in expected {
-        let expected = expected.map(|(end, since)| Unread { end, since });
         let found = found.remove(&(at(*partition, *offset).partition, *offset)).unwrap();
-        assert_eq!(found, expected, "partition {partition} at {offset}");
+        assert_eq!(
+            found.map(|found| (found.end, found.since)),
+            *expected,
+            "partition {partition} at {offset}"
+        );
     }
 }
 
@@ -241,9 +244,14 @@ async fn nothing_is_fetched_where_all_is_read() {
 }
 
 #[test]
-fn a_record_from_the_future_has_not_waited() {
-    let unread = |since| Unread { end: 1, since };
+fn a_record_from_the_future_or_without_a_time_has_not_waited() {
+    let unread = |since| Unread {
+        end: 1,
+        since,
+        is_overtaken: false,
+    };
     assert_eq!(unread(Some(1_500)).seconds(4_000), 2.5);
     assert_eq!(unread(Some(5_000)).seconds(4_000), 0.0);
+    assert_eq!(unread(Some(-1)).seconds(4_000), 0.0);
     assert_eq!(unread(None).seconds(4_000), 0.0);
 }

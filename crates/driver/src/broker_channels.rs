@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use klamm_client::{
     AllUnread, AskBrokers, ClientError, Connection, ConnectionConfig, GroupPosition, ReadPosition, find_unread,
 };
-use klamm_io::{Io, Seldom};
+use klamm_io::{Io, Seldom, time};
 use klamm_protocol::Request;
 use klamm_types::{NodeId, TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -58,7 +60,7 @@ impl BrokerChannels {
     }
 
     /// The leader of a partition and the id of its topic, by the newest metadata; nothing while it has no leader.
-    pub fn leader_of(&self, partition: &TopicPartition) -> Option<(NodeId, Uuid)> {
+    fn leader_of(&self, partition: &TopicPartition) -> Option<(NodeId, Uuid)> {
         let published = self.0.metadata.load();
         let topic = published.image.topics.named(&partition.topic)?;
         let registration = topic
@@ -67,19 +69,22 @@ impl BrokerChannels {
         Some((registration.leader, topic.id))
     }
 
-    /// What lies before groups that have read so far. Partitions whose leader does not tell are left out.
+    /// What lies before groups that have read so far. Partitions whose leader does not tell in time are left out, and keep
+    /// no other waiting.
     pub async fn unread(&self, read: &[GroupPosition]) -> AllUnread {
         let offsets = read.iter().map(|read| (&read.partition, read.offset));
         let place = |partition: &TopicPartition| self.leader_of(partition).map(|(leader, id)| (leader.0, id));
-        let mut unread = AllUnread::new();
-        for (leader, positions) in ReadPosition::by_leader(offsets, place) {
-            match find_unread(self, leader, &positions).await {
-                Ok(found) => unread.extend(found),
-                // Its partitions will have another leader soon.
-                Err(error) => tracing::debug!(leader, %error, "a leader does not tell how far its logs go"),
-            }
-        }
-        unread
+        let of_leader = |(leader, positions)| async move {
+            let found = time::timeout(UNREAD_TIME_MAX, find_unread(self, leader, &positions)).await;
+            // Its partitions will have another leader soon.
+            found.ok().and_then(Result::ok).unwrap_or_default()
+        };
+        let leaders = ReadPosition::by_leader(offsets, place);
+        join_all(leaders.into_iter().map(of_leader))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 }
 
@@ -132,3 +137,6 @@ impl Shared {
         Some((endpoint.host.clone(), endpoint.port))
     }
 }
+
+/// For one leader; well within the ten seconds that a scrape commonly has.
+const UNREAD_TIME_MAX: Duration = Duration::from_secs(4);

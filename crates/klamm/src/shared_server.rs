@@ -14,7 +14,7 @@ use klamm_io::{Io, SocketAddr};
 use klamm_oauth::NodeOAuth;
 use klamm_raft::Endpoint;
 use klamm_sasl::NodeSasl;
-use klamm_server::{AUDIT_CLIENT, Audit, AuditWay, Authorization, DynamicConfigs, GroupLags, SocketServer};
+use klamm_server::{AUDIT_CLIENT, Audit, AuditWay, Authorization, DynamicConfigs, GroupLags, LAG_CLIENT, SocketServer};
 use klamm_tls::NodeTls;
 use klamm_types::Uuid;
 
@@ -88,8 +88,8 @@ impl SharedServer {
     /// What is told of groups beside the metrics.
     pub(crate) fn group_lags(&self) -> Arc<GroupLags> {
         let node_id = self.config.node_id();
-        let brokers = self.broker_channels(&format!("broker-{node_id}-group-lags"));
-        let lags = Arc::new(GroupLags::new(&self.io, node_id, brokers));
+        let brokers = self.broker_channels(LAG_CLIENT);
+        let lags = Arc::new(GroupLags::new(&self.io, node_id, self.metadata.clone(), brokers));
         self.io.metrics.register(&lags);
         lags
     }

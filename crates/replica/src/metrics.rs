@@ -30,6 +30,9 @@ impl Collect for ReplicaManager {
                 samples.push(Sample::gauge(&LOG_SIZE, labels.clone(), size));
                 samples.push(Sample::count(&LOG_SEGMENTS, labels.clone(), log.segments));
                 samples.push(Sample::gauge(&LOG_START_OFFSET, labels.clone(), log.start.0));
+                if standing.is_leader {
+                    samples.push(Sample::gauge(&CURRENT_OFFSET, labels.clone(), log.high_watermark.0));
+                }
                 samples.push(Sample::gauge(&LOG_END_OFFSET, labels, log.end.0));
             }
         }
@@ -185,6 +188,8 @@ metrics! {
         Some("kafka.log:type=Log,name=LogStartOffset"), "First offset of a partition's log";
     LOG_END_OFFSET "kafka_log_log_logendoffset"
         Some("kafka.log:type=Log,name=LogEndOffset"), "Offset of the next record of a partition's log";
+    CURRENT_OFFSET "kafka_topic_partition_current_offset" None,
+        "The high watermark of a partition that this broker leads, under kafka_exporter's name";
     MESSAGES_IN "kafka_server_brokertopicmetrics_messagesin_total"
         Some("kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec"), "Records that clients produced";
     BYTES_IN "kafka_server_brokertopicmetrics_bytesin_total"

@@ -139,6 +139,9 @@ impl Broker {
     }
 }
 
+/// The client ids under which brokers read records to tell of them: for the metrics, and for the console.
+pub const LAG_CLIENT: &str = "klamm-lag";
+pub const CONSOLE_CLIENT: &str = "klamm-console";
 /// Holds audit events. Clients read it like any other; only nodes write to it.
 pub const AUDIT_TOPIC: &str = "__klamm_audit";
 /// Topics that brokers keep for themselves.

@@ -1,25 +1,27 @@
 //! How far the groups are behind that this broker coordinates, in records and in seconds.
 //!
 //! Looked up only when metrics are asked for, over the listener between brokers: coordinators know what was read, leaders
-//! how far their logs go and when the first unread record came. The names are those of kafka_exporter and KMinion, so that their
-//! dashboards work unchanged, and one more for seconds.
+//! how far their logs go and when the first unread record came. The names are those of kafka_exporter and KMinion, with those of
+//! topics that their dashboards set beside them, and one more for seconds. What is not known is left out, and counted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::{ClientError, GroupPosition, Unread, group_positions};
-use klamm_driver::BrokerChannels;
+use klamm_driver::{BrokerChannels, MetadataCache};
 use klamm_io::metrics::{Collect, Labels, Metric, Sample};
 use klamm_io::{Io, Monotonic, time};
-use klamm_types::NodeId;
+use klamm_types::{NodeId, PartitionId};
 use parking_lot::Mutex;
 
 #[derive(Debug)]
 pub struct GroupLags {
     io: Io,
     node_id: NodeId,
+    metadata: MetadataCache,
     brokers: BrokerChannels,
-    latest: Mutex<Vec<GroupLag>>,
+    /// Nothing if the groups themselves could not be asked for.
+    latest: Mutex<Option<Vec<GroupLag>>>,
     /// When it was looked up last; held while it is.
     looked_at: tokio::sync::Mutex<Option<Monotonic>>,
 }
@@ -27,15 +29,17 @@ pub struct GroupLags {
 #[derive(Debug)]
 struct GroupLag {
     read: GroupPosition,
-    unread: Unread,
+    /// Nothing if its leader did not tell.
+    unread: Option<Unread>,
 }
 
 impl GroupLags {
     /// `brokers` leads to them by the listener between brokers.
-    pub fn new(io: &Io, node_id: NodeId, brokers: BrokerChannels) -> Self {
+    pub fn new(io: &Io, node_id: NodeId, metadata: MetadataCache, brokers: BrokerChannels) -> Self {
         Self {
             io: io.clone(),
             node_id,
+            metadata,
             brokers,
             latest: Mutex::default(),
             looked_at: tokio::sync::Mutex::default(),
@@ -50,14 +54,14 @@ impl GroupLags {
             return;
         }
         let found = match time::timeout(LOOK_TIME_MAX, self.look()).await {
-            Ok(Ok(found)) => found,
+            Ok(Ok(found)) => Some(found),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "cannot tell how far groups are behind");
-                Vec::new()
+                None
             }
             Err(_) => {
                 tracing::warn!("cannot tell how far groups are behind: brokers do not answer in time");
-                Vec::new()
+                None
             }
         };
         *self.latest.lock() = found;
@@ -67,22 +71,46 @@ impl GroupLags {
     async fn look(&self) -> Result<Vec<GroupLag>, ClientError> {
         let read = group_positions(&self.brokers, self.node_id.0, |_| true).await?;
         let unread = self.brokers.unread(&read).await;
-        let lag = |read: GroupPosition| {
-            let unread = (*unread.get(&(read.partition.clone(), read.offset))?).ok()?;
-            Some(GroupLag { read, unread })
+        let lag = |read: GroupPosition| GroupLag {
+            unread: unread
+                .get(&(read.partition.clone(), read.offset))
+                .and_then(|found| found.ok()),
+            read,
         };
-        Ok(read.into_iter().filter_map(lag).collect())
+        // Offsets of a deleted topic go a moment after it.
+        let published = self.metadata.load();
+        let is_there = |read: &GroupPosition| published.image.topics.named(&read.partition.topic).is_some();
+        Ok(read.into_iter().filter(is_there).map(lag).collect())
+    }
+
+    /// Each topic is told of by the broker that leads its first partition, so that a sum over brokers counts it once.
+    fn tell_topics(&self, samples: &mut Vec<Sample>) {
+        let published = self.metadata.load();
+        for topic in published.image.topics.iter() {
+            if topic
+                .partition(PartitionId(0))
+                .is_some_and(|first| first.leader == self.node_id)
+            {
+                let labels = vec![("topic", topic.name.to_string())];
+                samples.push(Sample::count(&TOPIC_PARTITIONS, labels, topic.partitions.len()));
+            }
+        }
     }
 }
 
 impl Collect for GroupLags {
     fn collect(&self, samples: &mut Vec<Sample>) {
-        /// Of records behind, and of offsets.
-        type Sums = (i64, i64);
+        /// Of records behind, if all partitions are known; and of offsets.
+        type Sums = (Option<i64>, i64);
+        self.tell_topics(samples);
         let (latest, now) = (self.latest.lock(), self.io.clock.wall().0);
+        let unknown = latest
+            .as_ref()
+            .map_or(1, |all| all.iter().filter(|lag| lag.unread.is_none()).count());
+        samples.push(Sample::count(&UNKNOWN, Vec::new(), unknown));
         let mut sums: BTreeMap<(&str, &str), Sums> = BTreeMap::new();
-        for GroupLag { read, unread } in &*latest {
-            let (records, seconds) = read.lag(unread, now);
+        for GroupLag { read, unread } in latest.iter().flatten() {
+            let lag = unread.map(|unread| read.lag(&unread, now));
             let (group, topic) = (read.group.as_str(), read.partition.topic.as_str());
             let partition = read.partition.partition.to_string();
             let labels = |names: [&'static str; 3]| -> Labels {
@@ -90,22 +118,28 @@ impl Collect for GroupLags {
                 names.into_iter().zip(values).collect()
             };
             let mut gauge = |metric, names, value| samples.push(Sample::gauge(metric, labels(names), value));
-            gauge(&LAG, EXPORTER, records);
-            gauge(&LAG_SECONDS, EXPORTER, seconds.round() as i64);
             gauge(&OFFSET, EXPORTER, read.offset);
-            gauge(&KMINION_LAG, KMINION, records);
-            let sum = sums.entry((group, topic)).or_default();
-            *sum = (sum.0 + records, sum.1 + read.offset);
+            if let Some((records, seconds)) = lag {
+                gauge(&LAG, EXPORTER, records);
+                gauge(&LAG_SECONDS, EXPORTER, seconds.round() as i64);
+                gauge(&KMINION_LAG, KMINION, records);
+            }
+            // A client may commit any offset.
+            let sum = sums.entry((group, topic)).or_insert((Some(0), 0));
+            let records = sum.0.zip(lag).map(|(sum, (records, _))| sum.saturating_add(records));
+            *sum = (records, sum.1.saturating_add(read.offset));
         }
         for ((group, topic), (records, offsets)) in sums {
             let labels = |names: [&'static str; 3]| -> Labels {
                 vec![(names[0], group.to_owned()), (names[1], topic.to_owned())]
             };
             let mut gauge = |metric, names, value| samples.push(Sample::gauge(metric, labels(names), value));
-            gauge(&LAG_SUM, EXPORTER, records);
             gauge(&OFFSET_SUM, EXPORTER, offsets);
-            gauge(&KMINION_TOPIC_LAG, KMINION, records);
             gauge(&KMINION_OFFSET_SUM, KMINION, offsets);
+            if let Some(records) = records {
+                gauge(&LAG_SUM, EXPORTER, records);
+                gauge(&KMINION_TOPIC_LAG, KMINION, records);
+            }
         }
     }
 }
@@ -121,6 +155,8 @@ macro_rules! metrics {
 }
 
 metrics! {
+    UNKNOWN "klamm_group_lag_unknown" "Partitions of groups whose lag could not be looked up; 1 if not even the groups could";
+    TOPIC_PARTITIONS "kafka_topic_partitions" "Partitions of a topic whose first one this broker leads";
     LAG "kafka_consumergroup_lag" "Records that a group has not read, by partition";
     LAG_SECONDS "kafka_consumergroup_lag_seconds" "Age of the first record that a group has not read; 0 where it has read all";
     OFFSET "kafka_consumergroup_current_offset" "The offset up to which a group has read, by partition";
@@ -135,4 +171,4 @@ metrics! {
 /// Several may ask at once, or one soon after another.
 const FRESH: Duration = Duration::from_secs(1);
 /// Those who ask for metrics commonly wait for ten seconds.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(5);
+const LOOK_TIME_MAX: Duration = Duration::from_secs(7);

@@ -66,7 +66,7 @@ pub(crate) mod token_logins;
 pub use activity::{Activity, AskedChange, Rates, TRAFFIC_PERIOD};
 pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditWay};
 pub use authorization::Authorization;
-pub use broker::{AUDIT_TOPIC, Broker, BrokerParts, INTERNAL_TOPICS};
+pub use broker::{AUDIT_TOPIC, Broker, BrokerParts, CONSOLE_CLIENT, INTERNAL_TOPICS, LAG_CLIENT};
 pub use connection_quotas::ConnectionQuotas;
 pub use controller_node::{ControllerNode, ControllerParts};
 pub use dispatch::Apis;

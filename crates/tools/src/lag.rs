@@ -46,8 +46,12 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             write!(terminal.out, "\x1b[2J\x1b[H")?;
         }
         print(&lags, terminal)?;
+        let missing = missing(&lags, &groups);
         if !options.has("watch") {
-            return Ok(());
+            return missing.map_or(Ok(()), |missing| Err(Failure::message(missing)));
+        }
+        if let Some(missing) = missing {
+            writeln!(terminal.out, "{missing}")?;
         }
         terminal.out.flush()?;
         let pause = async {
@@ -98,10 +102,32 @@ async fn lags(admin: &Admin, wanted: &BTreeSet<&str>) -> Result<Vec<Lag>, Client
     Ok(read.into_iter().map(lag).collect())
 }
 
-fn print(lags: &[Lag], terminal: &mut Terminal<'_>) -> Outcome {
-    if lags.is_empty() {
-        return Err(Failure::message("No such group has read anything yet."));
+/// What was asked for and is not in the table.
+fn missing(lags: &[Lag], wanted: &BTreeSet<&str>) -> Option<String> {
+    if let Some(group) = wanted
+        .iter()
+        .find(|group| lags.iter().all(|lag| lag.read.group != **group))
+    {
+        return Some(format!(
+            "There is no group '{group}' that has committed an offset, and that this client may describe."
+        ));
     }
+    let (partition, code) = lags
+        .iter()
+        .find_map(|lag| Some((&lag.read.partition, lag.unread.err()?)))?;
+    let advice = match code {
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+            " The time of a record stands in the record, so this needs Read on the topic."
+        }
+        _ => "",
+    };
+    Some(format!(
+        "The lag in {partition} is not known: {}{advice}",
+        code.sentence()
+    ))
+}
+
+fn print(lags: &[Lag], terminal: &mut Terminal<'_>) -> Outcome {
     let header = [
         "GROUP",
         "TOPIC",
@@ -127,7 +153,8 @@ impl Lag {
             Err(_) => ["-"; 3].map(str::to_owned),
         };
         [
-            self.read.group.clone(),
+            // A client has chosen it, and a terminal would obey its control characters.
+            self.read.group.replace(char::is_control, "\u{fffd}"),
             self.read.partition.topic.to_string(),
             self.read.partition.partition.to_string(),
             self.read.offset.to_string(),

@@ -24,7 +24,7 @@ use klamm_driver::{BrokerChannels, MetadataCache, PublishedImage};
 use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_metadata::{ConfigResource, TopicImage};
 use klamm_protocol::Request;
-use klamm_server::{AUDIT_TOPIC, DynamicConfigs, INTERNAL_TOPICS};
+use klamm_server::{AUDIT_TOPIC, CONSOLE_CLIENT, DynamicConfigs, INTERNAL_TOPICS};
 use klamm_types::NodeId;
 
 use crate::console::ConsoleParts;
@@ -55,7 +55,8 @@ pub(crate) struct Surveys {
 
 impl Surveys {
     pub(crate) fn start(cluster: &Cluster, threads: &NetworkThreads) -> Self {
-        let [for_quorum, for_disks, for_traffic, for_lags] = [(); 4].map(|()| cluster.apart(CLIENT_ID, READ_TIMEOUT));
+        let [for_quorum, for_disks, for_traffic, for_lags] =
+            [(); 4].map(|()| cluster.apart(CONSOLE_CLIENT, READ_TIMEOUT));
         let (io, fresh) = (&cluster.io, Duration::from_millis(500));
         let surveys = Self {
             quorum: Survey::new(io, fresh, move |_| quorum::look(for_quorum.clone())),
@@ -77,14 +78,14 @@ impl Cluster {
             metadata: parts.metadata.clone(),
             configs: parts.configs.clone(),
             security: parts.security.clone(),
-            brokers: channels(way, CLIENT_ID, READ_TIMEOUT),
+            brokers: channels(way, CONSOLE_CLIENT, READ_TIMEOUT),
         }
     }
 
     /// For one change. Its client id names the user, so that audit events and the list of changes do.
     pub(crate) fn on_behalf_of(&self, visitor: &Visitor) -> Self {
         let user = visitor.0.as_ref();
-        let client_id = user.map_or_else(|| CLIENT_ID.to_owned(), |user| format!("{CLIENT_ID}/{user}"));
+        let client_id = user.map_or_else(|| CONSOLE_CLIENT.to_owned(), |user| format!("{CONSOLE_CLIENT}/{user}"));
         self.apart(&client_id, CHANGE_TIMEOUT)
     }
 
@@ -179,7 +180,6 @@ fn channels(
     )
 }
 
-const CLIENT_ID: &str = "klamm-console";
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Within the time of an HTTP connection.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);

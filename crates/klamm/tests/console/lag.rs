@@ -116,6 +116,32 @@ fn markers_and_gaps_are_not_waited_for() {
 }
 
 #[test]
+fn looking_is_no_consumers_traffic_and_under_no_quota() {
+    let site = Site::start("");
+    site.run("topics --create --topic t");
+    let begin = now() - 20_000;
+    site.produce(
+        ProducerConfig::default(),
+        [record("t", 0, begin, "k", vec![b'v'; 500_000])],
+    );
+    commit(&site, "g", "t", 0);
+    site.run("configs --entity-type clients --entity-default --alter --add-config consumer_byte_rate=1000");
+    for _ in 0..3 {
+        assert_eq!(site.get("/group?id=g").rows()[0][2], "1");
+    }
+    let metrics = site.metrics();
+    for expected in [
+        "kafka_consumergroup_lag_sum{consumergroup=\"g\",topic=\"t\"} 1",
+        "kafka_server_brokertopicmetrics_bytesout_total{topic=\"t\"} 0",
+        "kafka_topic_partition_current_offset{topic=\"t\",partition=\"0\"} 1",
+        "kafka_topic_partitions{topic=\"t\"} 1",
+        "klamm_group_lag_unknown 0",
+    ] {
+        assert!(metrics.lines().any(|line| line == expected), "{expected}");
+    }
+}
+
+#[test]
 fn offsets_are_set_only_as_they_were_previewed() {
     let site = Site::start("");
     site.run("topics --create --topic t --partitions 2");

@@ -116,6 +116,7 @@ pub(crate) struct LogStanding {
     pub(crate) segments: usize,
     pub(crate) start: Offset,
     pub(crate) end: Offset,
+    pub(crate) high_watermark: Offset,
 }
 
 /// What a leader takes from the topic's configuration, besides the log's own.
@@ -298,6 +299,7 @@ impl Partition {
                 segments: log.segments_count(),
                 start: log.log_start_offset(),
                 end: log.log_end_offset(),
+                high_watermark: log.high_watermark(),
             }),
             traffic: self.traffic_of(&state),
         }

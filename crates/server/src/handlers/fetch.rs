@@ -133,7 +133,7 @@ fn begin(session: &Session<'_>, request: &FetchRequestRef<'_>) -> Result<Fetch<U
     let follower = follower(request);
     let is_copied = follower.is_some();
     let (context, all) = settle_session(session, request, is_copied)?;
-    let (quota_wait_ms, quota_room) = match is_copied {
+    let (quota_wait_ms, quota_room) = match is_copied || session.is_inspection() {
         true => (0, i32::MAX),
         false => session.broker.quotas.before_fetch(session.call),
     };

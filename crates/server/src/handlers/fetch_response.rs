@@ -94,7 +94,8 @@ pub(crate) fn respond(session: &Session<'_>, found: Found, out: &mut Outgoing) -
         is_copied,
         mut quota_wait_ms,
     } = found;
-    if !is_copied && quota_wait_ms == 0 {
+    let is_inspection = session.is_inspection();
+    if !is_copied && !is_inspection && quota_wait_ms == 0 {
         // Others that share the quota may have used it up in the meantime.
         let bytes = fetched
             .iter()
@@ -141,7 +142,9 @@ pub(crate) fn respond(session: &Session<'_>, found: Found, out: &mut Outgoing) -
     }
     let mut slots = Vec::new();
     for one in fetched {
-        if let (Some(partition), Some(region)) = (&one.partition, one.region()) {
+        if let (Some(partition), Some(region)) = (&one.partition, one.region())
+            && !is_inspection
+        {
             session.count_out(partition, u64::from(region.len), is_copied);
         }
         let (topic, partition) = (one.request.topic.clone(), one.request.partition);

@@ -27,7 +27,7 @@ use klamm_types::{ErrorCode, NodeId, PartitionId};
 
 use crate::access::{Access, ClusterAccess, Operation, Resource};
 use crate::auto_topic_creation::AutoTopicCreation;
-use crate::broker::Broker;
+use crate::broker::{Broker, CONSOLE_CLIENT, LAG_CLIENT};
 use crate::dispatch::Call;
 use crate::share_sessions::ShareSessions;
 
@@ -171,6 +171,12 @@ impl<'a> Session<'a> {
     /// As [`Session::check`], where something else would do as well.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.access().allows(operation, resource)
+    }
+
+    /// Whether a broker reads to show lag or messages. That is no consumer's traffic, and no consumer's quota holds for it.
+    pub(crate) fn is_inspection(&self) -> bool {
+        let is_named = |id: &str| self.call.client_id == Some(id.as_bytes());
+        (is_named(LAG_CLIENT) || is_named(CONSOLE_CLIENT)) && self.allows(Operation::ClusterAction, Resource::Cluster)
     }
 
     /// The metadata as it is now, as far as the client may see it.
