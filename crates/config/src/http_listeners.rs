@@ -28,7 +28,15 @@ pub fn is_loopback(host: &str) -> bool {
 
 pub(crate) fn parse_metrics_listeners(entries: &[String]) -> Result<Vec<HostPort>, ConfigError> {
     let key = keys::KLAMM_METRICS_LISTENERS.name();
-    entries.iter().map(|entry| parse_address(key, entry)).collect()
+    let parse = |entry: &String| match entry.to_ascii_lowercase().starts_with("https://") {
+        true => Err(ConfigError::invalid(
+            key,
+            entry,
+            "Metrics are served without TLS; leave the scheme out",
+        )),
+        false => parse_address(key, entry),
+    };
+    entries.iter().map(parse).collect()
 }
 
 pub(crate) fn parse_console_listeners(entries: &[String]) -> Result<Vec<ConsoleListener>, ConfigError> {
@@ -48,7 +56,7 @@ pub(crate) fn parse_console_listeners(entries: &[String]) -> Result<Vec<ConsoleL
 
 fn parse_address(key: &str, entry: &str) -> Result<HostPort, ConfigError> {
     let malformed = || ConfigError::invalid(key, entry, "Each entry should be in the form host:port");
-    let mut address = parse_host_port(entry).ok_or_else(malformed)??;
+    let mut address = parse_host_port(entry.trim_end_matches('/')).ok_or_else(malformed)??;
     if address.host.is_empty() {
         "127.0.0.1".clone_into(&mut address.host);
     }
@@ -58,8 +66,14 @@ fn parse_address(key: &str, entry: &str) -> Result<HostPort, ConfigError> {
 /// The console acts with the broker's rights. Without a login they would be those of every machine that reaches it, and on a
 /// secured node those of every user of its machine.
 pub(crate) fn missing_login(config: &NodeConfig) -> Option<ConfigError> {
-    let listeners = config.console_listeners();
-    if listeners.is_empty() || !config.get(keys::KLAMM_CONSOLE_USERS).is_empty() {
+    let (listeners, users) = (config.console_listeners(), config.get(keys::KLAMM_CONSOLE_USERS));
+    if users.iter().any(|user| user.contains(':')) {
+        // What follows the colon may be a password, and is not repeated.
+        return Some(ConfigError::new(
+            "klamm.console.users takes names alone, as alice,bob: without User: before them, and without passwords.",
+        ));
+    }
+    if listeners.is_empty() || !users.is_empty() {
         return None;
     }
     let mut endpoints = config.listeners().bound().iter();
@@ -138,6 +152,12 @@ mod tests {
             "cross the network as they are",
         );
         check("klamm.console.listeners=SSL://:9080", "should be http or https");
+        check(
+            "klamm.console.listeners=http://localhost:1/",
+            r#"["localhost:1 tls=false"]"#,
+        );
+        check("klamm.console.users=User:alice", "takes names alone");
+        check("klamm.metrics.listeners=https://:9404", "served without TLS");
         check("klamm.console.listeners=9080", "in the form host:port");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_config::{CONSOLE_LISTENER, NodeConfig};
+use klamm_config::{CONSOLE_LISTENER, NodeConfig, keys};
 use klamm_console::{ChangeLog, Console, ConsoleParts};
 use klamm_driver::{BrokerLifecycle, MetadataPublisher};
 use klamm_io::{Io, NetworkThreads};
@@ -33,19 +33,24 @@ impl HttpServer {
         }
         let threads = Arc::new(io.network_threads("klamm-http", 1, io.tasks.child("http"))?);
         let monitoring = Monitoring::new(&io.metrics);
+        let bind = |key, address, tls| async move {
+            let bound = HttpListener::bind(io, address, tls).await;
+            bound.map_err(|error| StartError::BindHttp { key, error })
+        };
         for address in config.metrics_listeners() {
             let monitoring = monitoring.clone();
-            HttpListener::bind(io, address, None)
-                .await?
-                .open(threads.clone(), move |request, _| {
+            bind(keys::KLAMM_METRICS_LISTENERS.name(), address, None).await?.open(
+                threads.clone(),
+                move |request, _| {
                     let monitoring = monitoring.clone();
                     async move { monitoring.answer(request.method(), request.uri().path()).await }
-                });
+                },
+            );
         }
         let mut listeners = Vec::new();
         for listener in config.console_listeners() {
             let tls = tls.listener(CONSOLE_LISTENER).filter(|_| listener.has_tls);
-            listeners.push(HttpListener::bind(io, &listener.address, tls.cloned()).await?);
+            listeners.push(bind(keys::KLAMM_CONSOLE_LISTENERS.name(), &listener.address, tls.cloned()).await?);
         }
         Ok(Some(Self {
             console_urls: listeners.iter().map(HttpListener::url).collect(),

@@ -75,6 +75,9 @@ pub enum StartError {
     Audit(#[from] AuditFileError),
     #[error(transparent)]
     Bind(#[from] BindError),
+    /// Of metrics or the console.
+    #[error("{key}: {error}")]
+    BindHttp { key: &'static str, error: BindError },
     #[error("the log directory {}: {source}", .path.display())]
     LogDir { path: PathBuf, source: LogError },
     #[error("Shutdown broker because none of the specified log dirs from {0} can be created or validated")]
