@@ -9,7 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, get, post};
 use klamm_client::ClientSecurity;
-use klamm_driver::MetadataCache;
+use klamm_driver::{MetadataCache, QuorumHandle};
 use klamm_io::{Io, NetworkThreads};
 use klamm_server::{Audit, DynamicConfigs, HttpListener, Monitoring};
 use tower_service::Service;
@@ -35,6 +35,7 @@ pub struct ConsoleParts {
     pub io: Io,
     pub cluster_id: String,
     pub metadata: MetadataCache,
+    pub quorum: QuorumHandle,
     pub configs: Arc<DynamicConfigs>,
     /// For the listener between brokers.
     pub security: ClientSecurity,

@@ -35,6 +35,10 @@ impl Failure {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     }
 
+    pub(crate) fn is_passing(&self) -> bool {
+        self.status == StatusCode::SERVICE_UNAVAILABLE
+    }
+
     /// Nothing if a broker's `code` is 0.
     pub(crate) fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
         Ok(ClientError::check(code, message)?)

@@ -45,6 +45,10 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
         None if is_probe || is_open && path == "/metrics" => {
             console.monitoring.answer(&method, &path).await.into_response()
         }
+        None if path == "/metrics" => {
+            let advice = "this console has a login; Prometheus reads at klamm.metrics.listeners\n";
+            (StatusCode::UNAUTHORIZED, advice).into_response()
+        }
         None if is_open => {
             request.extensions_mut().insert(visitor.clone());
             explained(next.run(request).await)
@@ -54,7 +58,9 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
             Redirect::to(&url("/login", &[("next", wanted.map_or("", |wanted| wanted.as_str()))])).into_response()
         }
     };
-    finish(response, &visitor)
+    // The login says nothing of the cluster.
+    let is_cut_off = (!has_login || visitor.0.is_some()) && !console.cluster.has_controller();
+    finish(response, &visitor, is_cut_off)
 }
 
 /// Why a request is not the console's to answer.
@@ -103,9 +109,9 @@ fn explained(response: Response) -> Response {
 }
 
 /// Puts a page into its frame, and tells the browser to run nothing but the console's own script.
-fn finish(mut response: Response, visitor: &Visitor) -> Response {
+fn finish(mut response: Response, visitor: &Visitor, is_cut_off: bool) -> Response {
     if let Some(page) = response.extensions_mut().remove::<Page>() {
-        *response.body_mut() = Body::from(page.framed(visitor).into_string());
+        *response.body_mut() = Body::from(page.framed(visitor, is_cut_off).into_string());
         let headers = response.headers_mut();
         headers.remove(CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));

@@ -90,7 +90,8 @@ impl<T: Send + Sync + 'static> Survey<T> {
     /// Whether a look is on its way.
     fn begin_if_due(self: &Arc<Self>) -> bool {
         let (mut state, began) = (self.state.lock(), self.io.clock.monotonic());
-        let is_due = state.found.is_none() || began.since(state.began) >= self.fresh.max(state.took * REST_FACTOR);
+        let rest = (state.took * REST_FACTOR).min(REST_MAX);
+        let is_due = state.found.is_none() || began.since(state.began) >= self.fresh.max(state.took + rest);
         if is_due && !std::mem::replace(&mut state.is_looking, true) {
             let (survey, looking) = (self.clone(), (self.look)(state.found.clone()));
             self.io.tasks.spawn(TaskKind::Survey, async move {
@@ -109,6 +110,12 @@ impl<T: Send + Sync + 'static> Survey<T> {
     }
 }
 
+impl<T> Found<T> {
+    pub(crate) fn is_old(&self) -> bool {
+        self.age >= OLD
+    }
+}
+
 impl<T> std::ops::Deref for Found<T> {
     type Target = T;
 
@@ -119,7 +126,11 @@ impl<T> std::ops::Deref for Found<T> {
 
 const WAIT_MAX: Duration = Duration::from_millis(80);
 /// While pages are open, a survey runs a fifth of the time at most.
-const REST_FACTOR: u32 = 5;
+const REST_FACTOR: u32 = 4;
+/// One that took longer has waited for a broker that hangs, and what has become of that is wanted soon.
+const REST_MAX: Duration = Duration::from_secs(8);
+/// A page says so of an older result.
+const OLD: Duration = Duration::from_secs(10);
 const UNASKED: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -75,6 +75,7 @@ impl HttpServer {
             io: shared.io.clone(),
             cluster_id: shared.cluster_id.clone(),
             metadata: shared.metadata.clone(),
+            quorum: shared.quorum.clone(),
             configs: shared.configs.clone(),
             security: shared.inter_broker_security(),
             monitoring: self.monitoring.clone(),

@@ -31,6 +31,16 @@ pub(crate) struct Directory {
 type Sizes = BTreeMap<String, Vec<i64>>;
 
 impl Disks {
+    /// Those that did not answer, though they are not fenced.
+    pub(crate) fn silent_brokers(&self) -> Vec<NodeId> {
+        let is_silent = |told: &Result<_, Failure>| told.as_ref().is_err_and(Failure::is_passing);
+        self.brokers
+            .iter()
+            .filter(|(_, told)| is_silent(told))
+            .map(|(broker, _)| *broker)
+            .collect()
+    }
+
     /// Of one replica of each partition.
     pub(crate) fn topic_bytes(&self, topic: &str) -> Option<i64> {
         Some(self.topics.get(topic)?.iter().sum())

@@ -6,7 +6,7 @@ use klamm_protocol::messages::streams_group_describe_response as streams;
 use klamm_protocol::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
-use klamm_types::{NodeId, TopicPartition};
+use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::Cluster;
 use crate::failure::Failure;
@@ -61,7 +61,17 @@ impl Cluster {
             ))
         })?;
         let mut listed = listed_groups(&self.brokers, coordinator.0).await?.into_iter();
-        let listed = listed.find(|group| group.group_id == id).ok_or_else(missing)?;
+        let Some(listed) = listed.find(|group| group.group_id == id) else {
+            // A list is silent about groups that a coordinator has let go of, or may not show; asked for one, it says why.
+            let request = DescribeGroupsRequest {
+                groups: vec![id.to_owned()],
+                ..Default::default()
+            };
+            let described = self.brokers.send(coordinator, &request).await?.groups;
+            let code = described.first().map(|group| ErrorCode(group.error_code));
+            let refusal = code.filter(|code| code.is_retriable() || *code == ErrorCode::GROUP_AUTHORIZATION_FAILED);
+            return Err(refusal.map_or_else(missing, Failure::from));
+        };
         let kind = listed.group_type.to_lowercase();
         let mut members = self.members(coordinator, id, &kind).await?;
         members.sort_by(|a, b| a.id.cmp(&b.id));

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{ClientSecurity, ConnectionConfig};
-use klamm_config::{NodeConfig, TopicConfig};
-use klamm_driver::{BrokerChannels, MetadataCache, PublishedImage};
+use klamm_config::{NodeConfig, TopicConfig, keys};
+use klamm_driver::{BrokerChannels, MetadataCache, PublishedImage, QuorumHandle};
 use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_metadata::{ConfigResource, TopicImage};
 use klamm_protocol::Request;
@@ -40,6 +40,7 @@ pub(crate) struct Cluster {
     pub(crate) io: Io,
     pub(crate) id: String,
     metadata: MetadataCache,
+    quorum: QuorumHandle,
     configs: Arc<DynamicConfigs>,
     security: ClientSecurity,
     brokers: BrokerChannels,
@@ -76,6 +77,7 @@ impl Cluster {
             io: parts.io.clone(),
             id: parts.cluster_id.clone(),
             metadata: parts.metadata.clone(),
+            quorum: parts.quorum.clone(),
             configs: parts.configs.clone(),
             security: parts.security.clone(),
             brokers: channels(way, CONSOLE_CLIENT, READ_TIMEOUT),
@@ -99,6 +101,16 @@ impl Cluster {
 
     pub(crate) fn published(&self) -> Arc<PublishedImage> {
         self.metadata.load()
+    }
+
+    /// Without an active controller the metadata stands still, and says nothing of now.
+    pub(crate) fn has_controller(&self) -> bool {
+        self.quorum.status().leader.leader.is_some()
+    }
+
+    /// Whether brokers may leave out of their answers what the console's principal is not to see.
+    pub(crate) fn has_authorizer(&self) -> bool {
+        !self.config().get(keys::AUTHORIZER_CLASS_NAME).is_empty()
     }
 
     /// This broker's, as it is now.

@@ -33,11 +33,7 @@ pub(super) async fn look(cluster: Cluster) -> Result<Quorum, Failure> {
         topics: vec![topic],
         ..Default::default()
     };
-    let leaderless = || {
-        Failure::unavailable(
-            "No active controller answers. Without a majority of the controllers nothing can be changed, and no partition gets a new leader.",
-        )
-    };
+    let leaderless = || Failure::unavailable("No active controller answers.");
     let response = cluster.ask_any(&request).await.map_err(|_| leaderless())?;
     Failure::check(response.error_code, response.error_message.as_deref())?;
     let told = response.topics.first().and_then(|topic| topic.partitions.first());

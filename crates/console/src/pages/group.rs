@@ -49,6 +49,12 @@ pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> 
         true => (!shown.is_empty()).then(|| shown.iter().map(|read| Lag::of(read, &unread, now)).sum()),
         false => surveyed.and_then(|surveyed| surveyed.lag),
     };
+    // A member that has never committed may be anywhere.
+    let is_uncommitted = rows.iter().any(|(_, row)| row.position.is_none());
+    let lag = lag.map(|lag: Lag| Lag {
+        is_partial: lag.is_partial || is_uncommitted,
+        ..lag
+    });
     let series = [Series {
         name: "Lag",
         points: surveyed.map_or_else(Vec::new, |surveyed| groups::points(&surveyed.trend)),
@@ -65,7 +71,7 @@ pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> 
             dl.figures {
                 (figure("Lag", lag_records(lag)))
                 (figure("Behind by", lag_time(lag)))
-                (figure("Trend", known(surveyed.map(groups::trend))))
+                (figure("Trend", known(surveyed.map(|surveyed| groups::trend(lag, &surveyed.trend)))))
                 (figure("Members", count(group.members.len())))
             }
             section {
@@ -100,9 +106,14 @@ fn rows_of(group: &Group) -> Vec<(&TopicPartition, Row<'_>)> {
 fn partitions(rows: &[(&TopicPartition, Row<'_>)], unread: &AllUnread, now: i64) -> Markup {
     let row = |partition: &TopicPartition, row: &Row<'_>| {
         let lag = row.position.map(|read| Lag::of(read, unread, now));
-        let end = row
+        let found = row
             .position
-            .and_then(|read| Some(unread.get(&(partition.clone(), read.offset))?.ok()?.end));
+            .and_then(|read| unread.get(&(partition.clone(), read.offset))?.ok());
+        let warning = match (row.position, found) {
+            (None, _) => Some("no commit yet"),
+            (Some(read), Some(found)) if read.offset > found.end => Some("beyond the end"),
+            (_, found) => found.filter(|found| found.is_overtaken).map(|_| "deleted unread"),
+        };
         let next = |read: &GroupPosition| {
             let query = [
                 ("from", "offset"),
@@ -117,8 +128,8 @@ fn partitions(rows: &[(&TopicPartition, Row<'_>)], unread: &AllUnread, now: i64)
                 td.n { (partition.partition) }
                 td.n { (lag_records(lag)) }
                 td.n { (lag_time(lag)) }
-                td.n { (known(row.position.map(next))) }
-                td.n { (known(end.map(count))) }
+                td.n { @if let Some(warning) = warning { span.tag.warn { (warning) } " " } (known(row.position.map(next))) }
+                td.n { (known(found.map(|found| count(found.end)))) }
                 td.name {
                     @match row.owners.as_slice() { [] => span.faint { "none" }, [one] => (name(&one.client_id)), all => (plural(all.len(), "member")) }
                 }

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{Page, Section, With, field, sortable};
-use crate::cluster::lags::{GroupLag, Lags, Trend};
+use crate::cluster::lags::{Lag, Lags, Trend};
 use crate::show::{
     Paging, duration, freshness, group_link, known, lag_records, lag_time, name, rate, sparkline, table, url,
 };
@@ -26,6 +26,7 @@ pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> 
         h1 { "Groups" }
         form.row role="search" { (field("Name contains", "q", &wanted.q, "")) button { "Search" } }
         div #groups data-live { @if let Some(lags) = &lags { (listing(lags, &wanted)) } (freshness("Lag", lags.as_ref())) }
+        @if console.cluster.has_authorizer() { p.faint { "These are the groups that this broker's own principal may describe." } }
     };
     Page::new(Section::Groups, "Groups", body).live()
 }
@@ -60,14 +61,14 @@ fn listing(lags: &Lags, wanted: &Wanted) -> Markup {
                 td { (state(&group.state)) }
                 td.n { (lag_records(group.lag)) }
                 td.n { (lag_time(group.lag)) }
-                td { (sparkline(&points(&group.trend))) " " (trend(group)) }
+                td { (sparkline(&points(&group.trend))) " " (trend(group.lag, &group.trend)) }
             }
         }
     };
     html! {
         @for (broker, failure) in &lags.failures { p.notice.warn { "The groups of broker " (broker) " are missing here. " (failure.reason) } }
         @if groups.is_empty() {
-            p.notice { @if part.is_empty() { "There is no group yet." } @else { "No group has such a name." } }
+            p.notice { @if part.is_empty() { "No coordinator tells of a group." } @else { "No group has such a name." } }
         } @else {
             (table("Groups", head, rows))
             (paging.links("/groups", &[("q", &wanted.q), ("sort", &wanted.sort)], "page"))
@@ -85,19 +86,17 @@ pub(super) fn points(trend: &Trend) -> Vec<(i64, f64)> {
     trend.0.iter().map(|(at, records)| (*at, *records as f64)).collect()
 }
 
-pub(super) fn trend(group: &GroupLag) -> Markup {
-    let words = group
-        .lag
-        .filter(|lag| !lag.is_partial)
-        .and_then(|lag| match group.trend.slope() {
-            _ if lag.records == 0 => Some("caught up".to_owned()),
-            Some(slope) if slope >= STEADY => Some(format!("growing by {}/s", rate(slope))),
-            Some(slope) if slope <= -STEADY => Some(format!(
-                "falling, done in {}",
-                duration((lag.records as f64 / -slope).round())
-            )),
-            slope => slope.map(|_| "steady".to_owned()),
-        });
+/// Of a group that has this `lag` now.
+pub(super) fn trend(lag: Option<Lag>, trend: &Trend) -> Markup {
+    let words = lag.filter(|lag| !lag.is_partial).and_then(|lag| match trend.slope() {
+        _ if lag.records == 0 => Some("caught up".to_owned()),
+        Some(slope) if slope >= STEADY => Some(format!("growing by {}/s", rate(slope))),
+        Some(slope) if slope <= -STEADY => Some(format!(
+            "falling, done in {}",
+            duration((lag.records as f64 / -slope).round())
+        )),
+        slope => slope.map(|_| "steady".to_owned()),
+    });
     known(words)
 }
 

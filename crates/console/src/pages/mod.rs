@@ -81,7 +81,8 @@ impl Page {
         Self { status, ..self }
     }
 
-    pub(crate) fn framed(self, visitor: &Visitor) -> Markup {
+    /// `is_cut_off` says that this broker knows no active controller.
+    pub(crate) fn framed(self, visitor: &Visitor, is_cut_off: bool) -> Markup {
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -110,7 +111,10 @@ impl Page {
                             }
                         }
                     }
-                    main #main data-every=[self.live_ms] { (self.body) }
+                    main #main data-every=[self.live_ms] {
+                        div #controller data-live { @if is_cut_off { p.notice.bad { (CUT_OFF) } } }
+                        (self.body)
+                    }
                 }
             }
         }
@@ -191,6 +195,8 @@ fn sortable(label: &str, is_number: bool, is_chosen: bool, address: &str) -> Mar
     html! { th.n[is_number] aria-sort=[is_chosen.then_some(order)] { a href=(address) { (label) } } }
 }
 
+const CUT_OFF: &str = "This broker has no active controller: a majority of the controllers is down, or it cannot reach them. Brokers, \
+                       leaders and groups may no longer be as they are shown, and nothing can be changed.";
 const SECTIONS: [(Section, &str, &str); 4] = [
     (Section::Cluster, "/", "Cluster"),
     (Section::Topics, "/topics", "Topics"),

@@ -1,6 +1,7 @@
 //! `/`: the cluster. What is wrong comes first, then traffic, brokers, controllers and disks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::extract::{Query, State};
 use klamm_config::keys;
@@ -39,36 +40,45 @@ pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> 
         .flat_map(|topic| troubles::of_topic(image, topic, minimum))
         .collect();
     troubled.sort_by_key(|one| (one.trouble, &one.topic.name));
-    let told = quorum.as_deref().and_then(|quorum| quorum.as_ref().ok());
-    let serving = image
-        .cluster
-        .brokers
-        .values()
-        .filter(|broker| broker.is_active())
-        .count();
+    let current = quorum
+        .as_ref()
+        .filter(|quorum| !quorum.is_old() && cluster.has_controller());
+    let told = current.and_then(|quorum| quorum.as_ref().ok());
+    let silent = disks
+        .as_ref()
+        .filter(|disks| !disks.is_old())
+        .map_or_else(Vec::new, |disks| disks.silent_brokers());
+    let is_serving = |broker: &&Arc<BrokerRegistration>| broker.is_active() && !silent.contains(&broker.id);
+    let serving = image.cluster.brokers.values().filter(is_serving).count();
     let latest = traffic.as_ref().and_then(|traffic| traffic.latest());
     let body = html! {
         h1 { "Cluster" }
         p.faint { (cluster.id) " · metadata version " (image.metadata_version()) " · seen from broker " (cluster.config().node_id()) }
         div #cluster data-live {
-            @if let Some(Err(failure)) = quorum.as_deref() { (failure) }
             dl.figures {
                 (figure("Brokers serving", format!("{serving} of {}", image.cluster.brokers.len())))
                 (figure("Topics", count(image.topics.by_id.len())))
                 (figure("Partitions", count(image.topics.partitions_count())))
                 (figure("Records in", known(latest.map(|rates| format!("{}/s", rate(rates.records_in.into()))))))
             }
-            section { (partitions(image, &troubled, &wanted.page, told.is_some())) }
+            section { (partitions(image, &troubled, &wanted.page, told.is_some() && silent.is_empty())) }
             section { h2 { "Traffic" } (freshness("Traffic", traffic.as_ref())) @if let Some(traffic) = &traffic { (chart(cluster, traffic)) } }
-            section { h2 { "Brokers" } (brokers(cluster, image, told)) }
-            section { h2 { "Controllers" } (freshness("Controllers", quorum.as_ref())) (known(told.map(controllers))) }
+            section { h2 { "Brokers" } (brokers(cluster, image, told, &silent)) }
+            section {
+                h2 { "Controllers" }
+                @match (told, quorum.as_deref()) {
+                    (Some(told), _) => (controllers(told)),
+                    (None, Some(Err(failure))) => (failure),
+                    (None, _) => p.faint { "The active controller has not answered yet." },
+                }
+            }
             section { h2 { "Disks" } (freshness("Disks", disks.as_ref())) @if let Some(disks) = &disks { (directories(disks)) } }
         }
     };
     Page::new(Section::Cluster, "Cluster", body).live()
 }
 
-/// Without a controller the metadata stands still, and says nothing of now.
+/// All is said to be well only if the metadata `is_current`.
 fn partitions(image: &MetadataImage, troubled: &[Troubled<'_>], page: &str, is_current: bool) -> Markup {
     let count_of = |trouble| troubled.iter().filter(|one| one.trouble == trouble).count();
     let kinds = [
@@ -162,7 +172,7 @@ pub(super) fn uncounted(traffic: &Traffic) -> Markup {
     }
 }
 
-fn brokers(cluster: &Cluster, image: &MetadataImage, quorum: Option<&Quorum>) -> Markup {
+fn brokers(cluster: &Cluster, image: &MetadataImage, quorum: Option<&Quorum>, silent: &[NodeId]) -> Markup {
     // Partitions that each leads, and that it has.
     let mut loads: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     for partition in image.topics.iter().flat_map(|topic| topic.partitions.values()) {
@@ -190,6 +200,7 @@ fn brokers(cluster: &Cluster, image: &MetadataImage, quorum: Option<&Quorum>) ->
                 td {
                     @if broker.is_fenced { span.tag.bad { "fenced" } }
                     @else if broker.in_controlled_shutdown { span.tag.warn { "shutting down" } }
+                    @else if silent.contains(&broker.id) { span.tag.bad { "does not answer" } }
                     @else { span.tag.good { "serving" } }
                 }
                 td { (known(address.map(|address| html! { (name(&address.host)) ":" (address.port) }))) }

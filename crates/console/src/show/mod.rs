@@ -121,13 +121,11 @@ pub(crate) fn freshness<T>(what: &str, found: Option<&Found<T>>) -> Markup {
     html! {
         @match found {
             None => p.faint { (what) ": still being looked up. Load the page again in a moment." },
-            Some(found) if found.age.as_secs() >= OLD_SECONDS => p.faint { (what) ": as of " (duration(found.age.as_secs_f64())) " ago." },
+            Some(found) if found.is_old() => p.notice.warn { (what) ": as of " (duration(found.age.as_secs_f64())) " ago." },
             Some(_) => {},
         }
     }
 }
-
-const OLD_SECONDS: u64 = 10;
 
 #[cfg(test)]
 mod tests {

@@ -74,6 +74,15 @@ fn a_stopped_a_slow_and_a_caught_up_consumer_of_compressed_records() {
         check(&site, "stopped", 9, Some(begin + 3000));
     }
     check(&site, "done", 0, None);
+
+    let below = site.dir.path().join("below.json");
+    std::fs::write(
+        &below,
+        r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":5}]}"#,
+    )
+    .unwrap();
+    site.run(&format!("delete-records --offset-json-file {}", below.display()));
+    assert_eq!(site.get("/group?id=stopped").rows()[0][4], "deleted unread 1");
 }
 
 #[test]

@@ -34,7 +34,6 @@ fn only_the_named_users_get_in_while_their_password_holds() {
     for path in [
         "/",
         "/topics",
-        "/metrics",
         "/changes",
         "/topics/t/messages/0/0/value",
         "/assets",
@@ -42,6 +41,7 @@ fn only_the_named_users_get_in_while_their_password_holds() {
     ] {
         assert_eq!(status("", path), 303, "{path}");
     }
+    assert_eq!(status("", "/metrics"), 401);
     assert_eq!(site.post("/new-topic", "", "name=t").header("location"), "/login");
     assert_eq!([status("", "/health/ready"), status("", "/login")], [200; 2]);
 
