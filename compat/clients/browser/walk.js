@@ -64,7 +64,7 @@ async function produceAndFollow(page, browser) {
   const follower = await open(browser, CONSOLE);
   await follower.goto("/topics/notes/messages");
   await go(follower, button(follower, "Follow live"));
-  await shows(follower, "There is no message here.");
+  await shows(follower, "None has come yet.");
 
   await go(page, link(page, "Produce"));
   await page.getByLabel("Key").fill(MARKUP);

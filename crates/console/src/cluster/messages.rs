@@ -24,9 +24,11 @@ use crate::failure::Failure;
 pub(crate) struct Search {
     /// All if there is none.
     pub(crate) partition: Option<i32>,
+    /// Where there are more than one search reads, the first of those that it does.
+    pub(crate) first_partition: i32,
     pub(crate) start: Start,
-    /// Only records with exactly this key.
-    pub(crate) key: Option<Vec<u8>>,
+    /// Only records with exactly one of these keys; all if there are none.
+    pub(crate) keys: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +41,8 @@ pub(crate) enum Start {
     /// Below these offsets, towards the older messages.
     Before(ByPartition<i64>),
     From(ByPartition<i64>),
+    /// The newest of those that have come since the partitions ended here, or at 0: whatever their timestamps say.
+    NewSince(ByPartition<i64>),
 }
 
 #[derive(Debug, Default)]
@@ -51,8 +55,8 @@ pub(crate) struct Messages {
     pub(crate) records_read: u64,
     /// Partitions that could not be read.
     pub(crate) failures: Vec<(i32, Failure)>,
-    /// Partitions with records beyond those that one page reads.
-    pub(crate) partitions_left_out: usize,
+    /// The first partition with records beyond those that one search reads.
+    pub(crate) left_out_from: Option<i32>,
 }
 
 #[derive(Debug)]
@@ -106,7 +110,7 @@ pub(crate) struct Kept {
 struct Reader<'a> {
     cluster: &'a Cluster,
     topic: &'a TopicImage,
-    key: Option<&'a [u8]>,
+    keys: &'a [Vec<u8>],
     kept: Kept,
     goes_back: bool,
     bytes_left: usize,
@@ -133,8 +137,8 @@ impl Cluster {
     pub(crate) async fn messages(&self, topic: &TopicImage, search: &Search) -> Result<Messages, Failure> {
         let mut messages = Messages::default();
         let mut cursors = self.cursors(topic, search, &mut messages).await?;
-        let goes_back = matches!(search.start, Start::Newest | Start::Before(_));
-        let mut reader = Reader::new(self, topic, search.key.as_deref(), IN_A_LIST, goes_back);
+        let goes_back = search.start.goes_back();
+        let mut reader = Reader::new(self, topic, &search.keys, IN_A_LIST, goes_back);
         while messages.found.len() < PAGE_MESSAGES {
             for cursor in &mut cursors {
                 while cursor.ready.is_empty() && cursor.has_more(goes_back) && !messages.is_cut_short {
@@ -150,14 +154,8 @@ impl Cluster {
             }
             let heads = cursors
                 .iter_mut()
-                .filter_map(|cursor| Some((cursor.ready.front()?.timestamp, cursor)));
-            let next = heads.min_by_key(|(timestamp, _)| {
-                if goes_back {
-                    timestamp.saturating_neg()
-                } else {
-                    *timestamp
-                }
-            });
+                .filter_map(|cursor| Some((cursor.rank(goes_back)?, cursor)));
+            let next = heads.min_by_key(|(rank, _)| *rank);
             match next.and_then(|(_, cursor)| cursor.ready.pop_front()) {
                 Some(message) => messages.found.push(message),
                 None => break,
@@ -185,7 +183,8 @@ impl Cluster {
         let search = Search {
             partition: Some(partition),
             start: Start::Offset(offset),
-            key: None,
+            first_partition: 0,
+            keys: Vec::new(),
         };
         let mut told = Messages::default();
         let cursor = self.cursors(topic, &search, &mut told).await?.pop();
@@ -195,7 +194,7 @@ impl Cluster {
         let mut found = None;
         if let Some(mut cursor) = cursor.filter(|cursor| cursor.next == offset) {
             cursor.bounds.end = offset + 1;
-            Reader::new(self, topic, None, kept, false).fill(&mut cursor).await?;
+            Reader::new(self, topic, &[], kept, false).fill(&mut cursor).await?;
             found = cursor.ready.pop_front();
         }
         found.ok_or_else(|| {
@@ -217,7 +216,10 @@ impl Cluster {
         let partitions = match (&search.start, search.partition) {
             (Start::Before(offsets) | Start::From(offsets), _) => offsets.keys().copied().collect(),
             (_, Some(partition)) => leader_of(topic, partition).map(|_| vec![partition])?,
-            (_, None) => all_partitions(topic),
+            (_, None) => all_partitions(topic)
+                .into_iter()
+                .filter(|partition| *partition >= search.first_partition)
+                .collect(),
         };
         let at_time = async {
             match search.start {
@@ -230,12 +232,18 @@ impl Cluster {
             self.stable_ends(topic, &partitions),
             at_time
         );
-        let goes_back = matches!(search.start, Start::Newest | Start::Before(_));
+        let goes_back = search.start.goes_back();
         let mut cursors = Vec::new();
         for partition in partitions.iter().copied() {
             let place = bounds.get(&partition).and_then(|bounds| {
                 let next = match &search.start {
                     Start::Newest => bounds.end,
+                    Start::NewSince(ends) => {
+                        let start = ends
+                            .get(&partition)
+                            .map_or(bounds.start, |end| (*end).clamp(bounds.start, bounds.end));
+                        return Some((Bounds { start, ..*bounds }, bounds.end));
+                    }
                     Start::Oldest => bounds.start,
                     Start::Offset(offset) => *offset,
                     Start::Time(_) => at_time.get(&partition)?.unwrap_or(bounds.end),
@@ -247,7 +255,9 @@ impl Cluster {
                 let failure = leader_of(topic, partition).err();
                 messages.failures.push((
                     partition,
-                    failure.unwrap_or_else(|| Failure::unavailable("Its leader does not answer.")),
+                    failure.unwrap_or_else(|| {
+                        Failure::unavailable("Its leader does not answer, or does not let this broker see it.")
+                    }),
                 ));
                 continue;
             };
@@ -263,13 +273,27 @@ impl Cluster {
             };
             cursors.extend(cursor.has_more(goes_back).then_some(cursor));
         }
-        messages.partitions_left_out = cursors.len().saturating_sub(PAGE_PARTITIONS_MAX);
+        messages.left_out_from = cursors.get(PAGE_PARTITIONS_MAX).map(|cursor| cursor.partition);
         cursors.truncate(PAGE_PARTITIONS_MAX);
         Ok(cursors)
     }
 }
 
+impl Start {
+    fn goes_back(&self) -> bool {
+        matches!(self, Self::Newest | Self::Before(_) | Self::NewSince(_))
+    }
+}
+
 impl Cursor {
+    /// By which the cursor with the least is shown next. One record with an odd time does not hold back those behind it.
+    fn rank(&self, goes_back: bool) -> Option<i64> {
+        let times = self.ready.iter().map(|message| message.timestamp);
+        times
+            .map(|time| if goes_back { time.saturating_neg() } else { time })
+            .min()
+    }
+
     fn has_more(&self, goes_back: bool) -> bool {
         if goes_back {
             self.next > self.bounds.start
@@ -288,14 +312,14 @@ impl Cursor {
 }
 
 impl<'a> Reader<'a> {
-    fn new(cluster: &'a Cluster, topic: &'a TopicImage, key: Option<&'a [u8]>, kept: Kept, goes_back: bool) -> Self {
+    fn new(cluster: &'a Cluster, topic: &'a TopicImage, keys: &'a [Vec<u8>], kept: Kept, goes_back: bool) -> Self {
         Self {
             cluster,
             topic,
-            key,
+            keys,
             kept,
             goes_back,
-            bytes_left: if key.is_some() {
+            bytes_left: if !keys.is_empty() {
                 SEARCH_BYTES_MAX
             } else {
                 PAGE_BYTES_MAX
@@ -450,10 +474,8 @@ impl<'a> Reader<'a> {
                 }
                 if wanted.contains(&record.offset.0) {
                     (self.records_read, next) = (self.records_read + 1, record.offset.0 + 1);
-                    if self
-                        .key
-                        .is_none_or(|key| !batch.is_control() && record.key == Some(key))
-                    {
+                    let is_sought = |key: &Vec<u8>| !batch.is_control() && record.key == Some(key);
+                    if self.keys.is_empty() || self.keys.iter().any(is_sought) {
                         keep(Message::of_batch(partition, batch, kind.clone()).with(
                             &record,
                             batch.is_control(),

@@ -107,6 +107,6 @@ pub(super) fn kind(message: &Message) -> Markup {
 
 const ON_A_PAGE: Kept = Kept {
     value_bytes: 64 << 10,
-    other_bytes: 2 << 10,
+    other_bytes: 16 << 10,
     headers: 100,
 };

@@ -1,13 +1,14 @@
 //! `/topics/NAME/messages`: the newest or oldest, from an offset or a time, with a key; and followed as they come.
 
 use axum::extract::{Path, Query, State};
+use axum::response::{IntoResponse, Redirect};
 use klamm_metadata::TopicImage;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{Answer, With, choice, field, message, number, topic};
+use super::{Submitted, With, choice, field, message, number, topic};
 use crate::cluster::messages::{Message, Messages, PAGE_PARTITIONS_MAX, Search, Start};
-use crate::cluster::offsets::ByPartition;
+use crate::cluster::offsets::{ByPartition, all_partitions};
 use crate::failure::Failure;
 use crate::show::{Form, Shown, count, parse_time, plural, table, time, topic_url, url};
 
@@ -18,15 +19,29 @@ pub(crate) struct Wanted {
     from: String,
     /// The offset or the time.
     at: String,
-    /// On later pages, offsets by partition: `0:17,2:40`.
+    /// On later pages, and since where it is followed, offsets by partition: `0:17,2:40`.
     offsets: String,
     partition: String,
+    /// The first partition, where there are more than one search reads.
+    first: String,
     key: String,
     follow: Option<String>,
 }
 
-pub(crate) async fn page(State(console): With, Path(name): Path<String>, Query(wanted): Query<Wanted>) -> Answer {
+pub(crate) async fn page(State(console): With, Path(name): Path<String>, Query(wanted): Query<Wanted>) -> Submitted {
     let topic = console.cluster.topic(&name)?;
+    if wanted.follow.is_some() && wanted.offsets.is_empty() {
+        let ends = console.cluster.bounds(&topic, &all_partitions(&topic)).await;
+        let ends = ends.into_iter().map(|(partition, bounds)| (partition, bounds.end));
+        let ends = ends
+            .filter(|(partition, end)| *end > 0 || *partition == 0)
+            .take(FOLLOWED_MAX);
+        let query = [("follow", "1"), ("partition", &wanted.partition), ("key", &wanted.key)];
+        // Never empty, or it would come here again.
+        let offsets = Some(shown_offsets(&ends.collect())).filter(|offsets| !offsets.is_empty());
+        let query = [&query[..], &[("offsets", offsets.as_deref().unwrap_or("0:0"))]].concat();
+        return Ok(Redirect::to(&url(&topic_url(&name, "/messages"), &query)).into_response());
+    }
     let found = async {
         console
             .cluster
@@ -45,30 +60,33 @@ pub(crate) async fn page(State(console): With, Path(name): Path<String>, Query(w
             (choice("From", "from", from, &[("newest", "the newest"), ("oldest", "the oldest"), ("offset", "an offset"), ("time", "a time")]))
             (field("Offset or time", "at", &wanted.at, "42, 15m, 2026-03-01"))
             (field("Partition", "partition", &wanted.partition, "all"))
-            (field("Key", "key", &wanted.key, "any"))
+            (field("Key", "key", &wanted.key, "any; text, or 0x and hex"))
             button.first { "Show" }
             button name="follow" value="1" { "Follow live" }
         }
-        @if follows { p.faint { "New messages appear at the top." noscript { " Without scripts, load the page again for them." } } }
+        @if follows { p.faint { "Messages that come from now on appear at the top." noscript { " Without scripts, load the page again for them." } } }
         div #messages data-live {
             @match &found { Ok(found) => (listing(&topic, &wanted, found)), Err(failure) => (failure) }
         }
     };
     let page = topic::within(&topic, "/messages", body);
-    Ok(page.live_every(follows.then_some(1000)).failed(found.as_ref().err()))
+    Ok(page
+        .live_every(follows.then_some(1000))
+        .failed(found.as_ref().err())
+        .into_response())
 }
 
 impl Wanted {
     fn search(&self, now: i64) -> Result<Search, Failure> {
         let start = match self.from.as_str() {
-            _ if self.follow.is_some() => Start::Newest,
+            _ if self.follow.is_some() => Start::NewSince(parse_offsets(&self.offsets, FOLLOWED_MAX)?),
             "oldest" => Start::Oldest,
             "offset" => Start::Offset(
                 number("The offset", &self.at)?.ok_or_else(|| Failure::invalid("Say from which offset."))?,
             ),
             "time" => Start::Time(parse_time(&self.at, now).map_err(Failure::invalid)?),
-            "before" => Start::Before(parse_offsets(&self.offsets)?),
-            "after" => Start::From(parse_offsets(&self.offsets)?),
+            "before" => Start::Before(parse_offsets(&self.offsets, PAGE_PARTITIONS_MAX)?),
+            "after" => Start::From(parse_offsets(&self.offsets, PAGE_PARTITIONS_MAX)?),
             _ if self.at.trim().is_empty() => Start::Newest,
             _ => {
                 return Err(Failure::invalid(
@@ -78,18 +96,40 @@ impl Wanted {
         };
         Ok(Search {
             partition: number("The partition", &self.partition)?,
-            key: (!self.key.is_empty()).then(|| self.key.clone().into_bytes()),
+            first_partition: number("The first partition", &self.first)?.unwrap_or(0),
+            keys: sought_keys(&self.key),
             start,
         })
     }
 }
 
-fn parse_offsets(text: &str) -> Result<ByPartition<i64>, Failure> {
+/// As text; `0x2a` is also the bytes that it spells.
+fn sought_keys(text: &str) -> Vec<Vec<u8>> {
+    let spelt = text.strip_prefix("0x").and_then(|digits| {
+        let digits = digits.replace(' ', "");
+        let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+        (0..digits.len()).step_by(2).map(byte).collect()
+    });
+    (!text.is_empty())
+        .then(|| text.as_bytes().to_vec())
+        .into_iter()
+        .chain(spelt)
+        .collect()
+}
+
+fn shown_offsets(offsets: &ByPartition<i64>) -> String {
+    let pairs = offsets
+        .iter()
+        .map(|(partition, offset)| format!("{partition}:{offset}"));
+    pairs.collect::<Vec<_>>().join(",")
+}
+
+fn parse_offsets(text: &str, count_max: usize) -> Result<ByPartition<i64>, Failure> {
     let pair = |pair: &str| {
         pair.split_once(':')
             .and_then(|(partition, offset)| Some((partition.parse().ok()?, offset.parse().ok()?)))
     };
-    let offsets: Option<_> = text.split(',').take(PAGE_PARTITIONS_MAX).map(pair).collect();
+    let offsets: Option<_> = text.split(',').take(count_max).map(pair).collect();
     offsets.ok_or_else(|| Failure::invalid("This address is damaged. Search again."))
 }
 
@@ -105,17 +145,24 @@ fn listing(topic: &TopicImage, wanted: &Wanted, messages: &Messages) -> Markup {
             p.notice.warn { "Partition " (partition) " is missing here. " (failure.reason) }
         }
         @if messages.failures.len() > FAILURES_SHOWN { p.notice.warn { "So are " (count(messages.failures.len() - FAILURES_SHOWN)) " more." } }
-        @if messages.partitions_left_out > 0 {
-            p.notice.warn { "One search reads " (PAGE_PARTITIONS_MAX) " partitions. Name a partition to see one of the other " (count(messages.partitions_left_out)) "." }
+        @if let Some(first) = messages.left_out_from {
+            @let query = [("from", wanted.from.as_str()), ("at", &wanted.at), ("key", &wanted.key), ("first", &first.to_string())];
+            p.notice.warn {
+                "One search reads " (PAGE_PARTITIONS_MAX) " partitions. "
+                a href=(url(&topic_url(&topic.name, "/messages"), &query)) { "Search those from " (first) " on." }
+            }
         }
         @if !messages.found.is_empty() {
             (table("Messages", head, html! { @for one in &messages.found { (row(topic, one)) } }))
         } @else if next.is_none() {
-            p.notice { @if wanted.key.is_empty() { "There is no message here." } @else { "No message here has this key." } }
+            p.notice {
+                @if wanted.follow.is_some() { "None has come yet." }
+                @else if wanted.key.is_empty() { "There is no message here." }
+                @else { "No message here has this key." }
+            }
         }
         @if let Some((from, label, offsets)) = next {
-            @let offsets: Vec<String> = offsets.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
-            @let query = [("from", from), ("offsets", &offsets.join(",")), ("partition", &wanted.partition), ("key", &wanted.key)];
+            @let query = [("from", from), ("offsets", &shown_offsets(offsets)), ("partition", &wanted.partition), ("key", &wanted.key)];
             p.paging {
                 @if messages.is_cut_short { span.faint { (plural(messages.records_read, "record")) " read, which is as much as one page may." } }
                 a.button rel="next" href=(url(&topic_url(&topic.name, "/messages"), &query)) { @if messages.is_cut_short { "Read on" } @else { (label) } }
@@ -144,4 +191,6 @@ fn row(topic: &TopicImage, one: &Message) -> Markup {
     }
 }
 
+/// Partitions whose ends an address holds; all that others have counts as new.
+const FOLLOWED_MAX: usize = 2000;
 const FAILURES_SHOWN: usize = 3;

@@ -18,7 +18,7 @@ use crate::cluster::groups::Group;
 use crate::cluster::offsets::{Bounds, ByPartition, all_partitions};
 use crate::failure::Failure;
 use crate::guard::Visiting;
-use crate::show::{Paging, count, group_link, known, name, parse_time, plural, table, url};
+use crate::show::{Paging, count, group_link, known, name, parse_time, plural, table, time, url};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -71,7 +71,7 @@ pub(crate) async fn preview(State(console): With, Query(wanted): Query<Wanted>, 
     let cluster = &console.cluster;
     let standing = Standing::look(cluster, cluster.group(&wanted.id).await?, &wanted.topic).await?;
     Ok(match standing.moves(cluster, &fields).await {
-        Ok(moves) => standing.preview(&moves),
+        Ok(moves) => standing.preview(&moves, parse_time(fields.get("time"), cluster.now()).ok()),
         Err(failure) => standing.form(&wanted.page, &fields, Some(&failure)),
     })
 }
@@ -236,7 +236,8 @@ impl Standing {
         }
     }
 
-    fn preview(&self, moves: &ByPartition<Move>) -> Page {
+    /// `at` is the time that was asked for, as it was understood.
+    fn preview(&self, moves: &ByPartition<Move>, at: Option<i64>) -> Page {
         let steps = || moves.values().filter_map(Move::step);
         let (skipped, again) = (
             steps().filter(|step| *step > 0).sum::<i64>(),
@@ -258,7 +259,7 @@ impl Standing {
         };
         let head = html! { th.n { "Partition" } th.n { "Now" } th.n { "Then" } th.n { "Lag then" } th { "Effect" } };
         let body = html! {
-            h2 { "Preview for " (self.topic.name) }
+            h2 { "Preview for " (self.topic.name) @if let Some(at) = at { ", at " (time(at)) " UTC" } }
             p.notice.warn[skipped > 0] { "The group will skip " (plural(skipped, "record")) " and read " (plural(again, "record")) " again. Nothing is set yet." }
             (table("Preview", head, rows))
             @if moves.len() > MOVES_SHOWN { p.faint { "And " (plural(moves.len() - MOVES_SHOWN, "more partition")) "." } }

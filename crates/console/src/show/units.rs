@@ -63,7 +63,8 @@ pub(crate) fn time(ms: i64) -> String {
     }
 }
 
-/// Milliseconds since 1970 of `2026-03-01 14:30`, the same with a zone, `15m` before `now`, or of that number itself.
+/// Milliseconds since 1970 of `2026-03-01 14:30`, the same with a zone, `15m` before `now`, or of seconds or milliseconds since
+/// 1970. A small number is none of these: it was meant as minutes, or as an offset.
 pub(crate) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
     let text = text.trim();
     let ago = || {
@@ -72,14 +73,15 @@ pub(crate) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
         Some(now.saturating_sub(i64::try_from(ago.abs().as_millis()).ok()?))
     };
     let civil = || Some(text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp());
-    let time = text
-        .parse()
-        .ok()
-        .or_else(|| text.parse().ok().or_else(civil).map(Timestamp::as_millisecond));
-    time.or_else(ago).ok_or_else(|| {
-        format!(
-            "“{text}” is no time. Write 2026-03-01 14:30 (UTC), 15m or 2h for so long ago, or milliseconds since 1970."
-        )
+    let zoned = text.replace(" +", "+").replace(" -", "-").parse().ok();
+    let time = match text.parse::<i64>() {
+        Ok(ms @ 100_000_000_000..) => Some(ms),
+        Ok(seconds @ 1_000_000_000..) => Some(seconds * 1000),
+        Ok(_) => None,
+        Err(_) => zoned.or_else(civil).map(Timestamp::as_millisecond).or_else(ago),
+    };
+    time.ok_or_else(|| {
+        format!("“{text}” is no time. Write 2026-03-01 14:30 (UTC), 15m or 2h for so long ago, or seconds or milliseconds since 1970.")
     })
 }
 
@@ -109,7 +111,10 @@ mod tests {
         check("1970-01-01 00:00:01.500", Some(1_500));
         check("1970-01-02", Some(86_400_000));
         check("1970-01-01T02:00:00+01:00", Some(3_600_000));
-        check(" 12345 ", Some(12_345));
+        check("1970-01-01 02:00 +01:00", Some(3_600_000));
+        check(" 1700000000123 ", Some(1_700_000_000_123));
+        check("1700000000", Some(1_700_000_000_000));
+        check("15", None);
         check("15m", Some(199_100_000));
         check("1d ago", Some(113_600_000));
         check("yesterday", None);

@@ -55,6 +55,7 @@ fn pages_show_each_message_once_in_the_order_of_time() {
     assert_eq!(found("from=oldest"), numbers(0..700));
     assert_eq!(found(&format!("from=time&at={}", begin + 333)), numbers(333..700));
     assert_eq!(found("key=k4"), numbers((0..700).rev().filter(|n| n % 9 == 4)));
+    assert_eq!(found("key=0x6b34"), found("key=k4"));
     assert_eq!(found("key=k"), numbers(0..0));
     assert_eq!(
         found("from=offset&at=70&partition=2"),
@@ -63,6 +64,14 @@ fn pages_show_each_message_once_in_the_order_of_time() {
     assert_eq!(site.get("/topics/t/messages?partition=4").status, 404);
     assert_eq!(site.get("/topics/t/messages?from=time&at=soon").status, 400);
     assert_eq!(site.get("/topics/t/messages/0/9223372036854775807").status, 404);
+
+    // What is written anew with an old time is new to a follower.
+    let following = site.get("/topics/t/messages?follow=1").header("location").to_owned();
+    site.produce(
+        ProducerConfig::default(),
+        [record("t", 3, begin - 60_000, "k", "replayed")],
+    );
+    assert_eq!(values(&site, &following), ["replayed"]);
 }
 
 #[test]
