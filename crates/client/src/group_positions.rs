@@ -1,5 +1,7 @@
 //! Up to where groups have read: the offsets that they have committed, and of share groups those behind which all is done.
 
+use std::sync::Arc;
+
 use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -7,13 +9,14 @@ use klamm_protocol::messages::{
     ConsumerProtocolAssignment, DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
 };
 use klamm_protocol::{Decoder, Message};
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_types::{ErrorCode, PartitionId, TopicName, TopicPartition};
 
 use crate::{AskBrokers, ClientError, Unread};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupPosition {
-    pub group: String,
+    /// Shared by all its positions: it may be 32 KiB long.
+    pub group: Arc<str>,
     pub partition: TopicPartition,
     /// Of the next record.
     pub offset: i64,
@@ -80,9 +83,15 @@ pub fn assigned_partitions(assignment: &[u8]) -> Vec<TopicPartition> {
     let newest = *ConsumerProtocolAssignment::VALID_VERSIONS.end();
     let assignment = ConsumerProtocolAssignment::decode(&mut d, version.min(newest)).unwrap_or_default();
     let topics = assignment.assigned_partitions.iter();
-    topics
-        .flat_map(|topic| topic.partitions.iter().map(|p| TopicPartition::new(&topic.topic, *p)))
-        .collect()
+    let topics = topics.flat_map(|topic| {
+        // One copy of the name, whose length the leader has chosen as freely as the number of partitions.
+        let name = TopicName::new(&topic.topic);
+        topic.partitions.iter().map(move |index| TopicPartition {
+            topic: name.clone(),
+            partition: PartitionId(*index),
+        })
+    });
+    topics.collect()
 }
 
 async fn committed<B: AskBrokers>(
@@ -102,11 +111,12 @@ async fn committed<B: AskBrokers>(
     let mut positions = Vec::new();
     for group in brokers.ask(coordinator, &request, LAST_VERSION_BY_NAME).await?.groups {
         check_if_passing(group.error_code)?;
+        let id: Arc<str> = group.group_id.into();
         for topic in group.topics {
             let committed = topic.partitions.iter().filter(|partition| partition.error_code == 0);
             let read = committed.filter(|partition| partition.committed_offset >= 0);
             positions.extend(read.map(|partition| GroupPosition {
-                group: group.group_id.clone(),
+                group: id.clone(),
                 partition: TopicPartition::new(&topic.name, partition.partition_index),
                 offset: partition.committed_offset,
                 left: None,
@@ -134,11 +144,12 @@ async fn started<B: AskBrokers>(
     let mut positions = Vec::new();
     for group in brokers.ask(coordinator, &request, i16::MAX).await?.groups {
         check_if_passing(group.error_code)?;
+        let id: Arc<str> = group.group_id.into();
         for topic in group.topics {
             let begun = topic.partitions.iter().filter(|partition| partition.error_code == 0);
             let read = begun.filter(|partition| partition.start_offset >= 0);
             positions.extend(read.map(|partition| GroupPosition {
-                group: group.group_id.clone(),
+                group: id.clone(),
                 partition: TopicPartition::new(&topic.topic_name, partition.partition_index),
                 offset: partition.start_offset,
                 left: Some(partition.lag).filter(|lag| *lag >= 0),
@@ -159,3 +170,24 @@ fn check_if_passing(code: i16) -> Result<(), ClientError> {
 const GROUPS_MAX: usize = 100;
 /// OffsetFetch names topics up to this version.
 const LAST_VERSION_BY_NAME: i16 = 9;
+
+#[cfg(test)]
+mod tests {
+    use klamm_protocol::messages::consumer_protocol_assignment;
+
+    use super::*;
+
+    #[test]
+    fn the_partitions_of_an_assignment_share_their_name() {
+        let topic = consumer_protocol_assignment::TopicPartition {
+            topic: "t".repeat(32_000),
+            partitions: vec![0, 1],
+        };
+        let assignment = ConsumerProtocolAssignment {
+            assigned_partitions: vec![topic],
+            ..Default::default()
+        };
+        let assigned = assigned_partitions(&[vec![0, 0], assignment.to_bytes(0).unwrap()].concat());
+        assert!(std::ptr::eq(assigned[0].topic.as_str(), assigned[1].topic.as_str()));
+    }
+}

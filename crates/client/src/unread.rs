@@ -10,7 +10,7 @@ use klamm_protocol::Request;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use klamm_records::{Batches, DecompressionLimits};
+use klamm_records::{Batch, Batches, DecompressionLimits, TimestampType};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use crate::layout::Layout;
@@ -127,14 +127,7 @@ pub async fn find_unread<B: AskBrokers>(
     positions: &BTreeSet<ReadPosition>,
 ) -> Result<AllUnread, ClientError> {
     let partitions: BTreeSet<&TopicPartition> = positions.iter().map(|position| &position.partition).collect();
-    let ends = list_at_leader(
-        brokers,
-        leader,
-        &partitions,
-        LATEST_TIMESTAMP,
-        IsolationLevel::ReadUncommitted,
-    )
-    .await?;
+    let ends = list_at_leader(brokers, leader, &partitions, LATEST_TIMESTAMP, EVERYTHING).await?;
     let (mut found, mut searches) = (AllUnread::new(), VecDeque::new());
     for position in positions {
         let end = ends.get(&position.partition).copied();
@@ -188,25 +181,28 @@ pub async fn find_unread<B: AskBrokers>(
             }
         }
         if !deleted.is_empty() {
-            let partitions = deleted.iter().map(|search| &search.position.partition).collect();
-            let starts = list_at_leader(
-                brokers,
-                leader,
-                &partitions,
-                EARLIEST_TIMESTAMP,
-                IsolationLevel::ReadUncommitted,
-            )
-            .await?;
-            for mut search in deleted {
-                if let Some(Ok(start)) = starts.get(&search.position.partition) {
-                    search.is_overtaken |= search.next < *start;
-                    search.next = search.next.max(*start);
-                }
-                searches.push_back(search);
-            }
+            move_to_start(brokers, leader, &mut deleted).await?;
+            searches.extend(deleted);
         }
     }
     Ok(found)
+}
+
+/// Has searches go on where their logs begin now.
+async fn move_to_start<B: AskBrokers>(
+    brokers: &B,
+    leader: i32,
+    searches: &mut [Search<'_>],
+) -> Result<(), ClientError> {
+    let partitions = searches.iter().map(|search| &search.position.partition).collect();
+    let starts = list_at_leader(brokers, leader, &partitions, EARLIEST_TIMESTAMP, EVERYTHING).await?;
+    for search in searches {
+        if let Some(Ok(start)) = starts.get(&search.position.partition) {
+            search.is_overtaken |= search.next < *start;
+            search.next = search.next.max(*start);
+        }
+    }
+    Ok(())
 }
 
 /// For the first record from an offset on.
@@ -258,18 +254,35 @@ impl Search<'_> {
             if batch.last_offset().0 < self.next {
                 continue;
             }
-            if !batch.is_control() {
-                let mut records = batch.records(&DecompressionLimits::default()).map_err(drop)?;
-                while let Some(record) = records.next_record().map_err(drop)? {
-                    if record.offset.0 >= self.next {
-                        return Ok(Some(record.timestamp.0));
-                    }
-                }
+            if !batch.is_control()
+                && let Some(timestamp) = first_time(&batch, self.next)
+            {
+                return Ok(Some(timestamp));
             }
             self.next = batch.next_offset().0;
         }
         Ok(None)
     }
+}
+
+/// The timestamp of a batch's first record from `offset` on. A batch that unpacks to very much is taken at its header's word: this
+/// runs in a broker, whenever its metrics are read.
+fn first_time(batch: &Batch<'_>, offset: i64) -> Option<i64> {
+    let found = batch.records(&LIMITS).and_then(|mut records| {
+        while let Some(record) = records.next_record()? {
+            if record.offset.0 >= offset {
+                return Ok(Some(record.timestamp.0));
+            }
+        }
+        Ok(None)
+    });
+    let begins_with_first = batch.timestamp_type() == TimestampType::CreateTime && !batch.has_delete_horizon();
+    let of_header = if begins_with_first {
+        batch.base_timestamp()
+    } else {
+        batch.max_timestamp()
+    };
+    found.unwrap_or(Some(of_header.0))
 }
 
 /// As many as one request may ask for, each partition once.
@@ -365,6 +378,14 @@ pub async fn list_at_leader<B: AskBrokers>(
     Ok(listed)
 }
 
+const EVERYTHING: IsolationLevel = IsolationLevel::ReadUncommitted;
+const LIMITS: DecompressionLimits = DecompressionLimits {
+    bytes_max: 8 << 20,
+    ratio_max: 2048,
+    bytes_free: 8 << 20,
+    record_bytes_max: 8 << 20,
+    zstd_window_log_max: 27,
+};
 /// Most batches are shorter.
 const BYTES_FIRST: i32 = 16 << 10;
 const RESPONSE_BYTES_MAX: i32 = 4 << 20;

@@ -104,14 +104,15 @@ impl Collect for GroupLags {
         type Sums = (Option<i64>, i64);
         self.tell_topics(samples);
         let (latest, now) = (self.latest.lock(), self.io.clock.wall().0);
-        let unknown = latest
-            .as_ref()
-            .map_or(1, |all| all.iter().filter(|lag| lag.unread.is_none()).count());
+        let is_told = |lag: &&GroupLag| lag.read.group.len() <= GROUP_ID_BYTES_MAX;
+        let unknown = latest.as_ref().map_or(1, |all| {
+            all.iter().filter(|lag| lag.unread.is_none() || !is_told(lag)).count()
+        });
         samples.push(Sample::count(&UNKNOWN, Vec::new(), unknown));
         let mut sums: BTreeMap<(&str, &str), Sums> = BTreeMap::new();
-        for GroupLag { read, unread } in latest.iter().flatten() {
+        for GroupLag { read, unread } in latest.iter().flatten().filter(is_told) {
             let lag = unread.map(|unread| read.lag(&unread, now));
-            let (group, topic) = (read.group.as_str(), read.partition.topic.as_str());
+            let (group, topic) = (&*read.group, read.partition.topic.as_str());
             let partition = read.partition.partition.to_string();
             let labels = |names: [&'static str; 3]| -> Labels {
                 let values = [group.to_owned(), topic.to_owned(), partition.clone()];
@@ -168,6 +169,8 @@ metrics! {
         "As kafka_consumergroup_current_offset_sum, under KMinion's name";
 }
 
+/// A longer id would stand in four lines for each partition of its group.
+const GROUP_ID_BYTES_MAX: usize = 512;
 /// Several may ask at once, or one soon after another.
 const FRESH: Duration = Duration::from_secs(1);
 /// Those who ask for metrics commonly wait for ten seconds.

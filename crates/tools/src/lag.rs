@@ -106,7 +106,7 @@ async fn lags(admin: &Admin, wanted: &BTreeSet<&str>) -> Result<Vec<Lag>, Client
 fn missing(lags: &[Lag], wanted: &BTreeSet<&str>) -> Option<String> {
     if let Some(group) = wanted
         .iter()
-        .find(|group| lags.iter().all(|lag| lag.read.group != **group))
+        .find(|group| lags.iter().all(|lag| *lag.read.group != ***group))
     {
         return Some(format!(
             "There is no group '{group}' that has committed an offset, and that this client may describe."

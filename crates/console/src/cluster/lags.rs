@@ -67,7 +67,7 @@ impl Lags {
             self.groups.insert(listed.group_id.into(), group);
         }
         for read in positions.chunk_by(|a, b| (&a.group, &a.partition.topic) == (&b.group, &b.partition.topic)) {
-            let Some((id, mut group)) = self.groups.remove_entry(read[0].group.as_str()) else {
+            let Some((id, mut group)) = self.groups.remove_entry(&read[0].group) else {
                 continue;
             };
             let lag: Lag = read.iter().map(|read| Lag::of(read, unread, now)).sum();

@@ -151,6 +151,29 @@ fn looking_is_no_consumers_traffic_and_under_no_quota() {
 }
 
 #[test]
+fn a_batch_that_unpacks_to_very_much_is_timed_by_its_header() {
+    let site = Site::start("");
+    site.run("topics --create --topic t");
+    let begin = now() - 20_000;
+    let config = ProducerConfig {
+        compression: Compression::default_of(CompressionType::Zstd),
+        batch_bytes: 20 << 20,
+        request_bytes_max: 20 << 20,
+        linger: std::time::Duration::from_secs(1),
+        ..ProducerConfig::default()
+    };
+    site.produce(
+        config,
+        [
+            record("t", 0, begin, "k", vec![0; 10 << 20]),
+            record("t", 0, begin + 10_000, "k", "v"),
+        ],
+    );
+    commit(&site, "g", "t", 1);
+    check(&site, "g", 1, Some(begin));
+}
+
+#[test]
 fn offsets_are_set_only_as_they_were_previewed() {
     let site = Site::start("");
     site.run("topics --create --topic t --partitions 2");

@@ -85,6 +85,11 @@ pub(crate) fn respond_error(to: ReplyTo, error: ErrorCode, out: &mut Outgoing) -
     )
 }
 
+fn bytes_of(fetched: &[Fetched]) -> f64 {
+    let regions = fetched.iter().filter_map(Fetched::region);
+    regions.map(|region| f64::from(region.len)).sum()
+}
+
 /// Encodes what is new to the reader.
 pub(crate) fn respond(session: &Session<'_>, found: Found, out: &mut Outgoing) -> Result<(), EncodeError> {
     let Session { broker, call } = session;
@@ -97,11 +102,7 @@ pub(crate) fn respond(session: &Session<'_>, found: Found, out: &mut Outgoing) -
     let is_inspection = session.is_inspection();
     if !is_copied && !is_inspection && quota_wait_ms == 0 {
         // Others that share the quota may have used it up in the meantime.
-        let bytes = fetched
-            .iter()
-            .filter_map(Fetched::region)
-            .map(|region| f64::from(region.len));
-        quota_wait_ms = broker.quotas.charge_fetch(*call, bytes.sum());
+        quota_wait_ms = broker.quotas.charge_fetch(*call, bytes_of(&fetched));
     }
     if quota_wait_ms > 0 {
         fetched.clear();
