@@ -1,7 +1,7 @@
 //! Logins: the users of `klamm.console.users`, by the SCRAM passwords that the cluster keeps, and their sessions.
 //!
 //! A session is a random cookie. It ends after [`LIFETIME`], with a logout, with a restart, and when its password is changed or
-//! removed. Tries are paced by address before the password is looked at, so that a guess that is given up costs as much time.
+//! removed. Tries are paced by address and user before the password is looked at, so that a guess that is given up costs as much time.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,7 +13,7 @@ use klamm_config::keys;
 use klamm_driver::MetadataCache;
 use klamm_io::metrics::{Gauge, Metric};
 use klamm_io::{Io, Monotonic, time};
-use klamm_sasl::{ITERATIONS_MIN, ScramCredential, ScramMechanism};
+use klamm_sasl::{ScramCredential, ScramMechanism};
 use klamm_server::Audit;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
@@ -31,7 +31,7 @@ pub(crate) struct Sessions {
     cookie_name: String,
     /// Oldest first.
     open: Mutex<VecDeque<Session>>,
-    /// When the addresses with each hash may try next.
+    /// When the addresses and users with each hash may try next.
     next_tries: Mutex<[Monotonic; PACES]>,
     gauges: [Gauge; 2],
 }
@@ -82,11 +82,12 @@ impl Sessions {
 
     /// Begins a session, and gives its `Set-Cookie`.
     pub(crate) async fn log_in(&self, peer: Peer, user: &str, password: String) -> Result<String, Failure> {
-        self.await_turn(peer).await?;
-        let known = self.passwords_of(user);
+        self.await_turn(peer, user).await?;
+        let (asked, is_listed) = (self.io.clock.monotonic(), self.users.iter().any(|one| one == user));
+        let known = if is_listed { self.passwords_of(user) } else { Vec::new() };
         let is_known = !known.is_empty();
         let found = self.io.disk_threads.compute(move || matching(known, &password)).await;
-        let failure = match (&found, self.users.iter().any(|one| one == user)) {
+        let failure = match (&found, is_listed) {
             (_, false) => Some("the user is not among klamm.console.users"),
             (None, true) if is_known => Some("the password is wrong"),
             (None, true) => Some("the user has no SCRAM password"),
@@ -96,6 +97,8 @@ impl Sessions {
         self.audit.note_console_login(peer.address, user, failure);
         let (None, Some(password)) = (failure, found) else {
             tracing::info!(peer = %peer.address, ?user, reason = failure, "a login to the console has failed");
+            // The time of the answer is not to tell which users there are.
+            time::sleep(asked.plus(BETWEEN_TRIES).since(self.io.clock.monotonic())).await;
             return Err(Failure::new(
                 StatusCode::FORBIDDEN,
                 "The user or the password is wrong.",
@@ -157,15 +160,15 @@ impl Sessions {
         ScramMechanism::ALL.into_iter().filter_map(of).collect()
     }
 
-    async fn await_turn(&self, peer: Peer) -> Result<(), Failure> {
+    async fn await_turn(&self, peer: Peer, user: &str) -> Result<(), Failure> {
         let mut hasher = DefaultHasher::new();
-        peer.address.ip().hash(&mut hasher);
+        (peer.address.ip(), user).hash(&mut hasher);
         let now = self.io.clock.monotonic();
         let wait = {
             let next = &mut self.next_tries.lock()[hasher.finish() as usize % PACES];
             let wait = next.since(now);
             if wait > TURN_WAIT_MAX {
-                let reason = "Too many logins come from this address. Try again in a moment.";
+                let reason = "Too many logins as this user come from this address. Try again in a moment.";
                 return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, reason));
             }
             *next = now.plus(wait + BETWEEN_TRIES);
@@ -183,10 +186,6 @@ impl Session {
 }
 
 fn matching(known: Vec<Password>, password: &str) -> Option<Password> {
-    if known.is_empty() {
-        // The time of the answer is not to tell which users there are.
-        std::hint::black_box(ScramMechanism::Sha256.salted(password, b"salt", ITERATIONS_MIN));
-    }
     known.into_iter().find(|(mechanism, kept)| {
         let salted = mechanism.salted(password, &kept.salt, kept.iterations);
         let given = mechanism.credential(Vec::new(), &salted, kept.iterations);
@@ -208,7 +207,7 @@ static SESSIONS_BOUND: Metric = Metric {
 const SESSIONS_MAX: usize = 256;
 /// A working day.
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-const PACES: usize = 64;
+const PACES: usize = 1024;
 const BETWEEN_TRIES: Duration = Duration::from_millis(500);
 const TURN_WAIT_MAX: Duration = Duration::from_secs(3);
 /// In the log.

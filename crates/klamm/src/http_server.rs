@@ -1,4 +1,5 @@
-//! What a node serves over HTTP, on a thread of its own: metrics and health from its start on, the console once its broker serves.
+//! What a node serves over HTTP: metrics and health from its start on, the console once its broker serves. Each of the two has a
+//! thread of its own, so that no page keeps a probe waiting.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::shared_server::SharedServer;
 use crate::start_error::StartError;
 
 pub(crate) struct HttpServer {
-    threads: Arc<NetworkThreads>,
+    /// Of the metrics, and of the console; either may have none.
+    threads: [Option<Arc<NetworkThreads>>; 2],
     monitoring: Monitoring,
     /// Until the console is opened.
     console: Option<(Vec<HttpListener>, Arc<ChangeLog>)>,
@@ -31,21 +33,27 @@ impl HttpServer {
         if !config.serves_metrics() {
             return Ok(None);
         }
-        let threads = Arc::new(io.network_threads("klamm-http", 1, io.tasks.child("http"))?);
-        let monitoring = Monitoring::new(&io.metrics);
+        let thread = |name, is_needed: bool| {
+            let started = is_needed.then(|| io.network_threads(name, 1, io.tasks.child(name)));
+            started.transpose().map(|thread| thread.map(Arc::new))
+        };
+        let threads = [
+            thread("klamm-metrics", !config.metrics_listeners().is_empty())?,
+            thread("klamm-console", !config.console_listeners().is_empty())?,
+        ];
+        let monitoring = Monitoring::new(io);
         let bind = |key, address, tls| async move {
             let bound = HttpListener::bind(io, address, tls).await;
             bound.map_err(|error| StartError::BindHttp { key, error })
         };
-        for address in config.metrics_listeners() {
+        for (address, thread) in config.metrics_listeners().iter().zip(threads[0].iter().cycle()) {
             let monitoring = monitoring.clone();
-            bind(keys::KLAMM_METRICS_LISTENERS.name(), address, None).await?.open(
-                threads.clone(),
-                move |request, _| {
+            bind(keys::KLAMM_METRICS_LISTENERS.name(), address, None)
+                .await?
+                .open(thread.clone(), move |request, _| {
                     let monitoring = monitoring.clone();
                     async move { monitoring.answer(request.method(), request.uri().path()).await }
-                },
-            );
+                });
         }
         let mut listeners = Vec::new();
         for listener in config.console_listeners() {
@@ -68,7 +76,7 @@ impl HttpServer {
             quorum: shared.quorum.clone(),
             broker: broker.map(|lifecycle| (lifecycle, shared.group_lags())),
         });
-        let Some((listeners, changes)) = self.console.take() else {
+        let (Some((listeners, changes)), Some(thread)) = (self.console.take(), &self.threads[1]) else {
             return;
         };
         let parts = ConsoleParts {
@@ -82,7 +90,7 @@ impl HttpServer {
             audit: shared.audit.clone(),
             changes,
         };
-        Console::open(parts, listeners, &self.threads);
+        Console::open(parts, listeners, thread);
     }
 
     pub(crate) fn console_urls(&self) -> &[String] {

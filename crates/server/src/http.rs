@@ -1,12 +1,13 @@
 //! A listener for HTTP/1.1, with or without TLS: what metrics, health and the console are served on.
 //!
-//! A connection serves one request within a bounded time. There are few connections, and a new one ends the oldest: peers that
-//! connect and say nothing keep no probe out. Requests are answered on a thread that serves no Kafka client.
+//! A connection serves one request within a bounded time. There are few connections, and a new one ends the oldest that has
+//! not asked yet, or else the oldest: peers that connect and say nothing keep no probe out. Requests are answered on a thread that serves no Kafka client.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::body::{Body, Incoming};
@@ -77,22 +78,31 @@ impl HttpListener {
         B: Body<Data: Send, Error: Into<Failure>> + Send + 'static,
     {
         let [connections, _bound] = http_connections(&self.io.metrics, &self.address.to_string(), CONNECTIONS_MAX);
-        let mut open: VecDeque<TaskHandle> = VecDeque::new();
+        // Each with whether its request has come.
+        let mut open: VecDeque<(TaskHandle, Arc<AtomicBool>)> = VecDeque::new();
         loop {
             let accepted = self.accept().await;
-            open.retain(|connection| !connection.is_finished());
-            if open.len() == CONNECTIONS_MAX
-                && let Some(oldest) = open.pop_front()
-            {
-                oldest.abort();
+            open.retain(|(task, _)| !task.is_finished());
+            if open.len() == CONNECTIONS_MAX {
+                let silent = open
+                    .iter()
+                    .position(|(_, has_asked)| !has_asked.load(Ordering::Relaxed));
+                open.remove(silent.unwrap_or(0)).inspect(|(task, _)| task.abort());
             }
-            let (counted, served) = (connections.raise(), serve(accepted, self.tls.clone(), answer.clone()));
-            open.push_back(threads.spawn(0, TaskKind::Http, |_| async move {
+            let has_asked = Arc::new(AtomicBool::new(false));
+            let (answer, noted) = (answer.clone(), has_asked.clone());
+            let served = serve(accepted, self.tls.clone(), move |request, peer| {
+                noted.store(true, Ordering::Relaxed);
+                answer(request, peer)
+            });
+            let counted = connections.raise();
+            let task = threads.spawn(0, TaskKind::Http, |_| async move {
                 if !matches!(time::timeout(CONNECTION_TIME_MAX, served).await, Ok(Ok(()))) {
                     tracing::debug!("an HTTP connection ended early");
                 }
                 drop(counted);
-            }));
+            });
+            open.push_back((task, has_asked));
         }
     }
 

@@ -10,7 +10,7 @@ use http_body_util::Full;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode};
 use klamm_driver::{BrokerLifecycle, BrokerState, MetadataCache, QuorumHandle};
-use klamm_io::Metrics;
+use klamm_io::Io;
 use klamm_types::NodeId;
 
 use crate::group_lags::GroupLags;
@@ -19,7 +19,7 @@ use crate::prometheus;
 /// Clones share it.
 #[derive(Clone)]
 pub struct Monitoring {
-    metrics: Metrics,
+    io: Io,
     started: Arc<OnceLock<Readiness>>,
 }
 
@@ -34,9 +34,9 @@ pub struct Readiness {
 
 impl Monitoring {
     /// Of a node that starts.
-    pub fn new(metrics: &Metrics) -> Self {
+    pub fn new(io: &Io) -> Self {
         Self {
-            metrics: metrics.clone(),
+            io: io.clone(),
             started: Arc::default(),
         }
     }
@@ -77,7 +77,12 @@ impl Monitoring {
         if let Some((_, lags)) = self.started.get().and_then(|started| started.broker.as_ref()) {
             lags.refresh().await;
         }
-        prometheus::render(&self.metrics.list())
+        // With very many partitions it takes long, and a probe would wait behind it.
+        let metrics = self.io.metrics.clone();
+        self.io
+            .disk_threads
+            .compute(move || prometheus::render(&metrics.list()))
+            .await
     }
 }
 
