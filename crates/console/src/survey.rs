@@ -31,6 +31,9 @@ struct State<T> {
     is_looking: bool,
 }
 
+/// A look on its way. However it ends, the next may begin.
+struct Looking<T>(Arc<Survey<T>>);
+
 /// A result, and how old it is.
 pub(crate) struct Found<T> {
     value: Arc<T>,
@@ -93,20 +96,24 @@ impl<T: Send + Sync + 'static> Survey<T> {
         let rest = (state.took * REST_FACTOR).min(REST_MAX);
         let is_due = state.found.is_none() || began.since(state.began) >= self.fresh.max(state.took + rest);
         if is_due && !std::mem::replace(&mut state.is_looking, true) {
-            let (survey, looking) = (self.clone(), (self.look)(state.found.clone()));
+            let (survey, looking) = (Looking(self.clone()), (self.look)(state.found.clone()));
+            // A task that never runs is dropped within the call.
+            drop(state);
             self.io.tasks.spawn(TaskKind::Survey, async move {
                 let found = Some(Arc::new(looking.await));
-                let took = survey.io.clock.monotonic().since(began);
-                *survey.state.lock() = State {
-                    found,
-                    began,
-                    took,
-                    is_looking: false,
-                };
-                survey.done.notify_waiters();
+                let mut state = survey.0.state.lock();
+                (state.found, state.began, state.took) = (found, began, survey.0.io.clock.monotonic().since(began));
             });
+            return true;
         }
         state.is_looking
+    }
+}
+
+impl<T> Drop for Looking<T> {
+    fn drop(&mut self) {
+        self.0.state.lock().is_looking = false;
+        self.0.done.notify_waiters();
     }
 }
 

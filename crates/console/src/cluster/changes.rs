@@ -78,14 +78,14 @@ impl ChangeLog {
         }
     }
 
-    /// Newest first, each with the request that has led to it, if that is among `asked`.
-    pub(crate) fn with_askers<'a>(&self, asked: &'a [AskedChange]) -> Vec<(Change, Option<&'a AskedChange>)> {
+    /// Newest first, each with the request among `asked` that has led to it, or with all that may have.
+    pub(crate) fn with_askers<'a>(&self, asked: &'a [AskedChange]) -> Vec<(Change, Vec<&'a AskedChange>)> {
         let mut all: Vec<_> = self
             .kept
             .lock()
             .iter()
             .flatten()
-            .map(|change| (change.clone(), None))
+            .map(|change| (change.clone(), Vec::new()))
             .collect();
         all.sort_by_key(|(change, _)| change.at);
         let mut pairs: Vec<(u64, usize, usize)> = Vec::new();
@@ -96,9 +96,19 @@ impl ChangeLog {
         // The closest in time first, and each request for one change.
         pairs.sort_unstable();
         let mut is_taken = vec![false; asked.len()];
-        for (_, index, asked_index) in pairs {
-            if all[index].1.is_none() && !std::mem::replace(&mut is_taken[asked_index], true) {
-                all[index].1 = Some(&asked[asked_index]);
+        for &(_, index, asked_index) in &pairs {
+            if all[index].1.is_empty() && !std::mem::replace(&mut is_taken[asked_index], true) {
+                all[index].1.push(&asked[asked_index]);
+            }
+        }
+        // A request that is left over has changed nothing; or it was the one, and the closer one has not.
+        for (_, index, asked_index) in pairs.into_iter().filter(|(.., asked_index)| !is_taken[*asked_index]) {
+            let (askers, other) = (&mut all[index].1, &asked[asked_index]);
+            let is_same = |one: &&AskedChange| {
+                (&one.principal, &one.client_id, &one.address) == (&other.principal, &other.client_id, &other.address)
+            };
+            if askers.len() < ASKERS_MAX && !askers.iter().any(is_same) {
+                askers.push(other);
             }
         }
         all.reverse();
@@ -381,6 +391,8 @@ const OF_PARTITIONS: [&str; 6] = [
 const KEPT_MAX: usize = 200;
 /// Between the controller's record and a broker's answer, by two clocks.
 const APART_MS_MAX: u64 = 5_000;
+/// That are named for one change.
+const ASKERS_MAX: usize = 5;
 const NAME_BYTES_MAX: usize = 256;
 const SENTENCE_BYTES_MAX: usize = 1000;
 
@@ -423,7 +435,14 @@ mod tests {
             Some("canary"),
         );
         set(&log, &mut image, 60_000, "num.io.threads", None);
-        let asked = [(3010, "carol"), (1010, "alice"), (40_000, "dave")].map(|(at, principal)| AskedChange {
+        let asked = [
+            (3010, "carol"),
+            (1010, "alice"),
+            (40_000, "dave"),
+            (60_500, "eve"),
+            (60_001, "fay"),
+        ]
+        .map(|(at, principal)| AskedChange {
             at,
             activity: "Update".to_owned(),
             kind: "broker".to_owned(),
@@ -432,13 +451,15 @@ mod tests {
             ..AskedChange::default()
         });
         let told = log.with_askers(&asked).into_iter();
-        let told =
-            told.map(|(change, asked)| format!("{} {}", asked.map_or("?", |asked| &asked.principal), change.sentence));
+        let told = told.map(|(change, askers)| {
+            let askers: Vec<&str> = askers.iter().map(|asked| asked.principal.as_str()).collect();
+            format!("{}: {}", askers.join(" or "), change.sentence)
+        });
         let expected = [
-            "? num.io.threads is no longer set (was 5).",
-            "carol listener.name.a.ssl.key.password = [hidden].",
-            "? num.io.threads = 5 (was 4).",
-            "alice num.io.threads = 4.",
+            "fay or eve: num.io.threads is no longer set (was 5).",
+            "carol: listener.name.a.ssl.key.password = [hidden].",
+            ": num.io.threads = 5 (was 4).",
+            "alice: num.io.threads = 4.",
         ];
         assert_eq!(told.collect::<Vec<_>>(), expected);
     }

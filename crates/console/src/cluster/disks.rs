@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use klamm_metadata::TopicImage;
 use klamm_protocol::messages::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{DescribeLogDirsResult, DescribeLogDirsTopic};
 use klamm_types::NodeId;
@@ -41,13 +42,16 @@ impl Disks {
             .collect()
     }
 
-    /// Of one replica of each partition.
-    pub(crate) fn topic_bytes(&self, topic: &str) -> Option<i64> {
-        Some(self.topics.get(topic)?.iter().sum())
+    /// Of one replica of each partition; nothing unless all of them are known.
+    pub(crate) fn topic_bytes(&self, topic: &TopicImage) -> Option<i64> {
+        let sizes = self.topics.get(topic.name.as_str())?;
+        let are_all = sizes.len() >= topic.partitions.len() && !sizes.contains(&UNKNOWN);
+        are_all.then(|| sizes.iter().sum())
     }
 
     pub(crate) fn partition_bytes(&self, topic: &str, partition: i32) -> Option<i64> {
-        self.topics.get(topic)?.get(usize::try_from(partition).ok()?).copied()
+        let size = self.topics.get(topic)?.get(usize::try_from(partition).ok()?);
+        size.copied().filter(|size| *size != UNKNOWN)
     }
 }
 
@@ -89,7 +93,7 @@ fn directory(result: DescribeLogDirsResult, sizes: &mut Sizes) -> Directory {
         let of_topic = sizes.entry(topic.name).or_default();
         for partition in topic.partitions {
             if let Ok(index @ ..PARTITIONS_MAX) = usize::try_from(partition.partition_index) {
-                of_topic.resize(of_topic.len().max(index + 1), 0);
+                of_topic.resize(of_topic.len().max(index + 1), UNKNOWN);
                 of_topic[index] = of_topic[index].max(partition.partition_size);
             }
         }
@@ -104,6 +108,8 @@ fn directory(result: DescribeLogDirsResult, sizes: &mut Sizes) -> Directory {
     }
 }
 
+/// The size of a partition that no broker has told of.
+const UNKNOWN: i64 = -1;
 const LARGEST_COUNT: usize = 3;
 /// Of one topic; an index from the wire allocates no more.
 const PARTITIONS_MAX: usize = 1 << 20;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use klamm_client::{AllUnread, ClientError, GroupPosition, listed_groups, positions_of};
+use klamm_driver::GROUP_METADATA_TOPIC;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::{NodeId, TopicName};
 
@@ -18,6 +19,8 @@ pub(crate) struct Lags {
     topics: BTreeMap<TopicName, Vec<(Arc<str>, Lag)>>,
     /// Coordinators whose groups are missing here.
     pub(crate) failures: Vec<(NodeId, Failure)>,
+    /// Partitions of the topic of offsets whose groups have no coordinator.
+    pub(crate) leaderless: usize,
 }
 
 pub(crate) struct GroupLag {
@@ -150,6 +153,9 @@ pub(super) async fn look(cluster: Cluster, before: Option<Arc<Lags>>) -> Lags {
             Ok((groups, positions, unread, now)) => lags.take_in(groups, &positions, &unread, now),
             Err(error) => lags.failures.push((broker, error.into())),
         }
+    }
+    if let Ok(offsets) = cluster.topic(GROUP_METADATA_TOPIC) {
+        lags.leaderless = offsets.partitions.values().filter(|one| !one.has_leader()).count();
     }
     let now = cluster.now();
     for (id, group) in &mut lags.groups {

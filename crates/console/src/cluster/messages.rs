@@ -129,6 +129,8 @@ struct Cursor {
     window: i64,
     /// What an offset has taken in the log so far.
     offset_bytes: i64,
+    /// This page reads no more of it; the next one tries again.
+    has_failed: bool,
     /// In the order in which they are shown.
     ready: VecDeque<Message>,
 }
@@ -141,13 +143,10 @@ impl Cluster {
         let mut reader = Reader::new(self, topic, &search.keys, IN_A_LIST, goes_back);
         while messages.found.len() < PAGE_MESSAGES {
             for cursor in &mut cursors {
-                while cursor.ready.is_empty() && cursor.has_more(goes_back) && !messages.is_cut_short {
+                while cursor.is_to_be_read(goes_back) && !messages.is_cut_short {
                     if let Err(failure) = reader.fill(cursor).await {
                         messages.failures.push((cursor.partition, failure));
-                        cursor.bounds = Bounds {
-                            start: cursor.next,
-                            end: cursor.next,
-                        };
+                        cursor.has_failed = true;
                     }
                     messages.is_cut_short = reader.is_spent();
                 }
@@ -164,8 +163,20 @@ impl Cluster {
         let rests = cursors
             .iter()
             .filter_map(|cursor| Some((cursor.partition, cursor.rest(goes_back)?)));
-        let rests: ByPartition<i64> = rests.collect();
+        let mut rests: ByPartition<i64> = rests.collect();
         messages.is_cut_short &= !rests.is_empty();
+        // A partition that could not be read stays in the search, so that later pages show it, or say that they do not.
+        if !rests.is_empty() {
+            for (partition, _) in messages.failures.iter().take(PAGE_PARTITIONS_MAX - cursors.len()) {
+                let unread = match &search.start {
+                    Start::Before(offsets) | Start::From(offsets) => offsets.get(partition).copied().unwrap_or(0),
+                    Start::Offset(offset) => *offset,
+                    Start::Newest | Start::NewSince(_) => i64::MAX,
+                    Start::Oldest | Start::Time(_) => 0,
+                };
+                rests.entry(*partition).or_insert(unread);
+            }
+        }
         let towards = if goes_back { Start::Before } else { Start::From };
         messages.next = (!rests.is_empty()).then(|| towards(rests));
         messages.records_read = reader.records_read;
@@ -269,6 +280,7 @@ impl Cluster {
                 next,
                 window: 1,
                 offset_bytes: 1,
+                has_failed: false,
                 ready: VecDeque::new(),
             };
             cursors.extend(cursor.has_more(goes_back).then_some(cursor));
@@ -300,6 +312,10 @@ impl Cursor {
         } else {
             self.next < self.bounds.end
         }
+    }
+
+    fn is_to_be_read(&self, goes_back: bool) -> bool {
+        self.ready.is_empty() && self.has_more(goes_back) && !self.has_failed
     }
 
     /// Where the messages go on that were not shown.
@@ -470,7 +486,12 @@ impl<'a> Reader<'a> {
         let read = batch.records(&LIMITS).and_then(|mut records| {
             while let Some(record) = records.next_record()? {
                 if batch.is_compressed() {
-                    self.bytes_left = self.bytes_left.saturating_sub(record.value.map_or(0, <[u8]>::len));
+                    let [key, value] = [record.key, record.value].map(|bytes| bytes.map_or(0, <[u8]>::len));
+                    let headers = record
+                        .headers
+                        .iter()
+                        .map(|one| 2 + one.key.len() + one.value.map_or(0, <[u8]>::len));
+                    self.bytes_left = self.bytes_left.saturating_sub(key + value + headers.sum::<usize>());
                 }
                 if wanted.contains(&record.offset.0) {
                     (self.records_read, next) = (self.records_read + 1, record.offset.0 + 1);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use klamm_client::{AskBrokers, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP, list_at_leader};
+use klamm_io::time;
 use klamm_metadata::TopicImage;
 use klamm_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -13,8 +14,8 @@ use klamm_protocol::messages::offset_commit_request::{
 };
 use klamm_types::{PartitionId, TopicPartition};
 
-use super::Cluster;
 use super::groups::Group;
+use super::{Cluster, READ_TIMEOUT};
 use crate::failure::Failure;
 
 /// By partition. Those without a leader, or whose leader does not tell, are missing.
@@ -87,7 +88,9 @@ impl Cluster {
         for (leader, partitions) in by_leader {
             asking.push(async move {
                 let partitions: BTreeSet<&TopicPartition> = partitions.iter().collect();
-                list_at_leader(&self.brokers, leader, &partitions, timestamp, isolation).await
+                let listing = list_at_leader(&self.brokers, leader, &partitions, timestamp, isolation);
+                // Those that want a connection to a broker that hangs would each wait their turn for it.
+                time::timeout(READ_TIMEOUT, listing).await.ok()?.ok()
             });
         }
         let listed = join_all(asking).await.into_iter().flatten().flatten();

@@ -25,7 +25,7 @@ pub(crate) async fn page(State(console): With) -> Page {
                     @else if change.kind == "broker" { "defaults" }
                 }
                 td.prose { (Name(&change.sentence, 1000)) }
-                td.prose { (who(change, *asked)) }
+                td.prose { (who(change, asked)) }
             }
         }
     };
@@ -45,16 +45,16 @@ pub(crate) async fn page(State(console): With) -> Page {
 }
 
 /// A client may call itself anything, so the principal is always shown.
-fn who(change: &Change, asked: Option<&AskedChange>) -> Markup {
+fn who(change: &Change, askers: &[&AskedChange]) -> Markup {
     html! {
-        @match asked {
-            Some(asked) => {
-                (name(&asked.principal))
-                div.faint { (name(&asked.client_id)) " at " (name(&asked.address)) }
-            },
-            None if change.is_automatic => span.faint { "the controller" },
-            None if is_internal(&change.name) => span.faint { "a broker" },
-            None => span.faint { "not known" },
+        @for (index, asked) in askers.iter().enumerate() {
+            div { @if index > 0 { "or " } (name(&asked.principal)) }
+            div.faint { (name(&asked.client_id)) " at " (name(&asked.address)) }
+        }
+        @if askers.is_empty() {
+            span.faint {
+                @if change.is_automatic { "the controller" } @else if is_internal(&change.name) { "a broker" } @else { "not known" }
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::{Page, Section, With, field, sortable};
 use crate::cluster::lags::{Lag, Lags, Trend};
 use crate::show::{
-    Paging, duration, freshness, group_link, known, lag_records, lag_time, name, rate, sparkline, table, url,
+    Paging, duration, freshness, group_link, known, lag_records, lag_time, name, plural, rate, sparkline, table, url,
 };
 
 #[derive(Default, Deserialize)]
@@ -66,13 +66,23 @@ fn listing(lags: &Lags, wanted: &Wanted) -> Markup {
         }
     };
     html! {
-        @for (broker, failure) in &lags.failures { p.notice.warn { "The groups of broker " (broker) " are missing here. " (failure.reason) } }
+        (missing(lags))
         @if groups.is_empty() {
             p.notice { @if part.is_empty() { "No coordinator tells of a group." } @else { "No group has such a name." } }
         } @else {
             (table("Groups", head, rows))
             (paging.links("/groups", &[("q", &wanted.q), ("sort", &wanted.sort)], "page"))
             p.faint { "Lag is the records that a group has not read. It is behind by the age of the first of them." }
+        }
+    }
+}
+
+/// Beside all that is told of the groups of the whole cluster.
+pub(super) fn missing(lags: &Lags) -> Markup {
+    html! {
+        @for (broker, failure) in &lags.failures { p.notice.warn { "The groups of broker " (broker) " are missing here. " (failure.reason) } }
+        @if lags.leaderless > 0 {
+            p.notice.warn { "Groups may be missing here: " (plural(lags.leaderless, "partition")) " of __consumer_offsets without a leader." }
         }
     }
 }

@@ -152,6 +152,9 @@ fn listing(topic: &TopicImage, wanted: &Wanted, messages: &Messages) -> Markup {
                 a href=(url(&topic_url(&topic.name, "/messages"), &query)) { "Search those from " (first) " on." }
             }
         }
+        @if messages.is_cut_short && wanted.key.is_empty() {
+            p.notice.warn { "These records are so long that one page cannot read all partitions. Those that belong between these are on the next pages." }
+        }
         @if !messages.found.is_empty() {
             (table("Messages", head, html! { @for one in &messages.found { (row(topic, one)) } }))
         } @else if next.is_none() {

@@ -7,7 +7,7 @@ use klamm_types::PartitionId;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{Answer, Page, Section, With, confirmation, overview, topics};
+use super::{Answer, Page, Section, With, confirmation, groups, overview, topics};
 use crate::cluster::disks::Disks;
 use crate::cluster::lags::Lags;
 use crate::cluster::offsets::{Bounds, ByPartition, all_partitions};
@@ -42,7 +42,7 @@ pub(crate) async fn page(State(console): With, Path(name): Path<String>, Query(w
         (confirmation(&wanted.done))
         div #topic data-live {
             dl.figures {
-                (figure("Size", known(disks.as_ref().and_then(|disks| disks.topic_bytes(&name)).map(|size| bytes(size as f64)))))
+                (figure("Size", known(disks.as_ref().and_then(|disks| disks.topic_bytes(&topic)).map(|size| bytes(size as f64)))))
                 (figure("Records in", known(rates.map(|rates| format!("{}/s", rate(rates.records_in.into()))))))
                 (figure("Produced", known(rates.map(|rates| format!("{}/s", bytes(rates.bytes_in.into()))))))
                 (figure("Consumed", known(rates.map(|rates| format!("{}/s", bytes(rates.bytes_out.into()))))))
@@ -86,8 +86,9 @@ fn readers(lags: &Lags, topic: &str, page: &str) -> Markup {
         }
     };
     html! {
+        (groups::missing(lags))
         @if readers.is_empty() {
-            p.faint { "No group has committed an offset of this topic." }
+            p.faint { "No coordinator tells of a group that has committed an offset of this topic." }
         } @else {
             (table("Groups", html! { th { "Group" } th.n { "Lag" } th.n { "Behind by" } }, rows))
             (paging.links(&topic_url(topic, ""), &[], "groups"))

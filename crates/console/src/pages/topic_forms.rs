@@ -8,13 +8,13 @@ use klamm_metadata::TopicImage;
 use maud::html;
 use serde::Deserialize;
 
-use super::{Answer, Page, Section, Submitted, With, concluded, field, lines, number, topic};
+use super::{Answer, Page, Section, Submitted, With, concluded, field, groups, lines, number, topic};
 use crate::cluster::admin::NewTopic;
 use crate::cluster::{Cluster, is_internal};
 use crate::console::Console;
 use crate::failure::Failure;
 use crate::guard::Visiting;
-use crate::show::{bytes, group_link, plural, topic_url};
+use crate::show::{bytes, freshness, group_link, plural, topic_url};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -153,7 +153,7 @@ pub(crate) async fn delete(
 
 async fn deletion_form(console: &Console, topic: &TopicImage, failure: Option<&Failure>) -> Page {
     let (disks, lags) = tokio::join!(console.surveys.disks.get(), console.surveys.lags.get());
-    let size = disks.and_then(|disks| disks.topic_bytes(&topic.name));
+    let size = disks.and_then(|disks| disks.topic_bytes(topic));
     let readers = lags.as_ref().map_or(&[][..], |lags| lags.readers_of(&topic.name));
     let body = html! {
         h2 { "Delete this topic?" }
@@ -162,6 +162,8 @@ async fn deletion_form(console: &Console, topic: &TopicImage, failure: Option<&F
             "Its " (plural(topic.partitions.len(), "partition")) @if let Some(size) = size { " with " (bytes(size as f64)) " of records" }
             " will be gone for good, and so will the offsets that groups have committed in it."
         }
+        (freshness("Groups that read it", lags.as_ref()))
+        @if let Some(lags) = &lags { (groups::missing(lags)) }
         @if !readers.is_empty() {
             p.notice.warn {
                 "It is read by " (plural(readers.len(), "group")) ": "

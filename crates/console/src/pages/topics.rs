@@ -8,7 +8,7 @@ use klamm_metadata::TopicImage;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{Page, Section, With, confirmation, field, overview, sortable};
+use super::{Page, Section, With, confirmation, field, groups, overview, sortable};
 use crate::cluster::{is_internal, troubles};
 use crate::show::{
     Paging, bytes, count, duration, freshness, known, lag_records, lag_time, rate, table, topic_link, url,
@@ -26,7 +26,7 @@ pub(crate) struct Wanted {
 pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> Page {
     let (cluster, surveys) = (&console.cluster, &console.surveys);
     let (disks, traffic, lags) = tokio::join!(surveys.disks.get(), surveys.traffic.get(), surveys.lags.get());
-    let size_of = |topic: &TopicImage| disks.as_ref()?.topic_bytes(&topic.name);
+    let size_of = |topic: &TopicImage| disks.as_ref()?.topic_bytes(topic);
     let rates_of = |topic: &TopicImage| Some(traffic.as_ref()?.of_topic(&topic.name));
     let lag_of = |topic: &TopicImage| lags.as_ref()?.of_topic(&topic.name);
     let (published, part) = (cluster.published(), wanted.q.trim().to_ascii_lowercase());
@@ -76,6 +76,7 @@ pub(crate) async fn page(State(console): With, Query(wanted): Query<Wanted>) -> 
                 (paging.links("/topics", &[("q", &wanted.q), ("sort", &wanted.sort)], "page"))
                 p.faint { "Size is that of one replica. Lag is that of the group that is furthest behind in time." }
                 (freshness("Sizes", disks.as_ref())) (freshness("Lag", lags.as_ref()))
+                @if let Some(lags) = &lags { (groups::missing(lags)) }
                 @if let Some(traffic) = &traffic { (overview::uncounted(traffic)) }
             }
         }
