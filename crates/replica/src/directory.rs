@@ -287,6 +287,13 @@ impl Directory {
         self.found.lock().futures.iter().any(|(future, _)| future == partition)
     }
 
+    /// Where the copies of this partition lie that were on their way here.
+    pub(crate) fn futures_of(&self, partition: &TopicPartition) -> Vec<PathBuf> {
+        let found = self.found.lock();
+        let futures = found.futures.iter().filter(|(future, _)| future == partition);
+        futures.map(|(_, path)| path.clone()).collect()
+    }
+
     /// A copy of this partition that was on its way here, if `is_wanted` says so of its path.
     pub(crate) fn take_future(&self, partition: &TopicPartition, is_wanted: impl Fn(&Path) -> bool) -> Option<PathBuf> {
         let futures = &mut self.found.lock().futures;

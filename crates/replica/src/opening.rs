@@ -232,8 +232,7 @@ impl ReplicaManager {
         }
         let manager = self.clone();
         let settle = move || {
-            let disk = &*manager.io.disk;
-            let settled = openings.into_iter().map(|opening| opening.settle_copy(disk));
+            let settled = openings.into_iter().map(|opening| opening.settle_copy(&manager));
             let settled: Vec<_> = settled.collect();
             let are_new = settled.iter().flatten().map(Opening::note_old_copies);
             if are_new.fold(false, |any, is_new| any | is_new) {
@@ -377,10 +376,11 @@ impl Opening {
     }
 
     /// The opening with the directory that holds the replica, or its end if that cannot be told.
-    fn settle_copy(mut self, disk: &dyn Disk) -> Result<Self, Outcome> {
+    fn settle_copy(mut self, manager: &ReplicaManager) -> Result<Self, Outcome> {
         if self.found.is_empty() {
             return Ok(self);
         }
+        let disk = &*manager.io.disk;
         let path = |directory: &Arc<Directory>| directory.log_dir().partition_dir(&self.name);
         let read = |directory: &Arc<Directory>| PartitionCopy::read(disk, directory.id(), &path(directory));
         let copies: Result<Vec<PartitionCopy>, _> = self.found.iter().map(read).collect();
@@ -392,7 +392,9 @@ impl Opening {
                 or the whole copy to begin anew, and start the node", path(old).display(), self.name, self.assigned.unwrap_or_default(), partition_metadata::FILE_NAME);
             return Err(self.ended(Err(NotOpened::Failed)));
         }
-        let chosen = copies.map(|copies| copies::choose(&copies, self.topic_id, self.assigned));
+        let chosen = copies.map(|copies| {
+            copies::choose(&copies, self.topic_id, self.assigned).or_else(|| self.find_source(manager, &copies))
+        });
         let directory = match chosen {
             Ok(chosen) => self.found.iter().find(|directory| Some(directory.id()) == chosen),
             Err(error) => {
@@ -412,6 +414,18 @@ impl Opening {
         };
         self.directory = directory;
         Ok(self)
+    }
+
+    /// The log directory that the replica was moving out of, if the metadata names the one that it was moving to.
+    fn find_source(&self, manager: &ReplicaManager, copies: &[PartitionCopy]) -> Option<Uuid> {
+        let disk = &*manager.io.disk;
+        let mut futures = manager.directory(self.assigned?)?.futures_of(&self.name).into_iter();
+        let future = futures.find(|path| partition_metadata::read(disk, path).is_ok_and(|id| id == self.topic_id))?;
+        let latest = |id| {
+            let path = manager.directory(id).map(|dir| dir.log_dir().partition_dir(&self.name));
+            path.map_or(LeaderEpoch::NONE, |path| copies::latest_epoch(disk, &path))
+        };
+        copies::source_of_move(copies, self.topic_id, copies::latest_epoch(disk, &future), latest)
     }
 
     /// Once the directory is settled, the others hold old copies. While it is away, they are not to be taken for a log that
