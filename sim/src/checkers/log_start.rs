@@ -25,7 +25,10 @@ pub fn check(book: &Book<'_>) -> Option<String> {
     // All replicas that are there write a deletion down before it is acknowledged. The log may lose more than was deleted.
     let holds = |earlier: &Bound, later: &Bound| {
         let lost_from = book.lost_from(earlier.kept, earlier.since..later.until);
-        earlier.floor.min(lost_from)
+        match may_have_missed(book, earlier, later) {
+            true => 0,
+            false => earlier.floor.min(lost_from),
+        }
     };
     // A start that is only seen is written down now and then, and told to followers.
     let is_remembered = |earlier: &Bound, later: &Bound| {
@@ -39,4 +42,17 @@ pub fn check(book: &Book<'_>) -> Option<String> {
     let broken = book.first_below(&deleted, &told, holds);
     let (earlier, later) = broken.or_else(|| book.first_below(&told, &told, is_remembered))?;
     Some(format!("the log starts at {} after {}", later.floor, earlier.floor))
+}
+
+/// Whether the node that tells `later` was out of sync during a deletion, and was elected as soon as it was back. As in Kafka a
+/// deletion waits for no fenced broker, and a fetch brings a replica into sync before the answer tells it where the log starts.
+fn may_have_missed(book: &Book<'_>, deletion: &Bound, later: &Bound) -> bool {
+    let node = later.kept.leader;
+    let all = book.state.registered.get(&book.key).map_or(&[][..], Vec::as_slice);
+    let known_at_answer = all.partition_point(|one| one.at < deletion.until);
+    let since = all.iter().skip(known_at_answer.saturating_sub(1));
+    let mut since = since.take_while(|one| one.at < later.until);
+    let was_out = since.next().is_some_and(|one| !one.isr.contains(node));
+    let mut back = since.skip_while(|one| !one.isr.contains(node)).take(2);
+    was_out && back.any(|one| one.leader == node)
 }

@@ -219,6 +219,24 @@ fn readers_skip_nothing_and_writers_stay_in_order() {
 }
 
 #[test]
+fn a_deletion_binds_every_leader_that_must_have_heard_of_it() {
+    let deleted = |isr: &[i32]| {
+        Script::new(&topic(false, 1), &[1, 2, 3])
+            .lead(isr)
+            .bounds(0, 5)
+            .delete(3)
+    };
+    deleted(&[1, 3])
+        .lead(&[1, 2, 3])
+        .lead(&[2, 1, 3])
+        .bounds(0, 5)
+        .check(&[]);
+    deleted(&[1, 2]).lead(&[2, 1]).bounds(0, 5).check(&["log start"]);
+    let back_for_long = deleted(&[1, 3]).lead(&[1, 2, 3]).lead(&[3, 2]).lead(&[2, 3]);
+    back_for_long.bounds(0, 5).check(&["log start"]);
+}
+
+#[test]
 fn bounds_do_not_move_back() {
     script().bounds(0, 5).bounds(0, 4).check(&["high watermark"]);
     script().bounds(0, 5).end(Ending::PowerLoss, 3).bounds(0, 4).check(&[]);
