@@ -11,7 +11,7 @@ use klamm_io::Io;
 use klamm_io::watch;
 use klamm_log::{LogConfig, LogError, OpenFiles};
 use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration};
-use klamm_types::{BrokerEpoch, NodeId, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -115,6 +115,12 @@ impl ReplicaManager {
     /// All partitions, by name.
     pub fn partitions(&self) -> Vec<Arc<Partition>> {
         self.table.all()
+    }
+
+    /// Those of them that are here, in their order.
+    pub fn partitions_named<'a>(&self, names: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<Arc<Partition>> {
+        let here = |name: &TopicPartition| self.table.named(&name.topic, name.partition);
+        names.into_iter().filter_map(here).collect()
     }
 
     pub fn directories(&self) -> &[Arc<Directory>] {

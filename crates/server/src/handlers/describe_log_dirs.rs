@@ -57,11 +57,10 @@ fn describe_all(
         partitions.collect()
     });
     let is_wanted = |name: &TopicPartition| wanted.as_ref().is_none_or(|wanted| wanted.contains(name));
-    let mut partitions = match wanted.as_ref().is_some_and(BTreeSet::is_empty) {
-        true => Vec::new(),
-        false => replicas.partitions(),
+    let partitions = match &wanted {
+        Some(wanted) => replicas.partitions_named(wanted),
+        None => replicas.partitions(),
     };
-    partitions.retain(|partition| is_wanted(partition.name()));
     let mut moving = replicas.moving_replicas();
     moving.retain(|moving| is_wanted(&moving.name));
     let describe = |directory: &Arc<Directory>| {
