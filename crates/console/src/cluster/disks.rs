@@ -3,9 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
 use klamm_metadata::TopicImage;
-use klamm_protocol::messages::DescribeLogDirsRequest;
-use klamm_protocol::messages::describe_log_dirs_response::{DescribeLogDirsResult, DescribeLogDirsTopic};
+use klamm_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use klamm_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
@@ -17,6 +18,7 @@ pub(crate) struct Disks {
     topics: Sizes,
 }
 
+#[derive(Default)]
 pub(crate) struct Directory {
     pub(crate) path: String,
     pub(crate) has_failed: bool,
@@ -56,58 +58,81 @@ impl Disks {
 }
 
 pub(super) async fn look(cluster: Cluster) -> Disks {
-    let request = DescribeLogDirsRequest {
-        topics: None,
-        ..Default::default()
-    };
     let topics = Mutex::new(Sizes::new());
-    let brokers = cluster.ask_all(&request, |broker, response| {
-        let directories = response.and_then(|response| {
-            Failure::check(response.error_code, None)?;
-            let results = response.results.into_iter();
-            Ok(results.map(|result| directory(result, &mut topics.lock())).collect())
-        });
-        (broker, directories)
-    });
+    let of_broker = async |broker| (broker, directories(&cluster, broker, &topics).await);
     Disks {
-        brokers: brokers.await,
+        brokers: join_all(cluster.live_brokers().into_iter().map(of_broker)).await,
         topics: topics.into_inner(),
     }
 }
 
-fn directory(result: DescribeLogDirsResult, sizes: &mut Sizes) -> Directory {
-    let bytes_of = |topic: &DescribeLogDirsTopic| topic.partitions.iter().map(|one| one.partition_size).sum::<i64>();
-    let mut largest: Vec<(&str, i64)> = result
-        .topics
-        .iter()
-        .map(|topic| (topic.name.as_str(), bytes_of(topic)))
-        .collect();
-    let log_bytes = largest.iter().map(|(_, bytes)| bytes).sum();
-    largest.sort_by_key(|(_, bytes)| Reverse(*bytes));
-    let largest = largest
-        .into_iter()
-        .take_while(|(_, bytes)| *bytes > 0)
-        .take(LARGEST_COUNT);
-    let largest = largest.map(|(name, bytes)| (name.to_owned(), bytes)).collect();
-    for topic in result.topics {
-        let of_topic = sizes.entry(topic.name).or_default();
-        for partition in topic.partitions {
-            if let Ok(index @ ..PARTITIONS_MAX) = usize::try_from(partition.partition_index) {
-                of_topic.resize(of_topic.len().max(index + 1), UNKNOWN);
-                of_topic[index] = of_topic[index].max(partition.partition_size);
-            }
+/// Asks for some topics at a time: one answer for all would take tens of megabytes in that broker and in this.
+async fn directories(cluster: &Cluster, broker: NodeId, sizes: &Mutex<Sizes>) -> Result<Vec<Directory>, Failure> {
+    let published = cluster.published();
+    let mut topics = published.image.topics.iter().peekable();
+    let mut directories: BTreeMap<String, Directory> = BTreeMap::new();
+    loop {
+        let request = DescribeLogDirsRequest {
+            topics: Some(next_topics(&mut topics, broker)),
+            ..Default::default()
+        };
+        let response = cluster.brokers.send(broker, &request).await?;
+        Failure::check(response.error_code, None)?;
+        for result in response.results {
+            let directory = directories.entry(result.log_dir.clone()).or_default();
+            directory.take_in(result, &mut sizes.lock());
         }
-    }
-    Directory {
-        path: result.log_dir,
-        has_failed: result.error_code != 0,
-        is_cordoned: result.is_cordoned,
-        space: (result.total_bytes > 0).then_some((result.total_bytes, result.usable_bytes)),
-        log_bytes,
-        largest,
+        if topics.peek().is_none() {
+            return Ok(directories.into_values().collect());
+        }
     }
 }
 
+/// With the partitions that `broker` has of them, until these are enough for one request.
+fn next_topics<'a>(topics: &mut impl Iterator<Item = &'a TopicImage>, broker: NodeId) -> Vec<DescribableLogDirTopic> {
+    let (mut asked, mut count) = (Vec::new(), 0);
+    while count < ASKED_PARTITIONS
+        && let Some(topic) = topics.next()
+    {
+        let held = topic
+            .partitions
+            .iter()
+            .filter(|(_, one)| one.replicas.contains(&broker));
+        let partitions: Vec<i32> = held.map(|(index, _)| index.0).collect();
+        count += partitions.len();
+        asked.extend((!partitions.is_empty()).then(|| DescribableLogDirTopic {
+            topic: topic.name.to_string(),
+            partitions,
+            ..Default::default()
+        }));
+    }
+    asked
+}
+
+impl Directory {
+    fn take_in(&mut self, result: DescribeLogDirsResult, sizes: &mut Sizes) {
+        self.path = result.log_dir;
+        (self.has_failed, self.is_cordoned) = (result.error_code != 0, result.is_cordoned);
+        self.space = (result.total_bytes > 0).then_some((result.total_bytes, result.usable_bytes));
+        for topic in result.topics {
+            let bytes: i64 = topic.partitions.iter().map(|one| one.partition_size).sum();
+            self.log_bytes += bytes;
+            self.largest.extend((bytes > 0).then(|| (topic.name.clone(), bytes)));
+            let of_topic = sizes.entry(topic.name).or_default();
+            for partition in topic.partitions {
+                if let Ok(index @ ..PARTITIONS_MAX) = usize::try_from(partition.partition_index) {
+                    of_topic.resize(of_topic.len().max(index + 1), UNKNOWN);
+                    of_topic[index] = of_topic[index].max(partition.partition_size);
+                }
+            }
+            of_topic.shrink_to_fit();
+        }
+        self.largest.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        self.largest.truncate(LARGEST_COUNT);
+    }
+}
+
+const ASKED_PARTITIONS: usize = 2_000;
 /// The size of a partition that no broker has told of.
 const UNKNOWN: i64 = -1;
 const LARGEST_COUNT: usize = 3;

@@ -8,6 +8,7 @@ use klamm_client::{AllUnread, ClientError, GroupPosition, listed_groups, positio
 use klamm_driver::GROUP_METADATA_TOPIC;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::{NodeId, TopicName};
+use parking_lot::Mutex;
 
 use super::Cluster;
 use crate::failure::Failure;
@@ -59,15 +60,15 @@ impl Lags {
     }
 
     /// `positions` are by group, and within a group by topic.
-    fn take_in(&mut self, groups: Vec<ListedGroup>, positions: &[GroupPosition], unread: &AllUnread, now: i64) {
+    fn take_in(&mut self, groups: &[ListedGroup], positions: &[GroupPosition], unread: &AllUnread, now: i64) {
         for listed in groups {
             let group = GroupLag {
                 kind: listed.group_type.to_lowercase(),
-                state: listed.group_state,
+                state: listed.group_state.clone(),
                 lag: None,
                 trend: Trend::default(),
             };
-            self.groups.insert(listed.group_id.into(), group);
+            self.groups.insert(listed.group_id.as_str().into(), group);
         }
         for read in positions.chunk_by(|a, b| (&a.group, &a.partition.topic) == (&b.group, &b.partition.topic)) {
             let Some((id, mut group)) = self.groups.remove_entry(&read[0].group) else {
@@ -138,22 +139,21 @@ impl Trend {
 }
 
 pub(super) async fn look(cluster: Cluster, before: Option<Arc<Lags>>) -> Lags {
-    let brokers = &cluster.brokers;
+    let (brokers, lags) = (&cluster.brokers, Mutex::new(Lags::default()));
     let of_coordinator = async |broker: NodeId| {
-        let groups = listed_groups(brokers, broker.0).await?;
-        let positions = positions_of(brokers, broker.0, &groups).await?;
-        let unread = brokers.unread(&positions).await;
-        Ok::<_, ClientError>((groups, positions, unread, cluster.now()))
+        // Some groups at a time: what is known of each partition is summed up at once, and would be megabytes for all.
+        for groups in listed_groups(brokers, broker.0).await?.chunks(GROUPS_AT_ONCE) {
+            let positions = positions_of(brokers, broker.0, groups).await?;
+            let unread = brokers.unread(&positions).await;
+            lags.lock().take_in(groups, &positions, &unread, cluster.now());
+        }
+        Ok::<_, ClientError>(())
     };
     let live = cluster.live_brokers();
     let told = join_all(live.iter().copied().map(of_coordinator)).await;
-    let mut lags = Lags::default();
-    for (broker, told) in live.into_iter().zip(told) {
-        match told {
-            Ok((groups, positions, unread, now)) => lags.take_in(groups, &positions, &unread, now),
-            Err(error) => lags.failures.push((broker, error.into())),
-        }
-    }
+    let mut lags = lags.into_inner();
+    let failure = |(broker, told): (NodeId, Result<(), ClientError>)| Some((broker, told.err()?.into()));
+    lags.failures = live.into_iter().zip(told).filter_map(failure).collect();
     if let Ok(offsets) = cluster.topic(GROUP_METADATA_TOPIC) {
         lags.leaderless = offsets.partitions.values().filter(|one| !one.has_leader()).count();
     }
@@ -170,6 +170,7 @@ pub(super) async fn look(cluster: Cluster, before: Option<Arc<Lags>>) -> Lags {
 }
 
 pub(crate) const TREND_MS: i64 = 3_600_000;
+const GROUPS_AT_ONCE: usize = 100;
 const SLOPE_MS: i64 = 300_000;
 const TREND_POINTS_MAX: usize = 48;
 

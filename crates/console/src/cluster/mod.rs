@@ -17,7 +17,6 @@ pub(crate) mod troubles;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use klamm_client::{ClientSecurity, ConnectionConfig};
 use klamm_config::{NodeConfig, TopicConfig, keys};
 use klamm_driver::{BrokerChannels, MetadataCache, PublishedImage, QuorumHandle};
@@ -154,16 +153,6 @@ impl Cluster {
         let broker = live.iter().find(|id| **id == own).or(live.first());
         let broker = broker.ok_or_else(|| Failure::unavailable("All brokers are fenced."))?;
         Ok(self.brokers.send(*broker, request).await?)
-    }
-
-    /// Asks all live brokers at once; each answer is `digest`ed as it comes, since they may be long.
-    async fn ask_all<R: Request, T>(
-        &self,
-        request: &R,
-        digest: impl Fn(NodeId, Result<R::Response, Failure>) -> T,
-    ) -> Vec<T> {
-        let ask = async |broker| digest(broker, self.brokers.send(broker, request).await.map_err(Failure::from));
-        join_all(self.live_brokers().into_iter().map(ask)).await
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
 use klamm_server::{Activity, AskedChange, Rates};
 use klamm_types::NodeId;
 
@@ -52,10 +53,11 @@ impl Traffic {
 
 pub(super) async fn look(cluster: Cluster) -> Traffic {
     let request = Activity::request();
-    let told = cluster.ask_all(&request, |broker, response| {
+    let of_broker = async |broker| {
+        let response = cluster.brokers.send(broker, &request).await;
         (broker, response.ok().and_then(|told| Activity::of_response(&told)))
-    });
-    Traffic::sum(told.await)
+    };
+    Traffic::sum(join_all(cluster.live_brokers().into_iter().map(of_broker)).await)
 }
 
 #[cfg(test)]
