@@ -1,5 +1,5 @@
 //! The console in a real browser: Chromium walks through every page of a cluster of three, by mouse and by keyboard, wide and
-//! narrow, light and dark, with and without scripts, and axe-core looks at each. Then a node is killed, and it looks again.
+//! narrow, light and dark, with and without scripts, and axe-core looks at each. It looks again when one node is dead, and two.
 //!
 //! The walk is `clients/browser/walk.js`. With `--record` its pictures become those of `docs/console`.
 
@@ -59,7 +59,9 @@ pub(crate) fn check(setting: &Setting<'_>) -> Result<()> {
     walk("healthy")?;
     members[2].kill()?;
     walk("troubled")?;
-    members[..2].iter_mut().try_for_each(Member::kill)
+    members[1].kill()?;
+    walk("alone")?;
+    members[0].kill()
 }
 
 const WALK_TIME_MAX: Duration = Duration::from_secs(600);

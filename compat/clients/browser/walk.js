@@ -1,4 +1,4 @@
-// Walks through the console as its users do: `healthy` through all of it, `troubled` again when broker 3 is dead.
+// Walks through the console as its users do: `healthy` through all of it, `troubled` when node 3 is dead, `alone` when node 2 is too.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -261,10 +261,21 @@ async function troubled(page) {
   await shows(page, /broker 3Fenced.*the controller/, "tr");
 }
 
+// The metadata still has broker 2 as serving, and no controller is left to say otherwise.
+async function alone(page) {
+  await page.goto("/");
+  await shows(page, "has no active controller");
+  await shows(page, /^Broker 2does not answer/, "tr");
+  await shows(page, "1 of 3");
+  await judge(page);
+  await page.goto("/topics");
+  await shows(page, "has no active controller");
+}
+
 async function main() {
   const browser = await launch();
   try {
-    await { healthy, troubled }[process.argv[2]](await open(browser, CONSOLE), browser);
+    await { healthy, troubled, alone }[process.argv[2]](await open(browser, CONSOLE), browser);
   } finally {
     await browser.close();
   }
