@@ -15,6 +15,7 @@ use klamm_server::{Audit, DynamicConfigs, HttpListener, Monitoring};
 use tower_service::Service;
 
 use crate::cluster::{ChangeLog, Cluster, Surveys};
+use crate::failure::Failure;
 use crate::guard::{self, Peer};
 use crate::pages::{
     changes, configs, group, groups, login, message, messages, offsets, overview, produce, topic, topic_forms, topics,
@@ -69,6 +70,12 @@ impl Console {
                 }
             });
         }
+    }
+
+    /// Whether this broker has no active controller. Of controllers that hang, only a question that stays unanswered tells.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let asked = self.surveys.quorum.glance().filter(|asked| !asked.is_old());
+        !self.cluster.has_controller() || asked.is_some_and(|asked| asked.as_ref().is_err_and(Failure::is_passing))
     }
 }
 

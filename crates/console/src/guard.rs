@@ -59,7 +59,8 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
         }
     };
     // The login says nothing of the cluster.
-    let is_cut_off = (!has_login || visitor.0.is_some()) && !console.cluster.has_controller();
+    let is_inside = response.extensions().get::<Page>().is_some() && (!has_login || visitor.0.is_some());
+    let is_cut_off = is_inside && console.is_cut_off();
     finish(response, &visitor, is_cut_off)
 }
 

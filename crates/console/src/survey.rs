@@ -70,6 +70,16 @@ impl<T: Send + Sync + 'static> Survey<T> {
         if self.begin_if_due() {
             let _ = time::timeout(WAIT_MAX, done).await;
         }
+        self.last()
+    }
+
+    /// As [`Self::get`], without a wait.
+    pub(crate) fn glance(self: &Arc<Self>) -> Option<Found<T>> {
+        self.begin_if_due();
+        self.last()
+    }
+
+    fn last(&self) -> Option<Found<T>> {
         let state = self.state.lock();
         Some(Found {
             value: state.found.clone()?,

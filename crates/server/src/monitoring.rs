@@ -90,7 +90,8 @@ impl Readiness {
     /// Why the node is not ready. A broker without a quorum is: it goes on leading what it led.
     fn obstacle(&self) -> Option<&'static str> {
         let Some((lifecycle, _)) = &self.broker else {
-            let has_leader = self.quorum.status().leader.leader.is_some();
+            let status = self.quorum.status();
+            let has_leader = status.leader.leader.is_some() && !status.is_at_a_standstill();
             return (!has_leader).then_some("the controllers have no leader");
         };
         match lifecycle.status().state {

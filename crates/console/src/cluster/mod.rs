@@ -104,7 +104,9 @@ impl Cluster {
 
     /// Without an active controller the metadata stands still, and says nothing of now.
     pub(crate) fn has_controller(&self) -> bool {
-        self.quorum.status().leader.leader.is_some()
+        // A voter remembers its last leader while it asks for votes.
+        let status = self.quorum.status();
+        status.leader.leader.is_some() && !status.is_at_a_standstill()
     }
 
     /// Whether brokers may leave out of their answers what the console's principal is not to see.
