@@ -125,7 +125,7 @@ impl std::fmt::Display for FileName {
 }
 
 impl DirKind {
-    const fn suffix(self) -> &'static str {
+    pub const fn suffix(self) -> &'static str {
         match self {
             Self::Current => "",
             Self::Future => "-future",

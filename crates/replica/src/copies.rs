@@ -63,35 +63,13 @@ pub(crate) fn choose(copies: &[PartitionCopy], topic_id: Uuid, assigned: Option<
     chosen.map(|copy| copy.directory)
 }
 
-/// The copy that a move was reading, where the metadata names its destination already (KIP-858). The log there has had all
-/// records, up to the leader epoch `moved`; `latest` tells the newest one of the copy in a log directory.
-///
-/// None unless just one copy has come as far.
-pub(crate) fn source_of_move(
-    copies: &[PartitionCopy],
-    topic_id: Uuid,
-    moved: LeaderEpoch,
-    latest: impl Fn(Uuid) -> LeaderEpoch,
-) -> Option<Uuid> {
-    let written = copies
-        .iter()
-        .filter(|copy| copy.was_written && copy.topic_id.is_none_or(|id| id == topic_id));
-    let mut as_far = written.filter(|copy| latest(copy.directory) >= moved);
-    let first = as_far.next()?;
-    as_far.next().is_none().then_some(first.directory)
-}
-
 /// Whether a log was led on elsewhere since it was last in use, where `expected` is the partition's leader epoch now.
 ///
 /// Who leads writes down the epoch, also where no record comes. One more began when the broker stopped.
 pub(crate) fn is_behind(disk: &dyn Disk, path: &Path, expected: LeaderEpoch) -> bool {
-    latest_epoch(disk, path).0 + 1 < expected.0
-}
-
-/// The newest leader epoch that a log has written down.
-pub(crate) fn latest_epoch(disk: &dyn Disk, path: &Path) -> LeaderEpoch {
     let entries = EpochEntry::read_all(disk, path).unwrap_or_default();
-    entries.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch)
+    let latest = entries.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch);
+    latest.0 + 1 < expected.0
 }
 
 #[cfg(test)]
@@ -106,26 +84,6 @@ mod tests {
             directory: Uuid::from_u64_pair(9, directory),
             topic_id,
             was_written,
-        }
-    }
-
-    #[test]
-    fn the_source_of_a_move_is_the_only_copy_that_has_come_as_far() {
-        let copies = [
-            copy(1, Some(TOPIC), true),
-            copy(2, Some(TOPIC), true),
-            copy(3, Some(EARLIER), true),
-        ];
-        for (epochs, moved, expected) in [
-            ([4, -1, 9], 4, Some(0)),
-            ([2, 6, 9], 4, Some(1)),
-            ([4, 6, 9], 4, None),
-            ([2, 3, 9], 4, None),
-            ([4, -1, 9], -1, None),
-        ] {
-            let index = |id| copies.iter().position(|copy| copy.directory == id).unwrap();
-            let source = source_of_move(&copies, TOPIC, LeaderEpoch(moved), |id| LeaderEpoch(epochs[index(id)]));
-            assert_eq!(source.map(index), expected, "{epochs:?}, {moved}");
         }
     }
 

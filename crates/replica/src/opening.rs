@@ -101,7 +101,9 @@ impl<'a> Openings<'a> {
         let is_away = assigned.is_some_and(|id| !id.is_reserved() && self.manager.directory(id).is_none());
         let is_needed = is_away && counts_on(registration, self.manager.node_id);
         let expected_epoch = is_needed.then_some(registration.leader_epoch);
-        if found.len() < 2 && expected_epoch.is_none() {
+        let destination = assigned.and_then(|id| self.manager.directory(id));
+        let is_moving = destination.is_some_and(|directory| directory.has_future(&name));
+        if found.len() < 2 && expected_epoch.is_none() && !is_moving {
             found = Vec::new();
         }
         let settings = self.settings.entry(topic_id);
@@ -380,6 +382,11 @@ impl Opening {
         if self.found.is_empty() {
             return Ok(self);
         }
+        let destination = self.assigned.and_then(|id| manager.directory(id));
+        if let Some(directory) = destination.and_then(|to| manager.place_of_moving(&self.name, self.topic_id, to)) {
+            self.directory = directory;
+            return Ok(self);
+        }
         let disk = &*manager.io.disk;
         let path = |directory: &Arc<Directory>| directory.log_dir().partition_dir(&self.name);
         let read = |directory: &Arc<Directory>| PartitionCopy::read(disk, directory.id(), &path(directory));
@@ -392,9 +399,7 @@ impl Opening {
                 or the whole copy to begin anew, and start the node", path(old).display(), self.name, self.assigned.unwrap_or_default(), partition_metadata::FILE_NAME);
             return Err(self.ended(Err(NotOpened::Failed)));
         }
-        let chosen = copies.map(|copies| {
-            copies::choose(&copies, self.topic_id, self.assigned).or_else(|| self.find_source(manager, &copies))
-        });
+        let chosen = copies.map(|copies| copies::choose(&copies, self.topic_id, self.assigned));
         let directory = match chosen {
             Ok(chosen) => self.found.iter().find(|directory| Some(directory.id()) == chosen),
             Err(error) => {
@@ -414,18 +419,6 @@ impl Opening {
         };
         self.directory = directory;
         Ok(self)
-    }
-
-    /// The log directory that the replica was moving out of, if the metadata names the one that it was moving to.
-    fn find_source(&self, manager: &ReplicaManager, copies: &[PartitionCopy]) -> Option<Uuid> {
-        let disk = &*manager.io.disk;
-        let mut futures = manager.directory(self.assigned?)?.futures_of(&self.name).into_iter();
-        let future = futures.find(|path| partition_metadata::read(disk, path).is_ok_and(|id| id == self.topic_id))?;
-        let latest = |id| {
-            let path = manager.directory(id).map(|dir| dir.log_dir().partition_dir(&self.name));
-            path.map_or(LeaderEpoch::NONE, |path| copies::latest_epoch(disk, &path))
-        };
-        copies::source_of_move(copies, self.topic_id, copies::latest_epoch(disk, &future), latest)
     }
 
     /// Once the directory is settled, the others hold old copies. While it is away, they are not to be taken for a log that

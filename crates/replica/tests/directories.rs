@@ -2,15 +2,14 @@
 
 mod scene;
 
-use std::path::Path;
 use std::time::Duration;
 
-use klamm_io::sim::{self, Fault, FaultKind, SimDisk};
+use klamm_io::sim::{self, Fault, FaultKind};
 use klamm_io::{Disk, OpenMode, time};
 use klamm_log::{DirKind, DirName, OffsetCheckpoint};
 use klamm_replica::Isolation;
 use klamm_types::{BrokerEpoch, LeaderEpoch, Offset, PartitionId};
-use scene::{NODE, OTHER, Scene, assigned, change, directory, directory_id, id, removed, replicas, topic};
+use scene::{NODE, OTHER, Scene, assigned, change, copy, directory, directory_id, id, removed, replicas, topic};
 
 use Isolation::ReadUncommitted;
 
@@ -28,15 +27,6 @@ fn directories(scene: &Scene, number: usize) -> (usize, usize) {
 fn end(scene: &Scene, partition: i32) -> Option<i64> {
     let held = scene.manager.named("orders", PartitionId(partition))?;
     held.log_end_offset().map(|offset| offset.0)
-}
-
-fn copy(disk: &SimDisk, from: &Path, to: &Path) {
-    disk.create_dir_all(to).unwrap();
-    for entry in disk.list(from).unwrap() {
-        let bytes = disk.read(&from.join(&entry.name)).unwrap();
-        let file = disk.open(&to.join(&entry.name), OpenMode::Create).unwrap();
-        file.write_all_at(&bytes, 0).unwrap();
-    }
 }
 
 fn append(scene: &Scene, count: usize) {

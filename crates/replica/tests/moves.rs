@@ -297,6 +297,52 @@ fn a_copy_stands_in_for_a_replica_whose_directory_is_gone() {
     });
 }
 
+#[test]
+fn an_old_copy_is_not_taken_for_the_source_of_a_move() {
+    for (directories, end) in [(&[2, 1, 0][..], 55), (&[2, 1], 50)] {
+        sim::run(1, |simulation| async move {
+            let mut scene = scene(&simulation).await;
+            append(&scene, 0..10);
+            scene::copy(
+                scene.disk(),
+                &directory(0).join("orders-0"),
+                &directory(2).join("orders-0"),
+            );
+            scene.kill().await;
+            append(&scene, 10..50);
+            start(&scene, 1).unwrap();
+            while scene.manager.new_partitions().await.misplaced.is_empty() {}
+            scene.replay(&[assigned(id(1), 0, 1)]);
+            // The copy does not get these before the kill.
+            append(&scene, 50..55);
+            scene.kill_with(directories).await;
+            arrival(&mut scene, 1).await;
+            assert_eq!(records_from(&scene, 0), numbers(0..end));
+            assert_eq!(kinds(&scene, 2), [DirKind::Current], "the old copy is left alone");
+        });
+    }
+}
+
+#[test]
+fn a_copy_that_kafka_has_begun_is_gone_on_with_under_a_name_that_tells_its_source() {
+    sim::run(1, |simulation| async move {
+        let mut scene = scene(&simulation).await;
+        append(&scene, 0..10);
+        let (source, foreign) = (
+            directory(0).join("orders-0"),
+            "orders-0.0f2b6d5e55a54c0f8a0c6b0f6f0b9a3e-future",
+        );
+        scene::copy(scene.disk(), &source, &directory(2).join("orders-0"));
+        append(&scene, 10..50);
+        scene::copy(scene.disk(), &source, &directory(1).join(foreign));
+        scene.kill().await;
+        assert_eq!(lag(&scene), 0);
+        scene.replay(&[assigned(id(1), 0, 1)]);
+        scene.kill_with(&[1, 2]).await;
+        assert_eq!(records_from(&scene, 0), numbers(0..50));
+    });
+}
+
 /// A start without the directory of a replica of 50 records, which another one has a copy of.
 async fn scene_with_unfinished_copy(simulation: &sim::Simulation) -> Scene {
     let mut scene = scene(simulation).await;

@@ -12,9 +12,10 @@
 
 mod copying;
 mod resuming;
+mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -25,6 +26,7 @@ use klamm_types::{PartitionId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
+use self::source::MoveSource;
 use crate::directory::Directory;
 use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
@@ -226,14 +228,20 @@ impl ReplicaManager {
 
     /// Has a new copy filled.
     fn begin_move(&self, replica: Arc<Partition>, directory: &Directory) -> Result<(), LogError> {
-        let id = marked_dir_name(replica.name(), DirKind::Future, self.io.random.uuid());
         let state = OpenState {
             topic_id: Some(replica.topic_id()),
             ..OpenState::default()
         };
-        let copy = self.open_copy(&replica, directory, &directory.log_dir().path().join(id), state)?;
+        let copy = self.open_copy(&replica, directory, &self.future_path(&replica, directory), state)?;
         self.moves.start(replica, copy);
         Ok(())
+    }
+
+    /// A new name in `directory` for a copy of the replica.
+    fn future_path(&self, replica: &Partition, directory: &Directory) -> PathBuf {
+        let source = MoveSource::of_directory(replica.directory_id());
+        let name = source.future_name(replica.name(), self.io.random.next_u64());
+        directory.log_dir().path().join(name)
     }
 
     /// The copies on their way to other log directories.

@@ -1,11 +1,12 @@
 //! Moves that a stop has interrupted: their copies are found at the next start.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use klamm_log::{DirKind, LogError, OpenState, marked_dir_name, partition_metadata};
 use klamm_types::{TopicPartition, Uuid};
 
+use super::source::MoveSource;
 use crate::directory::Directory;
 use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
@@ -44,6 +45,7 @@ impl ReplicaManager {
         if is_needless {
             return self.drop_future(directory, name, path);
         }
+        let path = &self.name_after_source(&replica, directory, path)?;
         let state = OpenState {
             // It may have been of no use to the last run, and not been recovered by it.
             is_clean: false,
@@ -70,6 +72,37 @@ impl ReplicaManager {
         self.moves.start(replica, copy);
         directory.forget_copy(name);
         Ok(())
+    }
+
+    /// The replica may lie elsewhere by now than when the copy was begun, or Apache Kafka has begun it.
+    fn name_after_source(&self, replica: &Partition, directory: &Directory, path: &Path) -> Result<PathBuf, LogError> {
+        if MoveSource::of_future(path) == Some(MoveSource::of_directory(replica.directory_id())) {
+            return Ok(path.to_owned());
+        }
+        let to = self.future_path(replica, directory);
+        self.rename(path, &to)?;
+        self.sync_renamed(directory);
+        Ok(to)
+    }
+
+    /// Where a replica lies whose move to `destination`, which the metadata names, was almost over: where it came from, or at
+    /// the destination if that log directory is gone. Nothing if there is no such move, or it does not tell.
+    pub(crate) fn place_of_moving(
+        &self,
+        name: &TopicPartition,
+        topic_id: Uuid,
+        destination: &Arc<Directory>,
+    ) -> Option<Arc<Directory>> {
+        if destination.has(name) || !destination.is_online() {
+            return None;
+        }
+        let is_ours = |path: &PathBuf| partition_metadata::read(&*self.io.disk, path).is_ok_and(|id| id == topic_id);
+        let source = MoveSource::of_future(&destination.futures_of(name).into_iter().find(is_ours)?)?;
+        let mut online = self.directories().iter().filter(|directory| directory.is_online());
+        match online.find(|directory| MoveSource::of_directory(directory.id()) == source) {
+            Some(source) => source.has(name).then(|| source.clone()),
+            None => Some(destination.clone()),
+        }
     }
 
     /// Begins the move again, without what was copied.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{SimDisk, SimHost, Simulation};
-use klamm_io::{Io, time};
+use klamm_io::{Disk, Io, OpenMode, time};
 use klamm_log::{AppendOrigin, LogDir};
 use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
@@ -273,6 +273,16 @@ pub(crate) fn first_image() -> MetadataImage {
 
 pub(crate) fn directory(number: usize) -> PathBuf {
     Path::new("/logs").join(number.to_string())
+}
+
+/// The files of one directory into another.
+pub(crate) fn copy(disk: &SimDisk, from: &Path, to: &Path) {
+    disk.create_dir_all(to).unwrap();
+    for entry in disk.list(from).unwrap() {
+        let bytes = disk.read(&from.join(&entry.name)).unwrap();
+        let file = disk.open(&to.join(&entry.name), OpenMode::Create).unwrap();
+        file.write_all_at(&bytes, 0).unwrap();
+    }
 }
 
 pub(crate) fn directory_id(number: usize) -> Uuid {
