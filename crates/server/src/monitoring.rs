@@ -90,9 +90,7 @@ impl Readiness {
     /// Why the node is not ready. A broker without a quorum is: it goes on leading what it led.
     fn obstacle(&self) -> Option<&'static str> {
         let Some((lifecycle, _)) = &self.broker else {
-            let status = self.quorum.status();
-            let has_leader = status.leader.leader.is_some() && !status.is_at_a_standstill();
-            return (!has_leader).then_some("the controllers have no leader");
+            return (!self.quorum.status().has_controller()).then_some("the controllers have no leader");
         };
         match lifecycle.status().state {
             BrokerState::NotRunning | BrokerState::Starting | BrokerState::Recovery => Some(STARTING),

@@ -104,9 +104,7 @@ impl Cluster {
 
     /// Without an active controller the metadata stands still, and says nothing of now.
     pub(crate) fn has_controller(&self) -> bool {
-        // A voter remembers its last leader while it asks for votes.
-        let status = self.quorum.status();
-        status.leader.leader.is_some() && !status.is_at_a_standstill()
+        self.quorum.status().has_controller()
     }
 
     /// Whether brokers may leave out of their answers what the console's principal is not to see.

@@ -161,6 +161,7 @@ pub(crate) fn led_by_controller() -> QuorumStatus {
         },
         leader_endpoints: vec![endpoint].into(),
         is_leader: false,
+        is_led: true,
         high_watermark: None,
         end: OffsetAndEpoch::default(),
         kraft_version: KRaftVersion::V0,

@@ -106,6 +106,8 @@ pub struct QuorumStatus {
     /// Where the leader listens; empty while there is none.
     pub leader_endpoints: Arc<Vec<Endpoint>>,
     pub is_leader: bool,
+    /// This node leads, or has lately heard from the one that does.
+    pub(crate) is_led: bool,
     /// Everything below is committed; unknown until a leader's epoch has a committed record.
     pub high_watermark: Option<Offset>,
     /// End of what is written or promised.
@@ -142,6 +144,11 @@ impl QuorumStatus {
         }
         let ids: Vec<String> = self.voters.iter().map(|voter| voter.key.id.to_string()).collect();
         Some(format!("the controllers {} have elected no leader yet", ids.join(", ")))
+    }
+
+    /// Whether there is an active controller, as far as this node can tell. Without one the metadata says nothing of now.
+    pub fn has_controller(&self) -> bool {
+        self.is_led && !self.is_at_a_standstill()
     }
 
     /// Whether the metadata cannot change: so many voters refuse connections that the others cannot elect a leader, or the

@@ -75,7 +75,7 @@ impl Quorum {
         let (controller_messages_in, controller_messages) = mpsc::channel(CONTROLLER_MESSAGES_MAX);
         io.metrics.queue("quorum-controller", &controller_messages_in);
         let has_controller = Arc::new(AtomicBool::new(false));
-        let (status, status_out) = watch::channel(status_of(&raft, None, None));
+        let (status, status_out) = watch::channel(status_of(&raft, now_ms(io), None, None));
         let log = Arc::new(Mutex::new(log));
         let handle = QuorumHandle {
             commands: commands_in,
@@ -380,7 +380,12 @@ impl Quorum {
 
     pub(super) fn publish(&mut self) {
         self.forget_unreachable_of_former_epochs();
-        let mut status = status_of(&self.raft, self.held_back.hold(), Some(&self.status.borrow()));
+        let mut status = status_of(
+            &self.raft,
+            now_ms(&self.io),
+            self.held_back.hold(),
+            Some(&self.status.borrow()),
+        );
         status.unreachable = self.unreachable.1.clone();
         if status.leader.leader.is_some() {
             self.obstacle = None;
@@ -432,7 +437,7 @@ fn open(io: &Io, config: &QuorumConfig) -> Result<(MetadataLog, QuorumStateStore
 }
 
 /// What has not changed since `former` is shared with it.
-fn status_of(raft: &Raft, hold: Option<u64>, former: Option<&QuorumStatus>) -> QuorumStatus {
+fn status_of(raft: &Raft, now_ms: u64, hold: Option<u64>, former: Option<&QuorumStatus>) -> QuorumStatus {
     let voters = former.filter(|former| *former.voters == *raft.voters());
     let endpoints = former.filter(|former| *former.leader_endpoints == raft.leader_endpoints());
     QuorumStatus {
@@ -442,6 +447,7 @@ fn status_of(raft: &Raft, hold: Option<u64>, former: Option<&QuorumStatus>) -> Q
             |former| former.leader_endpoints.clone(),
         ),
         is_leader: raft.is_leader(),
+        is_led: raft.is_led(now_ms),
         high_watermark: raft.high_watermark(),
         end: raft.end(),
         kraft_version: raft.kraft_version(),

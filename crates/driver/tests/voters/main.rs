@@ -221,3 +221,28 @@ fn voters_that_are_back_are_missed_no_longer() {
         assert!(status.is_leader && !status.is_at_a_standstill(), "{status:?}");
     });
 }
+
+#[test]
+fn voters_that_hear_of_nobody_have_no_controller() {
+    sim::run(1, |simulation| async move {
+        let mut cluster = Cluster::start(1, simulation).await;
+        cluster.go_on().await;
+        let ips: Vec<_> = cluster.hosts.iter().map(|host| host.ip).collect();
+        cluster.simulation.net.partition(&ips[..1], &ips[1..]);
+        cluster.simulation.net.partition(&ips[1..2], &ips[2..]);
+        let check = async |expected| {
+            time::sleep(Duration::from_secs(15)).await;
+            // Over several rounds of asking for votes.
+            for _ in 0..100 {
+                time::sleep(Duration::from_millis(100)).await;
+                for node in &cluster.nodes {
+                    let status = node.quorum.status();
+                    assert_eq!(status.has_controller(), expected, "{status:?}");
+                }
+            }
+        };
+        check(false).await;
+        cluster.simulation.net.heal();
+        check(true).await;
+    });
+}

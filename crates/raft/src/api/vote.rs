@@ -56,7 +56,7 @@ impl Raft {
             // As long as this node hears from the leader, no other is needed. An observer may be a voter to those who know the
             // newest voters.
             Role::Follower(follower) => {
-                let hears_from_leader = follower.has_fetched && now < follower.fetch_deadline;
+                let hears_from_leader = follower.hears_from_leader(now);
                 request.is_pre_vote && is_up_to_date && !hears_from_leader
             }
             Role::Candidate(_) | Role::Resigned(_) => request.is_pre_vote && is_up_to_date,

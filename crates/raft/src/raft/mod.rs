@@ -185,6 +185,15 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
+    /// Whether this node leads, or its leader has answered within the fetch timeout. A voter that hears of nobody remembers its
+    /// last leader, and follows it again after each pre-vote that it loses.
+    pub fn is_led(&self, now: u64) -> bool {
+        match &self.role {
+            Role::Follower(follower) => follower.hears_from_leader(now),
+            _ => self.is_leader(),
+        }
+    }
+
     pub fn role(&self) -> RoleName {
         match &self.role {
             Role::Unattached(_) => RoleName::Unattached,

@@ -26,6 +26,12 @@ pub(crate) struct Follower {
     pub(crate) fetching_snapshot: Option<FetchingSnapshot>,
 }
 
+impl Follower {
+    pub(crate) fn hears_from_leader(&self, now: u64) -> bool {
+        self.has_fetched && now < self.fetch_deadline
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FetchingSnapshot {
     pub(crate) id: OffsetAndEpoch,
