@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use klamm_client::{
     AllUnread, AskBrokers, ClientError, Connection, ConnectionConfig, GroupPosition, ReadPosition, find_unread,
 };
-use klamm_io::{Io, Seldom, time};
+use klamm_io::{Io, Monotonic, Seldom, time};
 use klamm_protocol::Request;
 use klamm_types::{NodeId, TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ struct Shared {
     /// At most one for each lane to a broker.
     channels: Mutex<BTreeMap<(NodeId, u8), Arc<Channel>>>,
     distrust: Seldom,
+    /// When leaders last let a question for what is unread run out of time.
+    silent: Mutex<BTreeMap<i32, Monotonic>>,
 }
 
 /// Held while a connection is opened, so that one is enough for all who want it.
@@ -45,6 +47,7 @@ impl BrokerChannels {
             connection,
             channels: Mutex::default(),
             distrust: Seldom::new(),
+            silent: Mutex::default(),
         }))
     }
 
@@ -70,16 +73,20 @@ impl BrokerChannels {
     }
 
     /// What lies before groups that have read so far. Partitions whose leader does not tell in time are left out, and keep
-    /// no other waiting.
+    /// no other waiting. That leader is not asked again at once: who asks in parts would wait for it in each.
     pub async fn unread(&self, read: &[GroupPosition]) -> AllUnread {
         let offsets = read.iter().map(|read| (&read.partition, read.offset));
         let place = |partition: &TopicPartition| self.leader_of(partition).map(|(leader, id)| (leader.0, id));
         let of_leader = |(leader, positions)| async move {
             let found = time::timeout(UNREAD_TIME_MAX, find_unread(self, leader, &positions)).await;
+            if found.is_err() {
+                self.0.silent.lock().insert(leader, self.0.io.clock.monotonic());
+            }
             // Its partitions will have another leader soon.
             found.ok().and_then(Result::ok).unwrap_or_default()
         };
-        let leaders = ReadPosition::by_leader(offsets, place);
+        let mut leaders = ReadPosition::by_leader(offsets, place);
+        leaders.retain(|leader, _| !self.0.is_silent(*leader));
         join_all(leaders.into_iter().map(of_leader))
             .await
             .into_iter()
@@ -101,6 +108,12 @@ impl AskBrokers for BrokerChannels {
 }
 
 impl Shared {
+    fn is_silent(&self, leader: i32) -> bool {
+        let (mut silent, now) = (self.silent.lock(), self.io.clock.monotonic());
+        silent.retain(|_, since| now.since(*since) < UNREAD_TIME_MAX);
+        silent.contains_key(&leader)
+    }
+
     async fn connection(&self, to: NodeId, lane: u8) -> Result<Connection, ClientError> {
         let address = self.address(to).ok_or(ClientError::UnknownNode(to.0))?;
         let channel = self.channels.lock().entry((to, lane)).or_default().clone();
