@@ -4,6 +4,7 @@
 //! know, one write after the other, and takes records back whose time is up. That task begins by asking the coordinator how far
 //! the group is, and when it ends the partition is forgotten here.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -126,6 +127,14 @@ impl Open {
 
     fn can_acquire(&self) -> bool {
         !self.is_in_doubt && self.partition.can_acquire()
+    }
+
+    /// Takes records back whose time is up; gives when to do so again.
+    fn expire(&mut self, clock: &dyn Clock) -> Option<Duration> {
+        let released = self.partition.expire(elapsed(clock));
+        self.lock_timeouts += u64::try_from(released).unwrap_or(0);
+        self.alarm = self.partition.next_deadline();
+        self.alarm
     }
 }
 
@@ -399,7 +408,7 @@ impl LedPartition {
                 return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
             }
             epoch = now_at;
-            if writing.is_none() && !self.is_current(persister).await {
+            if writing.is_none() && !self.is_current(clock, persister).await {
                 return Ok(());
             }
             shared.follow_configuration();
@@ -426,12 +435,6 @@ impl LedPartition {
                     None => std::future::pending().await,
                 }
             };
-            let alarm = async {
-                match deadline {
-                    Some(deadline) => time::sleep_until(clock, at(deadline)).await,
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 biased;
                 answer = written => {
@@ -440,19 +443,24 @@ impl LedPartition {
                 }
                 () = self.work.notified() => {}
                 () = wake.woken() => {}
-                () = alarm => {}
+                () = alarm(clock, deadline) => {}
             }
         }
     }
 
     /// Whether the coordinator still has the state that was loaded, if that is in doubt. A write would not show it: the epochs of a
     /// group that is made anew begin anew. Its start is unknown then, which that of a partition that was loaded never is.
-    async fn is_current(&self, persister: &SharePersister) -> bool {
+    async fn is_current(&self, clock: &dyn Clock, persister: &SharePersister) -> bool {
         let state_epoch = match &*self.stage.lock() {
             Stage::Open(open) if open.is_in_doubt => open.partition.state_epoch(),
             _ => return true,
         };
-        let is_current = match persister.ask(ShareCall::Summarize(self.key.clone())).await {
+        let answer = tokio::select! {
+            biased;
+            answer = persister.ask(ShareCall::Summarize(self.key.clone())) => answer,
+            never = self.expire_in_time(clock) => match never {},
+        };
+        let is_current = match answer {
             Ok(ShareResponse::State(state)) => {
                 state.is_some_and(|state| state.state_epoch == state_epoch && state.start != Offset::UNKNOWN)
             }
@@ -465,6 +473,17 @@ impl LedPartition {
         is_current
     }
 
+    /// Locks end also while the coordinator takes long to answer. What comes of that is written afterwards.
+    async fn expire_in_time(&self, clock: &dyn Clock) -> Infallible {
+        loop {
+            let deadline = match &mut *self.stage.lock() {
+                Stage::Open(open) => open.expire(clock),
+                Stage::Loading | Stage::Closed(_) => None,
+            };
+            alarm(clock, deadline).await;
+        }
+    }
+
     /// Does what is due. Nothing if all is done and no member is left.
     fn turn(&self, clock: &dyn Clock, is_writing: bool) -> Option<Turn> {
         if let Some(start) = self.log.log_start_offset() {
@@ -474,18 +493,16 @@ impl LedPartition {
         let Stage::Open(open) = &mut *stage else {
             return None;
         };
-        let released = open.partition.expire(elapsed(clock));
-        open.lock_timeouts += u64::try_from(released).unwrap_or(0);
+        let deadline = open.expire(clock);
         let write = open.partition.take_write();
         if self.is_closing() && write.is_none() && !is_writing && !open.partition.is_archiving() {
             // Under the same lock, or a member could resume it meanwhile and be given records that nothing keeps.
             *stage = Stage::Closed(None);
             return None;
         }
-        open.alarm = open.partition.next_deadline();
         let turn = Turn {
             write,
-            deadline: open.alarm,
+            deadline,
             dead: open.partition.take_dead_letters(),
         };
         drop(stage);
@@ -544,6 +561,10 @@ fn elapsed(clock: &dyn Clock) -> Duration {
     clock.monotonic().since(Monotonic::default())
 }
 
-fn at(elapsed: Duration) -> Monotonic {
-    Monotonic::default().plus(elapsed)
+/// Waits until that clock shows `deadline`; for ever without one.
+async fn alarm(clock: &dyn Clock, deadline: Option<Duration>) {
+    match deadline {
+        Some(deadline) => time::sleep_until(clock, Monotonic::default().plus(deadline)).await,
+        None => std::future::pending().await,
+    }
 }
