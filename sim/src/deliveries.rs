@@ -21,8 +21,8 @@ struct State {
     /// Partitions and offsets that were acknowledged to their producer.
     written: BTreeSet<(i32, i64)>,
     records: BTreeMap<Place, Record>,
-    /// Requests without an answer, each of which may have been given any record of the partition.
-    unanswered: BTreeMap<(String, i32), usize>,
+    /// When requests ended without an answer, each of which may have been given any record of the partition.
+    unanswered: BTreeMap<(String, i32), Vec<Tick>>,
     /// From where on a group reads a partition, and when that was told.
     starts: BTreeMap<(String, i32), (i64, Tick)>,
     closes: bool,
@@ -131,6 +131,7 @@ impl Deliveries {
     /// What `member` said of a record that it had been given was taken; what is wrong with that.
     pub fn taken(&self, place: &Place, member: &str, said: Said, span: Span, limit: i16) -> Option<String> {
         let mut state = self.0.lock();
+        let may_be_given_up = state.may_have_reached(place, limit);
         let record = state.records.entry(place.clone()).or_default();
         let own = record.deliveries.iter().rposition(|one| one.member == member)?;
         let held_since = record.deliveries[own].span.returned;
@@ -138,13 +139,12 @@ impl Deliveries {
         // What is said of a record that is done and behind the group is taken, and means nothing. A leader has one behind it as
         // soon as its last delivery has taken too long, but its successor may not have heard of that.
         let is_done_by_others = record.last_words.iter().any(|one| one != member);
-        let is_last_delivery = record.deliveries.iter().any(|one| one.count >= limit);
         let other = record.deliveries.iter().find(is_between).cloned();
-        let other = other.filter(|_| !is_done_by_others && !is_last_delivery);
+        let other = other.filter(|_| !is_done_by_others && !may_be_given_up);
         record.is_done |= said.is_last_word();
-        if said.is_last_word() && !is_last_delivery {
+        if said.is_last_word() && !may_be_given_up {
             record.done_at.get_or_insert(span.returned);
-        } else if said == Said::Release && !is_last_delivery {
+        } else if said == Said::Release && !may_be_given_up {
             record.deliveries[own].released_at = Some(span.returned);
         }
         let other = other?;
@@ -177,10 +177,14 @@ impl Deliveries {
     }
 
     /// An answer with records of these partitions was lost.
-    pub fn unanswered(&self, group: &str, partitions: impl IntoIterator<Item = i32>) {
+    pub fn unanswered(&self, group: &str, partitions: impl IntoIterator<Item = i32>, at: Tick) {
         let mut state = self.0.lock();
         for partition in partitions {
-            *state.unanswered.entry((group.to_owned(), partition)).or_default() += 1;
+            state
+                .unanswered
+                .entry((group.to_owned(), partition))
+                .or_default()
+                .push(at);
         }
     }
 
@@ -263,8 +267,21 @@ impl State {
     fn most_deliveries(&self, place: &Place) -> usize {
         let record = self.records.get(place);
         let count = record.and_then(|record| record.deliveries.iter().map(|one| one.count).max());
-        let unanswered = self.unanswered.get(&(place.0.clone(), place.1)).copied();
-        count.unwrap_or(0) as usize + unanswered.unwrap_or(0)
+        count.unwrap_or(0) as usize + self.unanswered_since(place, 0)
+    }
+
+    /// Whether the last delivery may have been made: it was seen, or enough answers were lost after the latest that was.
+    fn may_have_reached(&self, place: &Place, limit: i16) -> bool {
+        let seen = self.records.get(place).map_or(&[][..], |record| &record.deliveries);
+        let unseen = seen
+            .last()
+            .map_or(0, |last| self.unanswered_since(place, last.span.called));
+        seen.iter().any(|one| one.count as usize + unseen >= limit as usize)
+    }
+
+    fn unanswered_since(&self, place: &Place, since: Tick) -> usize {
+        let ends = self.unanswered.get(&(place.0.clone(), place.1)).into_iter().flatten();
+        ends.filter(|end| **end >= since).count()
     }
 }
 
@@ -300,11 +317,21 @@ mod tests {
         // The count of a delivery that a leader took with it is given again.
         assert!(given(&deliveries, "b", 20, 2) && given(&deliveries, "a", 30, 2));
         assert_eq!(deliveries.lost("g", 3), [(0, 7)]);
-        deliveries.unanswered("g", [0]);
+        deliveries.unanswered("g", [0], 35);
         assert_eq!(deliveries.lost("g", 3), []);
         assert!(given(&deliveries, "a", 40, 3) && said(&deliveries, "a", Said::Accept, 42));
         // This one was on its way before.
         assert!(given(&deliveries, "b", 41, 3));
+    }
+
+    #[test]
+    fn a_record_may_be_given_up_after_a_delivery_that_nobody_saw() {
+        for (lost_at, is_excused) in [(15, false), (25, true)] {
+            let deliveries = Deliveries::default();
+            assert!(given(&deliveries, "a", 10, 1) && given(&deliveries, "b", 20, 2));
+            deliveries.unanswered("g", [0], lost_at);
+            assert_eq!(said(&deliveries, "a", Said::Release, 30), is_excused);
+        }
     }
 
     #[test]

@@ -299,7 +299,7 @@ impl ShareConsumer {
         let Ok(answer) = answer else {
             self.world
                 .deliveries
-                .unanswered(&self.group, partitions.union(&known).copied());
+                .unanswered(&self.group, partitions.union(&known).copied(), span.returned);
             return self.lose(node, &words);
         };
         if answer.error_code != 0 {
@@ -476,7 +476,10 @@ impl ShareConsumer {
             if !data.acquired_records.is_empty() {
                 self.doubt();
             }
-            return self.world.deliveries.unanswered(&self.group, [partition]);
+            return self
+                .world
+                .deliveries
+                .unanswered(&self.group, [partition], span.returned);
         }
         let leads_since = |then| self.world.history.leads_since(key, node, then);
         for acquired in &data.acquired_records {
