@@ -14,12 +14,17 @@ use crate::shared_server::SharedServer;
 use crate::start_error::StartError;
 
 pub(crate) struct HttpServer {
-    /// Of the metrics, and of the console; either may have none.
-    threads: [Option<Arc<NetworkThreads>>; 2],
     monitoring: Monitoring,
+    /// Ends when it is dropped.
+    _metrics_thread: Option<Arc<NetworkThreads>>,
+    console: Option<ConsoleServer>,
+}
+
+struct ConsoleServer {
+    thread: Arc<NetworkThreads>,
+    urls: Vec<String>,
     /// Until the console is opened.
-    console: Option<(Vec<HttpListener>, Arc<ChangeLog>)>,
-    console_urls: Vec<String>,
+    waiting: Option<(Vec<HttpListener>, Arc<ChangeLog>)>,
 }
 
 impl HttpServer {
@@ -33,37 +38,10 @@ impl HttpServer {
         if !config.serves_metrics() {
             return Ok(None);
         }
-        let thread = |name, is_needed: bool| {
-            let started = is_needed.then(|| io.network_threads(name, 1, io.tasks.child(name)));
-            started.transpose().map(|thread| thread.map(Arc::new))
-        };
-        let threads = [
-            thread("klamm-metrics", !config.metrics_listeners().is_empty())?,
-            thread("klamm-console", !config.console_listeners().is_empty())?,
-        ];
         let monitoring = Monitoring::new(io);
-        let bind = |key, address, tls| async move {
-            let bound = HttpListener::bind(io, address, tls).await;
-            bound.map_err(|error| StartError::BindHttp { key, error })
-        };
-        for (address, thread) in config.metrics_listeners().iter().zip(threads[0].iter().cycle()) {
-            let monitoring = monitoring.clone();
-            bind(keys::KLAMM_METRICS_LISTENERS.name(), address, None)
-                .await?
-                .open(thread.clone(), move |request, _| {
-                    let monitoring = monitoring.clone();
-                    async move { monitoring.answer(request.method(), request.uri().path()).await }
-                });
-        }
-        let mut listeners = Vec::new();
-        for listener in config.console_listeners() {
-            let tls = tls.listener(CONSOLE_LISTENER).filter(|_| listener.has_tls);
-            listeners.push(bind(keys::KLAMM_CONSOLE_LISTENERS.name(), &listener.address, tls.cloned()).await?);
-        }
         Ok(Some(Self {
-            console_urls: listeners.iter().map(HttpListener::url).collect(),
-            console: (!listeners.is_empty()).then(|| (listeners, ChangeLog::start(io, publisher.subscribe()))),
-            threads,
+            _metrics_thread: serve_metrics(io, config, &monitoring).await?,
+            console: ConsoleServer::bind(io, config, tls, publisher).await?,
             monitoring,
         }))
     }
@@ -76,7 +54,10 @@ impl HttpServer {
             quorum: shared.quorum.clone(),
             broker: broker.map(|lifecycle| (lifecycle, shared.group_lags())),
         });
-        let (Some((listeners, changes)), Some(thread)) = (self.console.take(), &self.threads[1]) else {
+        let Some(ConsoleServer { thread, waiting, .. }) = &mut self.console else {
+            return;
+        };
+        let Some((listeners, changes)) = waiting.take() else {
             return;
         };
         let parts = ConsoleParts {
@@ -94,6 +75,56 @@ impl HttpServer {
     }
 
     pub(crate) fn console_urls(&self) -> &[String] {
-        &self.console_urls
+        self.console.as_ref().map_or(&[], |console| &console.urls)
     }
+}
+
+impl ConsoleServer {
+    async fn bind(
+        io: &Io,
+        config: &NodeConfig,
+        tls: &NodeTls,
+        publisher: &mut MetadataPublisher,
+    ) -> Result<Option<Self>, StartError> {
+        if config.console_listeners().is_empty() {
+            return Ok(None);
+        }
+        let (key, mut listeners) = (keys::KLAMM_CONSOLE_LISTENERS.name(), Vec::new());
+        for listener in config.console_listeners() {
+            let tls = tls.listener(CONSOLE_LISTENER).filter(|_| listener.has_tls);
+            let bound = HttpListener::bind(io, &listener.address, tls.cloned()).await;
+            listeners.push(bound.map_err(|error| StartError::BindHttp { key, error })?);
+        }
+        Ok(Some(Self {
+            thread: start_thread(io, "klamm-console")?,
+            urls: listeners.iter().map(HttpListener::url).collect(),
+            waiting: Some((listeners, ChangeLog::start(io, publisher.subscribe()))),
+        }))
+    }
+}
+
+/// Gives the thread that answers, if there are addresses.
+async fn serve_metrics(
+    io: &Io,
+    config: &NodeConfig,
+    monitoring: &Monitoring,
+) -> Result<Option<Arc<NetworkThreads>>, StartError> {
+    if config.metrics_listeners().is_empty() {
+        return Ok(None);
+    }
+    let (key, thread) = (keys::KLAMM_METRICS_LISTENERS.name(), start_thread(io, "klamm-metrics")?);
+    for address in config.metrics_listeners() {
+        let bound = HttpListener::bind(io, address, None).await;
+        let listener = bound.map_err(|error| StartError::BindHttp { key, error })?;
+        let monitoring = monitoring.clone();
+        listener.open(thread.clone(), move |request, _| {
+            let monitoring = monitoring.clone();
+            async move { monitoring.answer(request.method(), request.uri().path()).await }
+        });
+    }
+    Ok(Some(thread))
+}
+
+fn start_thread(io: &Io, name: &'static str) -> Result<Arc<NetworkThreads>, StartError> {
+    Ok(Arc::new(io.network_threads(name, 1, io.tasks.child(name))?))
 }
