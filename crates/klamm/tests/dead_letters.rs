@@ -3,6 +3,7 @@
 mod process;
 
 use std::io::Write;
+use std::path::Path;
 use std::process::Stdio;
 
 use process::{Node, free_ports, klamm};
@@ -66,6 +67,22 @@ impl Cluster {
         let args = format!("--topic {topic} --from-beginning --max-messages {count} {properties}");
         self.run("console-consumer", &args)
     }
+}
+
+/// A node with the topic `orders`, and a queue for what the group gives up.
+fn start_with_queue(dir: &Path) -> (Node, Cluster) {
+    let port = free_ports();
+    let node = Node::dev(&dir.join("data"), port);
+    let cluster = Cluster {
+        server: format!("127.0.0.1:{port}"),
+    };
+    cluster.run("topics", "--create --partitions 1 --topic orders");
+    cluster.run(
+        "topics",
+        "--create --partitions 1 --topic dlq.g --config errors.deadletterqueue.group.enable=true",
+    );
+    cluster.configure_group("share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.g");
+    (node, cluster)
 }
 
 #[test]
@@ -140,17 +157,7 @@ payments        0          0             1          Offset rejected by client.
 #[test]
 fn a_record_that_is_gone_is_replayed_from_its_copy() {
     let dir = tempfile::tempdir().unwrap();
-    let port = free_ports();
-    let node = Node::dev(&dir.path().join("data"), port);
-    let cluster = Cluster {
-        server: format!("127.0.0.1:{port}"),
-    };
-    cluster.run("topics", "--create --partitions 1 --topic orders");
-    cluster.run(
-        "topics",
-        "--create --partitions 1 --topic dlq.g --config errors.deadletterqueue.group.enable=true",
-    );
-    cluster.configure_group("share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.g");
+    let (node, cluster) = start_with_queue(dir.path());
     cluster.produce("orders", "h:1\tk1\tfirst\n");
     cluster.reject("orders", 1, 1);
     cluster.configure_group("errors.deadletterqueue.copy.record.enable=true");
@@ -179,17 +186,7 @@ fn a_record_that_is_gone_is_replayed_from_its_copy() {
 #[test]
 fn a_copy_outlasts_its_topic() {
     let dir = tempfile::tempdir().unwrap();
-    let port = free_ports();
-    let node = Node::dev(&dir.path().join("data"), port);
-    let cluster = Cluster {
-        server: format!("127.0.0.1:{port}"),
-    };
-    cluster.run("topics", "--create --partitions 1 --topic orders");
-    cluster.run(
-        "topics",
-        "--create --partitions 1 --topic dlq.g --config errors.deadletterqueue.group.enable=true",
-    );
-    cluster.configure_group("share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.g");
+    let (node, cluster) = start_with_queue(dir.path());
     cluster.configure_group("errors.deadletterqueue.copy.record.enable=true");
     cluster.produce("orders", "h:1\tk1\told\n");
     cluster.reject("orders", 1, 1);
