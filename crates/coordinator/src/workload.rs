@@ -36,7 +36,8 @@ impl Workload<'_> {
                 self.may_assign_many(&request.group_id, is_change)
             }
             GroupCall::StreamsGroupHeartbeat(request) => {
-                self.may_assign_many(&request.group_id, request.member_epoch <= 0)
+                let may_be_warm = request.task_offsets.is_some() || request.task_end_offsets.is_some();
+                self.may_assign_many(&request.group_id, request.member_epoch <= 0 || may_be_warm)
             }
             GroupCall::SyncGroup(request) => request.assignments.len() >= MANY,
             GroupCall::LeaveGroup(request) => request.members.len() >= MANY,

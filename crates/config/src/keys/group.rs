@@ -51,7 +51,7 @@ keys! {
     STREAMS_INITIAL_REBALANCE_DELAY_MS: i32 = medium("streams.initial.rebalance.delay.ms", "3000").at_least(0);
     /// Standby copies of each stateful task.
     STREAMS_NUM_STANDBY_REPLICAS: i32 = medium("streams.num.standby.replicas", "0").at_least(0);
-    /// Has no effect: as in Apache Kafka 4.4, no warm-up tasks are assigned.
+    /// Copies that are filled at once before their tasks move. None unless this is set, here or for the broker.
     STREAMS_NUM_WARMUP_REPLICAS: i32 = medium("streams.num.warmup.replicas", "2").at_least(0).internal();
     /// Client tags that members are told to have. As in Apache Kafka 4.4, the sticky assignor places no task by them.
     STREAMS_RACK_AWARE_ASSIGNMENT_TAGS: Vec<String> = low("streams.rack.aware.assignment.tags", "");

@@ -98,7 +98,7 @@ keys! {
     GROUP_STREAMS_NUM_STANDBY_REPLICAS: i32 = medium("group.streams.num.standby.replicas", "0").at_least(0);
     /// Most standby copies that a streams group may be given.
     GROUP_STREAMS_MAX_STANDBY_REPLICAS: i32 = medium("group.streams.max.standby.replicas", "2").at_least(0);
-    /// Has no effect: as in Apache Kafka 4.4, no warm-up tasks are assigned.
+    /// Copies that a streams group fills at once before their tasks move. None unless this is set, here or for the group.
     GROUP_STREAMS_NUM_WARMUP_REPLICAS: i32 = medium("group.streams.num.warmup.replicas", "2").at_least(0).internal();
     /// Most warm-up copies that a streams group may be given.
     GROUP_STREAMS_MAX_WARMUP_REPLICAS: i32 = medium("group.streams.max.warmup.replicas", "20").at_least(0).internal();

@@ -3,7 +3,7 @@
 //! ```text
 //! > streams g m1 reads=foo>~r+~r*c      StreamsGroupHeartbeat that joins, with a topology; also p=process i= tags=a:1 at=host:80 v=
 //! > streams g m1 epoch=2 owned=0:0/1    one that stays, with its active tasks; standby=1:0 shutdown=1 offsets=1:0 ends=1:0
-//!                                       knows=endpoint epoch
+//!                                       knows=endpoint epoch; lag=5 puts the ends so far beyond the offsets
 //! ```
 //! A topology's subtopologies stand between `+`: what each reads, what it writes to after `>`, its changelogs after `*`. `~` marks
 //! repartition topics, `~r/3` one with three partitions; `&` at the end copartitions all that is read.
@@ -53,8 +53,10 @@ pub(crate) fn beat(group_id: String, member_id: String, words: &Words<'_>) -> St
             }
         }),
         client_tags: tags,
-        task_offsets: words.partitions("offsets").map(offsets),
-        task_end_offsets: words.partitions("ends").map(offsets),
+        task_offsets: words.partitions("offsets").map(|tasks| offsets(tasks, OFFSET)),
+        task_end_offsets: words
+            .partitions("ends")
+            .map(|tasks| offsets(tasks, OFFSET + i64::from(words.number("lag", 0)))),
         shutdown_application: words.text("shutdown").is_some(),
         group_id,
         member_id,
@@ -74,12 +76,14 @@ fn task_ids(words: &Words<'_>, key: &str) -> Vec<TaskIds> {
         .collect()
 }
 
-fn offsets(tasks: Vec<(String, Vec<i32>)>) -> Vec<TaskOffset> {
+const OFFSET: i64 = 100;
+
+pub(crate) fn offsets(tasks: Vec<(String, Vec<i32>)>, offset: i64) -> Vec<TaskOffset> {
     let offsets = tasks.into_iter().flat_map(|(subtopology_id, partitions)| {
         partitions.into_iter().map(move |partition| TaskOffset {
             subtopology_id: subtopology_id.clone(),
             partition,
-            offset: 100,
+            offset,
             ..Default::default()
         })
     });

@@ -19,3 +19,4 @@ mod tell;
 mod tell_shares;
 mod tell_streams;
 mod topologies;
+mod warmups;

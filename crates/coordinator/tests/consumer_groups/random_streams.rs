@@ -1,6 +1,6 @@
 //! A streams group at random: members of a few processes come, go, restart and fall silent, topics grow, appends fail and
 //! coordinators change. No task is active on two members, epochs only grow, and when all is quiet each task has one active member
-//! and its standbys.
+//! and its standbys, and the members have their shares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use klamm_protocol::messages::streams_group_heartbeat_response::TaskIds as Given
 use klamm_types::ErrorCode;
 use proptest::prelude::*;
 
-use crate::ask_streams::topology;
+use crate::ask_streams::{offsets, topology};
 use crate::script::Script;
 
 /// Two subtopologies, the second with state.
@@ -18,6 +18,8 @@ const TOPOLOGY: &str = "foo+bar*c";
 /// The tasks of both to begin with, and those with state.
 const TASKS: (usize, usize) = (3 + 4, 4);
 const PROCESSES: u8 = 3;
+/// Of each changelog.
+const END: i64 = 1_000_000;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -40,6 +42,9 @@ enum Step {
     Standbys {
         count: u8,
     },
+    Warmups {
+        count: u8,
+    },
 }
 
 #[derive(Clone, Debug, Default)]
@@ -49,6 +54,8 @@ struct Client {
     owned: Tasks,
     /// What it was last told to work on.
     given: Tasks,
+    /// Copies that it has had since its last heartbeat, and has filled meanwhile.
+    filled: BTreeSet<(String, i32)>,
 }
 
 /// By subtopology and partition.
@@ -56,6 +63,7 @@ struct Client {
 struct Tasks {
     active: BTreeSet<(String, i32)>,
     standby: BTreeSet<(String, i32)>,
+    warmup: BTreeSet<(String, i32)>,
 }
 
 struct World {
@@ -73,6 +81,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         2 => any::<u16>().prop_map(|ms| Step::Wait { ms }),
         1 => Just(Step::Restart),
         1 => (0u8..3).prop_map(|count| Step::Standbys { count }),
+        2 => (0u8..3).prop_map(|count| Step::Warmups { count }),
     ];
     proptest::collection::vec(step, 1..120)
 }
@@ -110,6 +119,10 @@ impl World {
                 self.script
                     .play(&format!("config g streams.num.standby.replicas={count}"));
             }
+            Step::Warmups { count } => drop(
+                self.script
+                    .play(&format!("config g streams.num.warmup.replicas={count}")),
+            ),
         }
     }
 
@@ -117,6 +130,12 @@ impl World {
     fn beat(&mut self, client: u8, keeps: bool) {
         let known = self.clients.entry(client).or_default();
         let is_joining = known.epoch == 0;
+        let copies = &known.owned.standby | &known.owned.warmup;
+        let filled = &std::mem::replace(&mut known.filled, copies.clone()) & &copies;
+        let at = |tasks: &BTreeSet<(String, i32)>, offset| {
+            let lists = tasks.iter().map(|(id, partition)| (id.clone(), vec![*partition]));
+            offsets(lists.collect(), offset)
+        };
         let request = StreamsGroupHeartbeatRequest {
             group_id: "g".to_owned(),
             member_id: format!("m{client}"),
@@ -126,7 +145,9 @@ impl World {
             process_id: Some(format!("p{}", client % PROCESSES)),
             active_tasks: Some(told(&known.owned.active)),
             standby_tasks: Some(told(&known.owned.standby)),
-            warmup_tasks: Some(Vec::new()),
+            warmup_tasks: Some(told(&known.owned.warmup)),
+            task_offsets: Some([at(&filled, END), at(&(&copies - &filled), 0)].concat()),
+            task_end_offsets: Some(at(&copies, END)),
             ..Default::default()
         };
         let call = GroupCall::StreamsGroupHeartbeat(request.into());
@@ -152,6 +173,7 @@ impl World {
             known.given = Tasks {
                 active: tasks(&active),
                 standby: tasks(&response.standby_tasks.unwrap_or_default()),
+                warmup: tasks(&response.warmup_tasks.unwrap_or_default()),
             };
         }
         if !keeps {
@@ -179,17 +201,22 @@ impl World {
                     assert_eq!(other, None, "{task:?} is active on {} too", member.member_id);
                 }
             }
-            for tasks in &member.assignment.standby_tasks {
+            for tasks in member
+                .assignment
+                .standby_tasks
+                .iter()
+                .chain(&member.assignment.warmup_tasks)
+            {
                 for partition in &tasks.partitions {
                     let copy = (tasks.subtopology_id.clone(), *partition, member.process_id.clone());
-                    assert!(copies.insert(copy.clone()), "two standbys {copy:?} share a directory");
+                    assert!(copies.insert(copy.clone()), "two copies {copy:?} share a directory");
                 }
             }
         }
     }
 
     fn settle(&mut self) {
-        for _ in 0..8 {
+        for _ in 0..40 {
             let clients: Vec<u8> = self.clients.keys().copied().collect();
             for client in clients {
                 self.beat(client, false);
@@ -205,6 +232,9 @@ impl World {
         let processes: BTreeSet<u8> = self.clients.keys().map(|client| client % PROCESSES).collect();
         let copies = usize::from(self.standbys).min(processes.len() - 1);
         assert_eq!((active, standby), (TASKS.0, TASKS.1 * copies), "{:?}", self.clients);
+        let share = TASKS.0.div_ceil(self.clients.len());
+        let is_done = |client: &Client| client.owned.warmup.is_empty() && client.owned.active.len() <= share;
+        assert!(self.clients.values().all(is_done), "{:?}", self.clients);
     }
 }
 

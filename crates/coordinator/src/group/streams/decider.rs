@@ -11,7 +11,7 @@ use super::member::{Member, MemberMetadata, MemberState};
 use super::records::Records;
 use super::settings::StreamsSettings;
 use super::state::{GroupMetadata, StreamsGroup};
-use super::tasks::TaskId;
+use super::tasks::TaskOffsets;
 use super::topics::ConfiguredTopology;
 use crate::GroupRecord;
 use crate::decision::DecisionContext;
@@ -40,13 +40,6 @@ pub(super) struct SoftGroup {
     pub(super) shutdown_requested_by: Option<Arc<str>>,
     /// Grows when other members must learn anew which partitions are queried where.
     pub(super) endpoint_epoch: i32,
-}
-
-/// How far a member says that its copies of tasks' state are, and how far they could be.
-#[derive(Clone, Debug, Default)]
-pub(super) struct TaskOffsets {
-    pub(super) current: BTreeMap<TaskId, i64>,
-    pub(super) end: BTreeMap<TaskId, i64>,
 }
 
 impl Decider<'_> {

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use super::StreamsGroups;
 use super::assignor::STICKY_ASSIGNOR;
-use super::decider::{SoftGroup, TaskOffsets};
+use super::decider::SoftGroup;
 use super::member::Member;
 use super::state::StreamsGroup;
-use super::tasks::{TaskId, Tasks, by_subtopology};
+use super::tasks::{TaskId, TaskOffsets, Tasks, by_subtopology};
 use crate::GroupResponse;
 use crate::group::Group;
 use crate::store::GroupStore;

@@ -107,6 +107,7 @@ impl Decider<'_> {
             check_tasks(request, &before, &readiness.configured)?;
         }
         self.note_task_offsets(request, &readiness.configured)?;
+        let has_changed = has_changed || self.has_warmed_up(&after);
         let group_epoch = self.update_group_epoch(&after, &readiness, has_changed);
         let target = self.target(group_epoch, &after, &readiness.configured, &mut statuses);
         let current = self.reconcile(&after, &target, owned.as_ref());
@@ -145,7 +146,7 @@ impl Decider<'_> {
             member_id: after.member_id.to_string(),
             member_epoch: after.current.epoch,
             task_offset_interval_ms: settings.task_offset_interval_ms,
-            acceptable_recovery_lag: settings.acceptable_recovery_lag,
+            acceptable_recovery_lag: settings.warmups.lag_max,
             ..Default::default()
         };
         let have_tasks_changed = before.current.assigned != after.current.assigned;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use klamm_config::keys;
-use klamm_metadata::MetadataImage;
+use klamm_metadata::{ConfigResource, MetadataImage, ResourceType};
 
+use super::assignor::WarmupLimits;
 use crate::GroupCoordinatorConfig;
 use crate::group::modern::group_config;
 
@@ -16,27 +17,38 @@ pub(super) struct StreamsSettings {
     /// Client tags that every member should have.
     pub(super) rack_aware_assignment_tags: Vec<String>,
     pub(super) task_offset_interval_ms: i32,
-    pub(super) acceptable_recovery_lag: i64,
+    pub(super) warmups: WarmupLimits,
 }
 
 impl StreamsSettings {
     pub(super) fn of(group_id: &str, config: &GroupCoordinatorConfig, image: &MetadataImage) -> Self {
-        let standby_replicas = |count: i32| usize::try_from(count).unwrap_or(0);
+        let replicas = |count: i32| usize::try_from(count).unwrap_or(0);
         let node = &config.node;
+        let warms_up = are_warmups_asked_for(group_id, config, image);
+        let warmups = |count, lag_max| WarmupLimits {
+            count_max: if warms_up { replicas(count) } else { 0 },
+            lag_max,
+        };
         match group_config(group_id, image, &config.node) {
             Some(group) => Self {
                 initial_rebalance_delay_ms: group.get(keys::group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
-                standby_replicas: standby_replicas(group.get(keys::group::STREAMS_NUM_STANDBY_REPLICAS)),
+                standby_replicas: replicas(group.get(keys::group::STREAMS_NUM_STANDBY_REPLICAS)),
                 rack_aware_assignment_tags: group.get(keys::group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
                 task_offset_interval_ms: group.get(keys::group::STREAMS_TASK_OFFSET_INTERVAL_MS),
-                acceptable_recovery_lag: group.get(keys::group::STREAMS_ACCEPTABLE_RECOVERY_LAG),
+                warmups: warmups(
+                    group.get(keys::group::STREAMS_NUM_WARMUP_REPLICAS),
+                    group.get(keys::group::STREAMS_ACCEPTABLE_RECOVERY_LAG),
+                ),
             },
             None => Self {
                 initial_rebalance_delay_ms: node.get(keys::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS),
-                standby_replicas: standby_replicas(node.get(keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS)),
+                standby_replicas: replicas(node.get(keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS)),
                 rack_aware_assignment_tags: node.get(keys::GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
                 task_offset_interval_ms: node.get(keys::GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS),
-                acceptable_recovery_lag: node.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG),
+                warmups: warmups(
+                    node.get(keys::GROUP_STREAMS_NUM_WARMUP_REPLICAS),
+                    node.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG),
+                ),
             },
         }
     }
@@ -48,6 +60,20 @@ impl StreamsSettings {
             let tags = self.rack_aware_assignment_tags.join(",");
             configs.insert("rack.aware.assignment.tags".to_owned(), tags);
         }
+        if self.warmups.count_max > 0 {
+            configs.insert("num.warmup.replicas".to_owned(), self.warmups.count_max.to_string());
+        }
         configs
     }
+}
+
+/// Kafka 4.4 has the number with a default, and assigns none. So there are some only where somebody has set it.
+fn are_warmups_asked_for(group_id: &str, config: &GroupCoordinatorConfig, image: &MetadataImage) -> bool {
+    let resource = ConfigResource::new(ResourceType::Group, group_id);
+    let of_broker = config
+        .node
+        .properties()
+        .get(keys::GROUP_STREAMS_NUM_WARMUP_REPLICAS.name());
+    let mut own = image.configs.of(&resource);
+    of_broker.is_some() || own.any(|(key, _)| key == keys::group::STREAMS_NUM_WARMUP_REPLICAS.name())
 }

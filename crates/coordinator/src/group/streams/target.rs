@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::assignor::{MemberSpec, SubtopologySpec, assign};
+use super::assignor::{MemberSpec, SubtopologySpec, assign, put_off_cold_moves};
 use super::decider::Decider;
 use super::event::StreamsEvent;
 use super::member::{CurrentAssignment, Member};
@@ -128,15 +128,11 @@ impl Decider<'_> {
         let Some(subtopologies) = configured.subtopologies.as_ref().filter(|_| configured.is_ready()) else {
             return vec![Tasks::default(); members.len()];
         };
-        let standby_replicas = self.streams_settings().standby_replicas;
+        let settings = self.streams_settings();
         let specs = members.values().map(|member| MemberSpec {
             process_id: &member.metadata.process_id,
             assigned: &member.current.assigned,
-            task_offsets: self
-                .soft
-                .task_offsets
-                .get(&member.member_id)
-                .map(|offsets| &offsets.current),
+            task_offsets: self.soft.task_offsets.get(&member.member_id),
         });
         let subtopologies = subtopologies.iter().map(|(id, subtopology)| SubtopologySpec {
             id,
@@ -144,7 +140,21 @@ impl Decider<'_> {
             is_stateful: subtopology.is_stateful,
         });
         let (specs, subtopologies): (Vec<_>, Vec<_>) = (specs.collect(), subtopologies.collect());
-        assign(&specs, &subtopologies, standby_replicas)
+        let mut targets = assign(&specs, &subtopologies, settings.standby_replicas);
+        put_off_cold_moves(&specs, &subtopologies, settings.warmups, &mut targets);
+        targets
+    }
+
+    /// Whether a task waits no longer for the member's copy, and no other assignment is due already.
+    pub(super) fn has_warmed_up(&mut self, member: &Member) -> bool {
+        let (epochs, lag_max) = (self.group.epochs(), self.streams_settings().warmups.lag_max);
+        let target = self.group.target(&member.member_id);
+        let Some(target) = target.filter(|target| !target.warmup.is_empty()) else {
+            return false;
+        };
+        let offsets = self.soft.task_offsets.get(&member.member_id);
+        epochs.assignment_epoch >= epochs.group_epoch
+            && offsets.is_some_and(|offsets| offsets.warm(lag_max).any(|task| target.warmup.contains(task)))
     }
 
     /// Takes the member one step towards its target.

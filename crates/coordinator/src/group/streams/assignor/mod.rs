@@ -4,13 +4,15 @@
 //! Members and processes of equal load are taken in the order of their ids, where Kafka goes by that of a hash table.
 
 mod process;
+mod warmups;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::tasks::{AssignedTasks, TaskId, Tasks};
+use super::tasks::{AssignedTasks, TaskId, TaskOffsets, Tasks};
 use process::{Processes, Share};
+pub(super) use warmups::{WarmupLimits, put_off_cold_moves};
 
 /// The only assignor there is, and the default of `group.streams.assignors`.
 pub(super) const STICKY_ASSIGNOR: &str = "sticky";
@@ -21,7 +23,7 @@ pub(super) struct MemberSpec<'a> {
     pub(super) process_id: &'a Arc<str>,
     pub(super) assigned: &'a AssignedTasks,
     /// How far the state is that the member has of tasks, be they its own or not.
-    pub(super) task_offsets: Option<&'a BTreeMap<TaskId, i64>>,
+    pub(super) task_offsets: Option<&'a TaskOffsets>,
 }
 
 /// A subtopology as the assignor sees it.
@@ -172,7 +174,7 @@ fn former_active<'a>(members: &[MemberSpec<'a>]) -> BTreeMap<&'a TaskId, usize> 
         .collect()
 }
 
-/// Standbys before what is merely left on a member's disk; among both, those that are further.
+/// Standbys and warm-ups before what is merely left on a member's disk; among both, those that are further.
 fn copies<'a>(members: &[MemberSpec<'a>]) -> BTreeMap<&'a TaskId, Vec<usize>> {
     let mut found: BTreeMap<&TaskId, Vec<StateCopy>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -184,13 +186,13 @@ fn copies<'a>(members: &[MemberSpec<'a>]) -> BTreeMap<&'a TaskId, Vec<usize>> {
             };
             found.entry(task).or_default().push(copy);
         };
-        let standbys = &member.assigned.standby;
-        for task in standbys {
-            let offset = member.task_offsets.and_then(|offsets| offsets.get(task));
+        let offsets = member.task_offsets.map(|offsets| &offsets.current);
+        for task in member.assigned.standby.union(&member.assigned.warmup) {
+            let offset = offsets.and_then(|offsets| offsets.get(task));
             note(task, false, offset.copied().unwrap_or(0));
         }
-        let leftovers = member.task_offsets.into_iter().flatten();
-        for (task, offset) in leftovers.filter(|(task, _)| !standbys.contains(*task)) {
+        let is_filled = |task| member.assigned.standby.contains(task) || member.assigned.warmup.contains(task);
+        for (task, offset) in offsets.into_iter().flatten().filter(|(task, _)| !is_filled(*task)) {
             note(task, true, *offset);
         }
     }

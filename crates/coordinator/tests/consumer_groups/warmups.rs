@@ -1,0 +1,80 @@
+//! Warm-up tasks of streams groups: a task with state moves when its next member has a copy.
+
+use crate::script::Script;
+
+/// `m1` has the four tasks of a subtopology with state; `second` joins.
+fn joined(properties: &str, second: &str) -> Script {
+    let mut script = Script::new(properties);
+    script.play("topics bar=4 c=4");
+    script.play("streams g m1 reads=bar*c offsets=");
+    script.play(second);
+    script
+}
+
+/// What the members are to have.
+fn targets(script: &mut Script) -> String {
+    let described = script.play("streams-describe g").concat();
+    let targets = described.split("] [").skip(1).filter_map(|rest| rest.split(']').next());
+    targets.collect::<Vec<_>>().join(" | ")
+}
+
+const ONE: &str = "group.streams.num.warmup.replicas=1\n";
+const SECOND: &str = "streams g m2 reads=bar*c offsets=";
+
+#[test]
+fn tasks_move_one_after_the_other_as_their_copies_come_close() {
+    let mut script = joined(ONE, SECOND);
+    assert_eq!(targets(&mut script), "0:0/1/2/3 | warmup 0:2");
+    let far = script.play("streams g m2 epoch=3 offsets=0:2 ends=0:2 lag=10001");
+    assert_eq!(far, ["= m2 3"]);
+    script.play("streams g m2 epoch=3 ends=0:2 lag=10000");
+    assert_eq!(targets(&mut script), "0:0/1/3 | 0:2 warmup 0:3");
+    script.play("streams g m1 epoch=2");
+    script.play("streams g m1 epoch=2 owned=0:0/1/3");
+    assert_eq!(
+        script.play("streams g m2 epoch=4").last().unwrap(),
+        "= m2 4 0:2 warmup 0:3"
+    );
+    // The next coordinator is told the offsets again.
+    script.play("restart");
+    script.play("streams g m2 epoch=4 offsets=0:3 ends=0:3");
+    assert_eq!(targets(&mut script), "0:0/1 | 0:2/3");
+}
+
+#[test]
+fn moves_that_do_not_wait() {
+    for (properties, second) in [
+        ("", SECOND),
+        ("group.streams.num.warmup.replicas=0\n", SECOND),
+        (ONE, "streams g m2 reads=bar*c"),
+        (ONE, "streams g m2 reads=bar*c offsets= p=p-m1"),
+        (ONE, "streams g m2 reads=bar*c offsets=0:2/3 ends=0:2/3"),
+    ] {
+        let mut script = joined(properties, second);
+        assert_eq!(targets(&mut script), "0:0/1 | 0:2/3", "{properties} {second}");
+    }
+    let mut script = Script::new(ONE);
+    script.play("topics bar=4");
+    script.play("streams g m1 reads=bar offsets=");
+    script.play("streams g m2 reads=bar offsets=");
+    assert_eq!(targets(&mut script), "0:0/1 | 0:2/3", "they have no state");
+}
+
+#[test]
+fn nothing_waits_for_an_owner_that_has_gone_or_once_warm_ups_are_turned_off() {
+    for (change, expected) in [
+        ("streams g m1 epoch=-1", "0:0/1/2/3"),
+        ("config g streams.num.warmup.replicas=0", "0:0/1 | 0:2/3"),
+    ] {
+        let mut script = joined(ONE, SECOND);
+        script.play(change);
+        script.play("streams g m2 epoch=3");
+        assert_eq!(targets(&mut script), expected);
+    }
+}
+
+#[test]
+fn an_owner_gets_no_standby_of_what_it_keeps() {
+    let mut script = joined(&format!("{ONE}group.streams.num.standby.replicas=1\n"), SECOND);
+    assert_eq!(targets(&mut script), "0:0/1/2/3 | standby 0:0/1 warmup 0:2");
+}
