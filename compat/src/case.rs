@@ -226,6 +226,19 @@ pub(crate) const CASES: &[Case] = &[
         steps: Steps::Own(&[Implementation::Klamm], streams_groups::swapped),
     },
     Case {
+        name: "streams-descriptions",
+        needs: &[JavaClients],
+        steps: Steps::Own(
+            &[Implementation::Kafka, Implementation::Klamm],
+            streams_groups::descriptions,
+        ),
+    },
+    Case {
+        name: "streams-warmups",
+        needs: &[JavaClients],
+        steps: Steps::Own(&[Implementation::Klamm], streams_groups::warmups),
+    },
+    Case {
         name: "acls",
         needs: &[ApacheKafka],
         steps: Steps::Own(&[Implementation::Kafka, Implementation::Klamm], acls::check),

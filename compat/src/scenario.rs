@@ -8,7 +8,8 @@
 //! ```
 //! Output is stdout, then the lines of stderr, then the exit code, with ports, directories, ids and times masked. Where the
 //! newest Apache Kafka does something else than the first of the versions, what it does follows under `4.4.0: REASON`, and
-//! holds for Klamm too. Where Klamm may differ, its own expectation follows under `klamm: REASON`.
+//! holds for Klamm too. Where Klamm may differ, its own expectation follows under `klamm: REASON`. A scenario of what only the
+//! newest can do begins with `# Since 4.4.0.`
 
 use std::fmt::Write as _;
 use std::fs;
@@ -114,9 +115,14 @@ impl Scenario {
     /// Takes every step and writes what comes of it into the file. Only what Apache Kafka does is an expectation.
     pub(crate) fn record_with(mut self, who: Implementation, take: impl Fn(&str) -> Result<String>) -> Result<()> {
         ensure!(who == Implementation::Kafka, "only Apache Kafka's answers are recorded");
+        let since = format!("# Since {NEWEST}.");
+        let is_new = self.parts.first().is_some_and(|first| first.text().starts_with(&since));
         for part in &mut self.parts {
             if let Part::Step(step) = part {
-                step.record(take(&step.command)?)?;
+                match take(&step.command)? {
+                    actual if is_new => step.expected = actual,
+                    actual => step.record(actual)?,
+                }
             }
         }
         let text: String = self.parts.iter().map(Part::text).collect();

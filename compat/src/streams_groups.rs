@@ -1,14 +1,21 @@
 //! Kafka Streams with `group.protocol=streams` (KIP-1071): a word count on two instances. One is killed, the other takes over; it
 //! comes back, and both go on. Then the broker changes hands under them, and they do not notice.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use klamm_protocol::messages::StreamsGroupDescribeRequest;
+use klamm_protocol::messages::streams_group_describe_response::{DescribedGroup, Member};
 
 use crate::case::Setting;
+use crate::hostile;
 use crate::node::{Implementation, Node, Properties};
 use crate::program::Program;
+use crate::scenario::{self, Scenario};
+use crate::toolbox::apache_kafka::is_newest;
 use crate::toolbox::{self, JavaClient};
+use crate::wire::Connection;
 
 const TIME_MAX: Duration = Duration::from_secs(180);
 /// Lines for each step.
@@ -21,6 +28,12 @@ const SETTINGS: [(&str, &str); 5] = [
     ("group.streams.heartbeat.interval.ms", "500"),
     ("group.streams.initial.rebalance.delay.ms", "500"),
 ];
+const PLUGIN: (&str, &str) = (
+    "group.streams.topology.description.plugin.class",
+    "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+);
+/// The subtopology of the word count that has state.
+const COUNTING: &str = "1";
 
 /// An application and what it was given so far.
 struct WordCount<'a> {
@@ -31,7 +44,7 @@ struct WordCount<'a> {
 }
 
 pub(crate) fn check(setting: &Setting<'_>) -> Result<()> {
-    let mut node = start(setting, setting.implementation)?;
+    let mut node = start(setting, setting.implementation, &[])?;
     let guarantees = ["exactly_once_v2", "at_least_once"];
     for guarantee in guarantees.into_iter().take(if setting.options.short { 1 } else { 2 }) {
         let name = guarantee.replace('_', "-");
@@ -44,7 +57,7 @@ pub(crate) fn check(setting: &Setting<'_>) -> Result<()> {
 
 /// From Apache Kafka to Klamm and back.
 pub(crate) fn swapped(setting: &Setting<'_>) -> Result<()> {
-    let mut node = start(setting, Implementation::Kafka)?;
+    let mut node = start(setting, Implementation::Kafka, &[])?;
     let mut count = WordCount::new(setting, "swapped", "exactly_once_v2");
     count.run(&["create", &node.bootstrap(), count.name])?;
     let _instances = [count.start(&node, "first")?, count.start(&node, "second")?];
@@ -58,10 +71,90 @@ pub(crate) fn swapped(setting: &Setting<'_>) -> Result<()> {
     node.stop()
 }
 
-fn start(setting: &Setting<'_>, implementation: Implementation) -> Result<Node> {
-    let properties = SETTINGS.iter().fold(Properties::default(), |properties, (key, value)| {
-        properties.with(key, value)
-    });
+/// Descriptions of topologies (KIP-1331): what no member sends, and that of the word count by the tools of both.
+pub(crate) fn descriptions(setting: &Setting<'_>) -> Result<()> {
+    if !is_newest() && setting.implementation == Implementation::Kafka {
+        eprintln!("compat: Apache Kafka has descriptions of topologies from 4.4 on: try `--kafka 4.4.0`");
+        return Ok(());
+    }
+    let mut node = start(setting, setting.implementation, &[PLUGIN])?;
+    let rows = hostile::topology_descriptions::rows(&node)?;
+    hostile::run("hostile-topology-descriptions", &rows, &node, setting.options.record)?;
+    // Kafka Streams before that gives none.
+    if is_newest() {
+        let count = WordCount::new(setting, "described", "at_least_once");
+        count.run(&["create", &node.bootstrap(), count.name])?;
+        let _instance = count.start(&node, "first")?;
+        wait_for(&node, count.name, |group| group.topology_description.is_some())?;
+        scenario::take("streams-descriptions", &node, setting.options.record)?;
+        Scenario::read("streams-descriptions")?.check_own_tools(&node)?;
+    }
+    node.stop()
+}
+
+/// A second instance gets tasks with state after it has filled copies of them; at once if it cannot tell how far it is.
+pub(crate) fn warmups(setting: &Setting<'_>) -> Result<()> {
+    let mut node = start(
+        setting,
+        setting.implementation,
+        &[("group.streams.num.warmup.replicas", "1")],
+    )?;
+    let mut count = WordCount::new(setting, "warmed", "exactly_once_v2");
+    count.run(&["create", &node.bootstrap(), count.name])?;
+    let _first = count.start(&node, "first")?;
+    count.go_on(&node)?;
+    let _second = count.spawn(&node, "second")?;
+    let mut has_warmed = false;
+    wait_for(&node, count.name, |group| {
+        let is_warming = group
+            .members
+            .iter()
+            .any(|member| !member.assignment.warmup_tasks.is_empty());
+        has_warmed |= is_warming;
+        let counts = |member: &&Member| {
+            member
+                .assignment
+                .active_tasks
+                .iter()
+                .any(|tasks| tasks.subtopology_id == COUNTING)
+        };
+        let processes: BTreeSet<_> = group
+            .members
+            .iter()
+            .filter(counts)
+            .map(|member| &member.process_id)
+            .collect();
+        processes.len() == 2 && !is_warming && group.group_state == "Stable"
+    })?;
+    ensure!(has_warmed == is_newest(), "there were warm-up tasks: {has_warmed}");
+    count.go_on(&node)?;
+    node.stop()
+}
+
+fn wait_for(node: &Node, group: &str, mut is_reached: impl FnMut(&DescribedGroup) -> bool) -> Result<()> {
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![group.to_owned()],
+        include_topology_description: true,
+        ..Default::default()
+    };
+    let (mut connection, began) = (Connection::open(node.broker_port)?, Instant::now());
+    loop {
+        let groups = connection.exchange(1, &request)?.groups;
+        if groups.iter().any(&mut is_reached) {
+            return Ok(());
+        }
+        ensure!(began.elapsed() < TIME_MAX, "the group stays as it is: {groups:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn start(setting: &Setting<'_>, implementation: Implementation, more: &[(&str, &str)]) -> Result<Node> {
+    let properties = SETTINGS
+        .iter()
+        .chain(more)
+        .fold(Properties::default(), |properties, (key, value)| {
+            properties.with(key, value)
+        });
     let mut node = Node::format(implementation, setting.directory, &properties)?;
     node.start()?;
     Ok(node)
@@ -89,19 +182,23 @@ impl<'a> WordCount<'a> {
         self.go_on(node).context("with the first again")
     }
 
-    /// An instance, which is killed when the value goes.
+    /// An instance that runs, and is killed when the value goes.
     fn start(&self, node: &Node, instance: &str) -> Result<JavaClient> {
+        let mut client = self.spawn(node, instance)?;
+        while client.next_line()? != "RUNNING" {}
+        Ok(client)
+    }
+
+    fn spawn(&self, node: &Node, instance: &str) -> Result<JavaClient> {
         let directory = format!("{}/{instance}", self.directory);
-        let mut client = JavaClient::start(&[
+        JavaClient::start(&[
             "WordCount",
             "run",
             &node.bootstrap(),
             self.name,
             self.guarantee,
             &directory,
-        ])?;
-        while client.next_line()? != "RUNNING" {}
-        Ok(client)
+        ])
     }
 
     /// Gives the application more lines, and waits until all are counted.

@@ -111,8 +111,13 @@ fn compat() -> Result<()> {
         "network-faults",
         "disk-faults",
     ];
-    // Of the others it is the bytes on disk and in the quorum that must be the same: beside the newest Kafka too.
-    let beside_newest = ["directory-swap", "quorum-one-of-three"];
+    // Beside the newest Kafka: the bytes on disk and in the quorum, which must be the same, and what only its clients do.
+    let beside_newest = [
+        "directory-swap",
+        "quorum-one-of-three",
+        "streams-descriptions",
+        "streams-warmups",
+    ];
     let cases = cases.map(|case| (case, "4.3.1")).into_iter();
     for (case, version) in cases.chain(beside_newest.map(|case| (case, "4.4.0"))) {
         let arguments = [

@@ -17,6 +17,7 @@ pub(crate) mod produce;
 pub(crate) mod reads;
 pub(crate) mod streams_groups;
 pub(crate) mod topics;
+pub(crate) mod topology_descriptions;
 pub(crate) mod upgrades;
 mod voters;
 

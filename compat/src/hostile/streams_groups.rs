@@ -17,15 +17,12 @@ use crate::wire::Connection;
 const TOPIC: &str = "hostile-streams-groups";
 const OTHER_TOPIC: &str = "hostile-streams-groups-2";
 /// With the member `a`, and all tasks of one subtopology.
-const GROUP: &str = "hostile-streams";
-const NO_GROUP: &str = "hostile-no-streams-group";
+pub(super) const GROUP: &str = "hostile-streams";
+pub(super) const NO_GROUP: &str = "hostile-no-streams-group";
 
 pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
-    create_topic(node, TOPIC, 3, &[])?;
     create_topic(node, OTHER_TOPIC, 2, &[])?;
-    let mut connection = Connection::open(node.broker_port)?;
-    wait_for_coordinator(&mut connection, GROUP)?;
-    let epoch = settle(&mut connection)?;
+    let epoch = with_member(node)?;
     let mut rows = fields()?;
     rows.extend(topologies()?);
     rows.extend(members(epoch)?);
@@ -35,7 +32,10 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
 }
 
 /// Lets the member come in and get its tasks; the epoch at which that is done.
-fn settle(connection: &mut Connection) -> Result<i32> {
+pub(super) fn with_member(node: &Node) -> Result<i32> {
+    create_topic(node, TOPIC, 3, &[])?;
+    let mut connection = Connection::open(node.broker_port)?;
+    wait_for_coordinator(&mut connection, GROUP)?;
     let mut epoch = 0;
     for _ in 0..100 {
         let request = match epoch {
@@ -58,7 +58,7 @@ fn settle(connection: &mut Connection) -> Result<i32> {
     bail!("the member gets no tasks")
 }
 
-fn beat(group: &str, member: &str, epoch: i32) -> StreamsGroupHeartbeatRequest {
+pub(super) fn beat(group: &str, member: &str, epoch: i32) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest {
         group_id: group.to_owned(),
         member_id: member.to_owned(),

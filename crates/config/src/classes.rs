@@ -42,7 +42,10 @@ const KNOWN: &[(&str, &[&str])] = &[
         ],
     ),
     ("group.streams.assignors", &["sticky"]),
-    ("group.streams.topology.description.plugin.class", &[]),
+    (
+        "group.streams.topology.description.plugin.class",
+        &["org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"],
+    ),
     ("kafka.metrics.reporters", &[]),
     ("metric.reporters", &["org.apache.kafka.common.metrics.JmxReporter"]),
     (

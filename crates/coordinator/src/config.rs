@@ -34,6 +34,8 @@ pub struct GroupCoordinatorConfig {
     pub share_group_size_max: usize,
     /// `group.streams.max.size`
     pub streams_group_size_max: usize,
+    /// Whether `group.streams.topology.description.plugin.class` is set: to the only class that is known.
+    pub keeps_topology_descriptions: bool,
     /// `group.share.initialize.retry.interval.ms`
     pub share_initialize_retry_interval_ms: i32,
     /// `offset.metadata.max.bytes`, which Kafka holds against UTF-16 code units.
@@ -59,6 +61,9 @@ impl GroupCoordinatorConfig {
             consumer_regex_refresh_interval_ms: node.get(keys::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS),
             share_group_size_max: count(node.get(keys::GROUP_SHARE_MAX_SIZE)),
             streams_group_size_max: count(node.get(keys::GROUP_STREAMS_MAX_SIZE)),
+            keeps_topology_descriptions: node
+                .get(keys::GROUP_STREAMS_TOPOLOGY_DESCRIPTION_PLUGIN_CLASS)
+                .is_some_and(|class| !class.is_empty()),
             share_initialize_retry_interval_ms: node.get(keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS),
             offset_metadata_max: count(node.get(keys::OFFSET_METADATA_MAX_BYTES)),
             offsets_retention_ms: i64::from(node.get(keys::OFFSETS_RETENTION_MINUTES)) * 60_000,

@@ -97,7 +97,7 @@ impl GroupCoordinator {
 
     /// Counts everything, which takes time in proportion to groups and topics, not to members.
     pub fn gauges(&self) -> GroupGauges {
-        GroupGauges::count(&self.store, &self.soft.classic)
+        GroupGauges::count(&self.store, &self.soft.classic, &self.soft.streams)
     }
 
     /// What a decision works with, and beside it what is soft.
@@ -161,7 +161,10 @@ impl GroupCoordinator {
             GroupCall::StreamsGroupHeartbeat(request) => {
                 soft.streams.heartbeat(context, &request, &mut soft.classic, decision)
             }
-            GroupCall::StreamsGroupDescribe(ids) => soft.streams.describe(&ids, store),
+            GroupCall::StreamsGroupDescribe { ids, with_description } => {
+                soft.streams.describe(&ids, with_description, store)
+            }
+            GroupCall::StreamsTopologyDescription(request) => soft.streams.update_description(&request, decision),
             GroupCall::SharePartitions(id) => share::partitions(&id, store),
             GroupCall::AlterShareGroupOffsets(request) => soft.share.alter_offsets(context.token, &request, decision),
             GroupCall::DeleteShareGroupOffsets(request) => soft.share.delete_offsets(context.token, &request, decision),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::group::classic::ClassicGroups;
+use crate::group::streams::StreamsGroups;
 use crate::group::type_and_state;
 use crate::store::GroupStore;
 
@@ -13,11 +14,13 @@ pub struct GroupGauges {
     pub groups: BTreeMap<(&'static str, &'static str), usize>,
     /// How many offsets are committed.
     pub offsets: usize,
+    /// What the descriptions of topologies take.
+    pub description_bytes: usize,
 }
 
 impl GroupGauges {
     /// Takes time in proportion to groups and topics, not to members.
-    pub(crate) fn count(store: &GroupStore, classic: &ClassicGroups) -> Self {
+    pub(crate) fn count(store: &GroupStore, classic: &ClassicGroups, streams: &StreamsGroups) -> Self {
         let mut groups = BTreeMap::new();
         for (id, group) in store.groups() {
             *groups.entry(type_and_state(id, group, classic)).or_default() += 1;
@@ -25,6 +28,7 @@ impl GroupGauges {
         Self {
             groups,
             offsets: store.offsets().len(),
+            description_bytes: streams.description_bytes(),
         }
     }
 }

@@ -43,6 +43,9 @@ pub fn refusal(api_version: i16, call: &GroupCall, config: &GroupCoordinatorConf
         }
         GroupCall::ShareGroupHeartbeat(request) => return crate::group::share::refusal(request),
         GroupCall::StreamsGroupHeartbeat(request) => return crate::group::streams::refusal(request),
+        GroupCall::StreamsTopologyDescription(request) => {
+            return crate::group::streams::description_refusal(request, config);
+        }
         GroupCall::AlterShareGroupOffsets(request) if request.group_id.is_empty() => ErrorCode::INVALID_GROUP_ID,
         GroupCall::DeleteShareGroupOffsets(request) if request.group_id.is_empty() => ErrorCode::INVALID_GROUP_ID,
         _ => return None,
@@ -73,6 +76,9 @@ pub fn error_response(call: &GroupCall, error: ErrorCode) -> GroupResponse {
                 ..Default::default()
             }))
         }
+        GroupCall::StreamsTopologyDescription(request) => {
+            GroupResponse::StreamsTopologyDescription(refused(&**request, error).into())
+        }
         GroupCall::SharePartitions(_) => GroupResponse::SharePartitions(Err(error)),
         GroupCall::AlterShareGroupOffsets(request) => {
             GroupResponse::AlterShareGroupOffsets(refused(&**request, error).into())
@@ -99,7 +105,7 @@ pub fn error_response(call: &GroupCall, error: ErrorCode) -> GroupResponse {
         }
         GroupCall::ConsumerGroupDescribe(_)
         | GroupCall::ShareGroupDescribe(_)
-        | GroupCall::StreamsGroupDescribe(_)
+        | GroupCall::StreamsGroupDescribe { .. }
         | GroupCall::DescribeGroups(_) => refused_descriptions(call, error),
         GroupCall::ShareStateChanged(_)
         | GroupCall::MetadataChanged(_)
@@ -128,7 +134,7 @@ fn refused_descriptions(call: &GroupCall, error: ErrorCode) -> GroupResponse {
             });
             GroupResponse::ShareGroupDescribe(described.collect())
         }
-        GroupCall::StreamsGroupDescribe(ids) => {
+        GroupCall::StreamsGroupDescribe { ids, .. } => {
             let described = ids.iter().map(|id| DescribedStreamsGroup {
                 group_id: id.clone(),
                 error_code: error.0,

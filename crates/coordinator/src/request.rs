@@ -37,6 +37,9 @@ use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
 use klamm_protocol::messages::sync_group_response::SyncGroupResponse;
 use klamm_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use klamm_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
+use klamm_protocol::messages::{
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+};
 use klamm_types::{ErrorCode, Uuid};
 
 use crate::{ShareStateChange, ShareStateOutcome, StreamsHeartbeat};
@@ -119,7 +122,12 @@ pub enum GroupCall {
     ShareGroupHeartbeat(Box<ShareGroupHeartbeatRequest>),
     ShareGroupDescribe(Vec<String>),
     StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatRequest>),
-    StreamsGroupDescribe(Vec<String>),
+    StreamsGroupDescribe {
+        ids: Vec<String>,
+        /// Of their topologies.
+        with_description: bool,
+    },
+    StreamsTopologyDescription(Box<StreamsGroupTopologyDescriptionUpdateRequest>),
     /// The partitions of which a share group has offsets.
     SharePartitions(String),
     AlterShareGroupOffsets(Box<AlterShareGroupOffsetsRequest>),
@@ -164,6 +172,7 @@ impl GroupCall {
             Self::ConsumerGroupHeartbeat(_) => Self::ConsumerGroupHeartbeat(Box::default()),
             Self::ShareGroupHeartbeat(_) => Self::ShareGroupHeartbeat(Box::default()),
             Self::StreamsGroupHeartbeat(_) => Self::StreamsGroupHeartbeat(Box::default()),
+            Self::StreamsTopologyDescription(_) => Self::StreamsTopologyDescription(Box::default()),
             Self::AlterShareGroupOffsets(_) => Self::AlterShareGroupOffsets(Box::default()),
             Self::DeleteShareGroupOffsets(_) => Self::DeleteShareGroupOffsets(Box::default()),
             Self::JoinGroup(request) => Self::JoinGroup(Box::new(JoinGroupRequest {
@@ -210,6 +219,7 @@ pub enum GroupResponse {
     ShareGroupDescribe(Vec<DescribedShareGroup>),
     StreamsGroupHeartbeat(Box<StreamsHeartbeat>),
     StreamsGroupDescribe(Vec<DescribedStreamsGroup>),
+    StreamsTopologyDescription(Box<StreamsGroupTopologyDescriptionUpdateResponse>),
     SharePartitions(Result<Vec<(Uuid, Vec<i32>)>, ErrorCode>),
     AlterShareGroupOffsets(Box<AlterShareGroupOffsetsResponse>),
     DeleteShareGroupOffsets(Box<DeleteShareGroupOffsetsResponse>),

@@ -41,10 +41,16 @@ impl Workload<'_> {
             }
             GroupCall::SyncGroup(request) => request.assignments.len() >= MANY,
             GroupCall::LeaveGroup(request) => request.members.len() >= MANY,
+            // A description may be a megabyte.
+            GroupCall::StreamsGroupDescribe {
+                with_description: true, ..
+            } => true,
             GroupCall::DescribeGroups(ids)
             | GroupCall::ConsumerGroupDescribe(ids)
             | GroupCall::ShareGroupDescribe(ids)
-            | GroupCall::StreamsGroupDescribe(ids) => ids.iter().map(|id| self.member_count(id)).sum::<usize>() >= MANY,
+            | GroupCall::StreamsGroupDescribe { ids, .. } => {
+                ids.iter().map(|id| self.member_count(id)).sum::<usize>() >= MANY
+            }
             GroupCall::ListGroups(_) => self.store.len() >= MANY,
             GroupCall::DeleteGroups(ids) => ids.len() >= MANY,
             GroupCall::Heartbeat(_)
@@ -52,6 +58,7 @@ impl Workload<'_> {
             | GroupCall::TxnOffsetCommit(_)
             | GroupCall::OffsetFetch { .. }
             | GroupCall::OffsetDelete(_)
+            | GroupCall::StreamsTopologyDescription(_)
             | GroupCall::SharePartitions(_)
             | GroupCall::AlterShareGroupOffsets(_)
             | GroupCall::DeleteShareGroupOffsets(_)

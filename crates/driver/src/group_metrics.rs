@@ -9,11 +9,15 @@ use crate::shard::Count;
 
 /// What one partition of `__consumer_offsets` has.
 pub(crate) fn counts(gauges: &GroupGauges) -> Vec<Count> {
-    let mut counts = vec![Count {
-        metric: &OFFSETS,
+    let totals = [
+        (&OFFSETS, gauges.offsets),
+        (&DESCRIPTION_BYTES, gauges.description_bytes),
+    ];
+    let mut counts = Vec::from(totals.map(|(metric, count)| Count {
+        metric,
         labels: Labels::new(),
-        count: gauges.offsets,
-    }];
+        count,
+    }));
     // A type without groups is told as well: an alert cannot wait for what is not there.
     let mut of_type = BTreeMap::from(TYPES.map(|(kind, _)| (kind, 0)));
     for ((kind, state), count) in &gauges.groups {
@@ -40,6 +44,12 @@ const TYPES: [(&str, &Metric); 4] = [
     ("share", &SHARE_GROUPS),
     ("streams", &STREAMS_GROUPS),
 ];
+
+static DESCRIPTION_BYTES: Metric = Metric {
+    name: "klamm_streams_topology_description_bytes",
+    mbean: None,
+    help: "What the descriptions of topologies take that this broker keeps; at most 1 MiB for each group",
+};
 
 macro_rules! metrics {
     ($($constant:ident $name:literal $attribute:literal, $help:literal;)*) => {

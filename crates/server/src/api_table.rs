@@ -276,7 +276,7 @@ apis! {
         DeleteShareGroupOffsets     [in_handler later share_group_offsets::delete]
         StreamsGroupHeartbeat   [in_handler later streams_group_heartbeat]
         StreamsGroupDescribe    [in_handler later streams_group_describe]
-        StreamsGroupTopologyDescriptionUpdate [in_handler now streams_group_topology_description_update]
+        StreamsGroupTopologyDescriptionUpdate [in_handler replies streams_group_topology_description_update]
         InitializeShareGroupState   [cluster(ClusterAction) later share_group_state::initialize]
         ReadShareGroupState         [cluster(ClusterAction) later share_group_state::read]
         WriteShareGroupState        [cluster(ClusterAction) later share_group_state::write]

@@ -114,7 +114,7 @@ keys! {
     /// Client tags that members are told to have. As in Apache Kafka 4.4, the sticky assignor places no task by them.
     GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS: Vec<String> =
         low("group.streams.rack.aware.assignment.tags", "").set_of(&[]);
-    /// Java plug-in that keeps descriptions of topologies. Apache Kafka keeps none without one, and Klamm loads none.
+    /// With `org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin`, coordinators keep descriptions of topologies.
     GROUP_STREAMS_TOPOLOGY_DESCRIPTION_PLUGIN_CLASS: Option<String> =
         medium("group.streams.topology.description.plugin.class", "").class();
     /// Partitions of __consumer_offsets; not to be changed once it exists.

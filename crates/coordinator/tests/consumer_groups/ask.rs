@@ -60,7 +60,13 @@ pub(crate) fn call(command: &str) -> Question {
             1,
             GroupCall::StreamsGroupHeartbeat(ask_streams::beat(group, member, &words).into()),
         ),
-        "streams-describe" => (1, GroupCall::StreamsGroupDescribe(vec![group])),
+        "streams-describe" => (
+            1,
+            GroupCall::StreamsGroupDescribe {
+                ids: vec![group],
+                with_description: true,
+            },
+        ),
         "share-partitions" => (0, GroupCall::SharePartitions(group)),
         "alter" => (0, GroupCall::AlterShareGroupOffsets(alter(group, &words).into())),
         "forget" => (0, GroupCall::DeleteShareGroupOffsets(forget(group, &words).into())),

@@ -19,4 +19,5 @@ mod tell;
 mod tell_shares;
 mod tell_streams;
 mod topologies;
+mod topology_descriptions;
 mod warmups;

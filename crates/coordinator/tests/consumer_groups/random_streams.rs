@@ -10,6 +10,7 @@ use klamm_protocol::messages::streams_group_heartbeat_response::TaskIds as Given
 use klamm_types::ErrorCode;
 use proptest::prelude::*;
 
+use crate::ask::call;
 use crate::ask_streams::{offsets, topology};
 use crate::script::Script;
 
@@ -184,10 +185,7 @@ impl World {
 
     /// Members that have gone or fallen silent may still work on tasks until they hear of it: they are not asked.
     fn check_owners(&mut self) {
-        let GroupResponse::StreamsGroupDescribe(groups) = self
-            .script
-            .decide(1, "", GroupCall::StreamsGroupDescribe(vec!["g".to_owned()]))
-            .1
+        let GroupResponse::StreamsGroupDescribe(groups) = self.script.decide(1, "", call("streams-describe g").call).1
         else {
             panic!("no description");
         };

@@ -1,12 +1,13 @@
 //! StreamsGroupDescribe, versions 0 and 1 (KIP-1071).
 //!
-//! By version: the assignor, and whether there is a description of the topology, from 1. There is none: descriptions are kept by a
-//! plug-in, `group.streams.topology.description.plugin.class`.
+//! By version: the assignor, and the description of the topology, from 1.
 
 use klamm_coordinator::{GroupCall, GroupResponse};
 use klamm_protocol::Refusable;
 use klamm_protocol::messages::StreamsGroupDescribeRequest;
-use klamm_protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
+use klamm_protocol::messages::streams_group_describe_response::{
+    DescribedGroup, StreamsGroupDescribeResponse, TopologyDescription,
+};
 use klamm_types::ErrorCode;
 
 use crate::access::{Access, Operation, Resource};
@@ -26,7 +27,9 @@ pub(crate) fn handle(
             ..Default::default()
         });
         response.groups = nameless.collect();
-        asked = session.ask_groups(named, Operation::Describe, GroupCall::StreamsGroupDescribe);
+        let with_description = request.include_topology_description;
+        let call = |ids| GroupCall::StreamsGroupDescribe { ids, with_description };
+        asked = session.ask_groups(named, Operation::Describe, call);
     } else {
         response = request.refusal(session.call.version, ErrorCode::UNSUPPORTED_VERSION);
     }
@@ -44,9 +47,6 @@ pub(crate) fn handle(
             if request.include_authorized_operations {
                 group.authorized_operations = authorized_operations::of(&access, Resource::Group(&group.group_id));
             }
-            if request.include_topology_description {
-                group.topology_description_status = NOT_STORED;
-            }
         }
         response
     }
@@ -55,7 +55,7 @@ pub(crate) fn handle(
 /// A group with a topic that the client may not know of is told as an error.
 fn hide_topics(access: &Access, group: &mut DescribedGroup) {
     let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
-    let mut topics = subtopologies.flatten().flat_map(|subtopology| {
+    let topics = subtopologies.flatten().flat_map(|subtopology| {
         let external = subtopology
             .source_topics
             .iter()
@@ -64,7 +64,11 @@ fn hide_topics(access: &Access, group: &mut DescribedGroup) {
         let internal = internal.chain(&subtopology.state_changelog_topics);
         external.chain(internal.map(|topic| &topic.name))
     });
-    if topics.any(|topic| !access.allows(Operation::Describe, Resource::Topic(topic))) {
+    let described = group.topology_description.iter().flat_map(described_topics);
+    if topics
+        .chain(described)
+        .any(|topic| !access.allows(Operation::Describe, Resource::Topic(topic)))
+    {
         *group = DescribedGroup {
             group_id: std::mem::take(&mut group.group_id),
             error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
@@ -74,12 +78,23 @@ fn hide_topics(access: &Access, group: &mut DescribedGroup) {
     }
 }
 
+/// Among them are those that the application writes to, which its topology does not name.
+fn described_topics(description: &TopologyDescription) -> impl Iterator<Item = &String> {
+    let nodes = description
+        .subtopologies
+        .iter()
+        .flat_map(|subtopology| &subtopology.nodes);
+    let nodes = nodes.chain(description.global_stores.iter().map(|store| &store.source));
+    nodes.flat_map(|node| node.source_topics.iter().chain(&node.sink_topic))
+}
+
 const HIDDEN: &str = "The described group uses topics that the client is not authorized to describe.";
-const NOT_STORED: i8 = 1;
 
 #[cfg(test)]
 mod tests {
-    use klamm_protocol::messages::streams_group_describe_response::{Subtopology, Topology};
+    use klamm_protocol::messages::streams_group_describe_response::{
+        Subtopology, Topology, TopologyDescriptionNode, TopologyDescriptionSubtopology,
+    };
 
     use super::*;
 
@@ -105,5 +120,27 @@ mod tests {
         check(Access::Everything, &["secret"], ErrorCode::NONE);
         check(Access::Nothing, &[], ErrorCode::NONE);
         check(Access::Nothing, &["secret"], ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    }
+
+    #[test]
+    fn nor_do_the_descriptions_of_their_topologies() {
+        let sink = TopologyDescriptionNode {
+            sink_topic: Some("secret".to_owned()),
+            ..Default::default()
+        };
+        let subtopology = TopologyDescriptionSubtopology {
+            nodes: vec![sink],
+            ..Default::default()
+        };
+        let mut told = DescribedGroup {
+            topology_description: Some(TopologyDescription {
+                subtopologies: vec![subtopology],
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        hide_topics(&Access::Nothing, &mut told);
+        assert_eq!(ErrorCode(told.error_code), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        assert_eq!(told.topology_description, None);
     }
 }

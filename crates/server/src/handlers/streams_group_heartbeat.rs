@@ -1,8 +1,8 @@
 //! StreamsGroupHeartbeat, versions 0 and 1 (KIP-1071): join, stay in, and leave a streams group.
 //!
-//! By version: from 1 a member is told of client tags that it lacks. Offered as long as the cluster's `streams.version` and this
-//! broker's `group.coordinator.rebalance.protocols` allow it. The internal topics of an application are made here, in the name of the
-//! client, when the group's coordinator misses them. No description of a topology is asked for: that takes a plug-in.
+//! By version: from 1 a member is told of client tags that it lacks, and asked for the description of its topology. Offered as long as
+//! the cluster's `streams.version` and this broker's `group.coordinator.rebalance.protocols` allow it. The internal topics of an
+//! application are made here, in the name of the client, when the group's coordinator misses them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,31 +1,37 @@
-//! StreamsGroupTopologyDescriptionUpdate, version 0 (KIP-1331): a member gives the description of its topology to a plug-in of the
-//! broker's. There is no such plug-in here, and no member is asked for a description; what comes nonetheless is refused as by a
-//! broker of Apache Kafka without one.
+//! StreamsGroupTopologyDescriptionUpdate, version 0 (KIP-1331): a member that was asked for it describes its topology.
+//!
+//! Refused unless `group.streams.topology.description.plugin.class` is set. As for a commit of offsets, it is enough to be allowed
+//! to read the group.
 
+use klamm_coordinator::{GroupCall, GroupResponse};
 use klamm_protocol::Refusable;
 use klamm_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
 use klamm_types::ErrorCode;
 
-use crate::access::{Operation, Resource};
-use crate::session::Session;
+use crate::access::Operation;
+use crate::dispatch::Refused;
+use crate::handled::Handled;
+use crate::outgoing::Outgoing;
+use crate::session::{Asked, Session};
 
 pub(crate) fn handle(
     session: &Session<'_>,
     request: StreamsGroupTopologyDescriptionUpdateRequest,
-) -> StreamsGroupTopologyDescriptionUpdateResponse {
-    let refused = |error| request.refusal(session.call.version, error);
+    out: &mut Outgoing,
+) -> Result<Handled, Refused> {
+    let to = session.call.to;
     if !session.serves_streams_groups() {
-        return refused(ErrorCode::UNSUPPORTED_VERSION);
+        out.reply(to, &request.refusal(to.version, ErrorCode::UNSUPPORTED_VERSION))?;
+        return Ok(Handled::Done);
     }
-    if let Err(error) = session.check(Operation::Read, Resource::Group(&request.group_id)) {
-        return refused(error);
-    }
-    StreamsGroupTopologyDescriptionUpdateResponse {
-        error_message: Some(NO_PLUGIN.to_owned()),
-        ..refused(ErrorCode::UNSUPPORTED_VERSION)
-    }
+    let group = session.group(&request.group_id, Operation::Read);
+    Asked::of(group, GroupCall::StreamsTopologyDescription(request.into())).reply(to, out, |answer| match answer {
+        GroupResponse::StreamsTopologyDescription(response) => *response,
+        _ => StreamsGroupTopologyDescriptionUpdateResponse {
+            error_code: ErrorCode::UNKNOWN_SERVER_ERROR.0,
+            ..Default::default()
+        },
+    })
 }
-
-const NO_PLUGIN: &str = "The broker has no streams group topology description plugin configured.";

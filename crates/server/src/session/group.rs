@@ -64,7 +64,7 @@ impl<'a> Session<'a> {
         &self,
         ids: impl IntoIterator<Item = String>,
         operation: Operation,
-        call: fn(Vec<String>) -> GroupCall,
+        call: impl Fn(Vec<String>) -> GroupCall,
     ) -> Vec<Asked> {
         let mut ids: Vec<String> = ids.into_iter().collect();
         let mut is_kept = at_most_twice(ids.iter());

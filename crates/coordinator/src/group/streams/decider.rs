@@ -13,6 +13,7 @@ use super::settings::StreamsSettings;
 use super::state::{GroupMetadata, StreamsGroup};
 use super::tasks::TaskOffsets;
 use super::topics::ConfiguredTopology;
+use super::topology_description::Description;
 use crate::GroupRecord;
 use crate::decision::DecisionContext;
 use crate::event::GroupEvent;
@@ -34,6 +35,7 @@ pub(super) struct SoftGroup {
     pub(super) settings: Option<Arc<StreamsSettings>>,
     /// What the topology came to when the metadata hash was last computed.
     pub(super) configured: Option<Arc<ConfiguredTopology>>,
+    pub(super) description: Option<Description>,
     /// By member.
     pub(super) task_offsets: BTreeMap<Arc<str>, TaskOffsets>,
     /// A member that has asked for the whole application to end.

@@ -19,10 +19,17 @@ use crate::group::Group;
 use crate::store::GroupStore;
 
 impl StreamsGroups {
-    pub(crate) fn describe(&self, ids: &[String], store: &GroupStore) -> GroupResponse {
+    pub(crate) fn describe(&self, ids: &[String], with_description: bool, store: &GroupStore) -> GroupResponse {
         let nothing = SoftGroup::default();
         let describe = |id: &String| match store.get(id) {
-            Some(Group::Streams(group)) => describe_group(id, group, self.groups.get(id.as_str()).unwrap_or(&nothing)),
+            Some(Group::Streams(group)) => {
+                let soft = self.groups.get(id.as_str()).unwrap_or(&nothing);
+                let mut described = describe_group(id, group, soft);
+                if with_description {
+                    add_description(&mut described, soft);
+                }
+                described
+            }
             found => DescribedGroup {
                 group_id: id.clone(),
                 error_code: ErrorCode::GROUP_ID_NOT_FOUND.0,
@@ -53,6 +60,15 @@ fn describe_group(id: &str, group: &StreamsGroup, soft: &SoftGroup) -> Described
         assignor_name: Some(STICKY_ASSIGNOR.to_owned()),
         ..Default::default()
     }
+}
+
+fn add_description(described: &mut DescribedGroup, soft: &SoftGroup) {
+    let known = soft.description.as_ref().zip(described.topology.as_ref());
+    described.topology_description = known.and_then(|(description, topology)| description.told(topology.epoch));
+    described.topology_description_status = match described.topology_description {
+        Some(_) => AVAILABLE,
+        None => NOT_STORED,
+    };
 }
 
 /// With the partition counts that the internal topics have, where these are there.
@@ -175,3 +191,7 @@ fn key_value(key: &str, value: &str) -> KeyValue {
         ..Default::default()
     }
 }
+
+/// `TopologyDescriptionStatus`
+const NOT_STORED: i8 = 1;
+const AVAILABLE: i8 = 3;

@@ -40,6 +40,9 @@ pub enum StreamsEvent {
     TargetComputed {
         epoch: i32,
     },
+    DescriptionAsked {
+        epoch: i32,
+    },
     ShutdownRequested {
         member: Arc<str>,
     },
@@ -109,6 +112,10 @@ impl StreamsEvent {
             Self::TargetComputed { epoch } => write!(
                 f,
                 "[GroupId {group}] Computed a new target assignment for epoch {epoch} with '{STICKY_ASSIGNOR}' assignor."
+            ),
+            Self::DescriptionAsked { epoch } => write!(
+                f,
+                "[GroupId {group}] Requested topology description push at topology epoch {epoch}."
             ),
             Self::ShutdownRequested { member } => write!(
                 f,

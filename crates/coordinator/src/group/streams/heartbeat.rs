@@ -21,8 +21,8 @@ use super::topics::ConfiguredTopology;
 use crate::RequestContext;
 use crate::group::modern::{LEAVE_GROUP_STATIC_MEMBER_EPOCH, Refused};
 
-/// From this version on a member is told of client tags that it lacks.
-const CLIENT_TAGS_FROM: i16 = 1;
+/// From this version on a member is told of client tags that it lacks, and asked for the description of its topology.
+const TAGS_AND_DESCRIPTIONS_FROM: i16 = 1;
 
 /// What is wrong with a heartbeat by itself.
 pub(super) fn check_request(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refused> {
@@ -123,7 +123,8 @@ impl Decider<'_> {
         response.heartbeat_interval_ms = settings.heartbeat_interval_ms;
         statuses.extend(readiness.configured.problem.clone());
         statuses.extend(self.shutdown());
-        if context.api_version >= CLIENT_TAGS_FROM {
+        if context.api_version >= TAGS_AND_DESCRIPTIONS_FROM {
+            response.topology_description_required = self.asks_for_description(&after, topology.epoch);
             statuses.extend(self.missing_tags(&after.metadata));
         }
         response.status = Some(statuses.into_iter().map(Status::told).collect());

@@ -26,6 +26,7 @@ mod target;
 mod tasks;
 mod topics;
 mod topology;
+mod topology_description;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +34,9 @@ use std::sync::Arc;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use klamm_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
+use klamm_protocol::messages::{
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+};
 use klamm_types::ErrorCode;
 
 use crate::decision::DecisionContext;
@@ -41,10 +45,11 @@ use crate::group::classic::ClassicGroups;
 use crate::group::modern::{LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Refused};
 use crate::group::{Group, delete_group};
 use crate::timers::{Due, TimerKey, Timers};
-use crate::{GroupRecord, GroupResponse, RequestContext};
+use crate::{GroupCoordinatorConfig, GroupRecord, GroupResponse, RequestContext};
 
 use decider::{Decider, SoftGroup};
 use records::Records;
+use topology_description::Description;
 
 pub use event::StreamsEvent;
 pub(crate) use offset_check::StreamsCommitPermit;
@@ -69,6 +74,23 @@ pub(crate) struct StreamsGroups {
 pub(crate) fn refusal(request: &StreamsGroupHeartbeatRequest) -> Option<GroupResponse> {
     let refused = heartbeat::check_request(request).err()?;
     Some(GroupResponse::StreamsGroupHeartbeat(refused_heartbeat(refused).into()))
+}
+
+/// What is wrong with the description of a topology by itself.
+pub(crate) fn description_refusal(
+    request: &StreamsGroupTopologyDescriptionUpdateRequest,
+    config: &GroupCoordinatorConfig,
+) -> Option<GroupResponse> {
+    let refused = topology_description::check_request(request, config).err()?;
+    Some(description_response(Some(refused)))
+}
+
+fn description_response(refused: Option<Refused>) -> GroupResponse {
+    GroupResponse::StreamsTopologyDescription(Box::new(StreamsGroupTopologyDescriptionUpdateResponse {
+        error_code: refused.as_ref().map_or(0, |refused| refused.error.0),
+        error_message: refused.map(|refused| refused.message),
+        ..Default::default()
+    }))
 }
 
 fn refused_heartbeat(refused: Refused) -> StreamsHeartbeat {
@@ -100,6 +122,23 @@ impl StreamsGroups {
     ) -> GroupResponse {
         let response = self.try_heartbeat(context, request, classic, decision);
         GroupResponse::StreamsGroupHeartbeat(response.unwrap_or_else(refused_heartbeat).into())
+    }
+
+    pub(crate) fn update_description(
+        &mut self,
+        request: &StreamsGroupTopologyDescriptionUpdateRequest,
+        decision: &mut DecisionContext<'_>,
+    ) -> GroupResponse {
+        let updated = self.decide(&request.group_id, None, decision, |decider| {
+            decider.update_description(request)
+        });
+        description_response(updated.err())
+    }
+
+    /// What the descriptions of all topologies take.
+    pub(crate) fn description_bytes(&self) -> usize {
+        let descriptions = self.groups.values().flat_map(|group| &group.description);
+        descriptions.map(Description::size_bytes).sum()
     }
 
     fn try_heartbeat(
@@ -245,7 +284,7 @@ impl StreamsGroups {
     /// The group has lost records, and maybe its topology.
     pub(crate) fn forget_topics(&mut self, id: &str) {
         if let Some(group) = self.groups.get_mut(id) {
-            group.configured = None;
+            (group.configured, group.description) = (None, None);
         }
     }
 }
