@@ -69,19 +69,10 @@ impl StreamsEvent {
                 f,
                 "[GroupId {group}] Converted the empty classic group to a streams group."
             ),
-            Self::Joined { member, instance: None } => {
-                write!(
-                    f,
-                    "[GroupId {group}][MemberId {member}] Member joins the streams group."
-                )
+            Self::Joined { member, instance } => {
+                write!(f, "[GroupId {group}][MemberId {member}] ")?;
+                print_joining(member, instance.as_deref(), f)
             }
-            Self::Joined {
-                member,
-                instance: Some(instance),
-            } => write!(
-                f,
-                "[GroupId {group}][MemberId {member}] Static member {member} with instance id {instance} joins the streams group."
-            ),
             Self::Replaced {
                 member,
                 instance,
@@ -134,6 +125,16 @@ impl StreamsEvent {
                 "[GroupId {group}] Streams member {member} fenced from the group because {reason}."
             ),
         }
+    }
+}
+
+fn print_joining(member: &str, instance: Option<&str>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match instance {
+        None => write!(f, "Member joins the streams group."),
+        Some(instance) => write!(
+            f,
+            "Static member {member} with instance id {instance} joins the streams group."
+        ),
     }
 }
 
