@@ -201,7 +201,11 @@ impl Node {
     }
 
     /// Asks until the answer is no error, on a new connection after each broken one.
-    fn retry(&mut self, what: &str, mut ask: impl FnMut(&mut Connection) -> Result<ErrorCode>) -> Result<()> {
+    pub(crate) fn retry(
+        &mut self,
+        what: &str,
+        mut ask: impl FnMut(&mut Connection) -> Result<ErrorCode>,
+    ) -> Result<()> {
         let deadline = Instant::now() + START_TIME_MAX;
         let mut connection = None;
         loop {

@@ -27,6 +27,8 @@ pub(crate) const WORKS: &[&str] = &[
     "unseen-console",
     "failover",
     "replicas",
+    "follower-cost",
+    "takeover",
     "controller-scale",
     "controller-million",
 ];
@@ -90,6 +92,8 @@ pub(crate) struct Plan {
     pub(crate) share_seconds: u64,
     pub(crate) share_rate: usize,
     pub(crate) share_runs: usize,
+    /// Of ten groups.
+    pub(crate) waiting_share_consumers: usize,
     /// Of ten partitions each, and a group for every fifth.
     pub(crate) console_topics: usize,
     pub(crate) console_rounds: usize,
@@ -159,6 +163,7 @@ impl Plan {
         share_seconds: 10,
         share_rate: 1000,
         share_runs: 3,
+        waiting_share_consumers: 10_000,
         console_topics: 10_000,
         console_rounds: 9,
         handshakes_rate: 1000,
@@ -218,6 +223,7 @@ impl Plan {
         share_seconds: 1,
         share_rate: 100,
         share_runs: 1,
+        waiting_share_consumers: 200,
         console_topics: 50,
         console_rounds: 1,
         handshakes_rate: 100,

@@ -118,7 +118,7 @@ const LINES: &[Line] = lines! {
     "many-shares" cpu_us_per_rec "such a record, CPU µs" None;
     "share-latency" p99_ms "from producing a record to its delivery to one of 100 share consumers, p99 ms" RatioAtMost(1.0 / 3.0);
     "share-latency" cores "a node that hands 1,000 records a second to them, cores" None;
-    "share-waiting" kib_per_consumer "memory of a share consumer that waits, of 5,000, beyond its connection, KiB" AtMost(3.0);
+    "share-waiting" kib_per_consumer "memory of a share consumer that waits, of 10,000, beyond its connection, KiB" AtMost(3.0);
     "tls-produce" MB_s "produce 64 KiB batches over TLS 1.3, MB/s" None;
     "tls-produce" cpu_s_per_GB "produce 64 KiB batches over TLS 1.3, CPU s/GB" RatioAtMost(1.0 / 3.0);
     "tls-fetch" MB_s "fetch from the page cache over TLS 1.3, MB/s" None;
@@ -143,6 +143,9 @@ const LINES: &[Line] = lines! {
     "replicated-e2e" p99_ms "end to end at 1,000/s with three replicas, p99 ms" RatioAtMost(0.1);
     "broker-killed" gap_ms "kill -9 of a broker: longest time without an acknowledgement, ms" AtMost(500.0);
     "broker-stopped" gap_ms "clean stop of a broker: longest time without an acknowledgement, ms" AtMost(50.0);
+    "followed-small" cpu_times "one record a request, acks=1: the leader's CPU with a follower divided by that without" AtMost(1.3);
+    "followed-small-all" cpu_times "the same with acks=all" AtMost(1.3);
+    "takeover" led_ms "kill -9 of one of three brokers with 10,000 partitions: all led again, ms" AtMost(1000.0);
     "controller-scale" topic_ms "a topic of 1,000 partitions on three registered brokers committed, ms" AtMost(100.0);
     "controller-scale" created_s "100,000 partitions created, s" AtMost(10.0);
     "controller-scale" ready_s "a controller that was killed is ready with them, s" AtMost(2.0);

@@ -67,13 +67,21 @@ impl Connection {
             replication_factor: replicas,
             ..CreatableTopic::default()
         };
+        self.create(names.iter().map(topic).collect())
+    }
+
+    /// The same of topics as they are asked for.
+    pub(crate) fn create(&mut self, topics: Vec<CreatableTopic>) -> Result<ErrorCode> {
         let request = CreateTopicsRequest {
-            topics: names.iter().map(topic).collect(),
+            topics,
             timeout_ms: 60_000,
             ..CreateTopicsRequest::default()
         };
         let answer = self.call(&request, CREATE_TOPICS_VERSION)?;
-        ensure!(answer.topics.len() == names.len(), "CreateTopics answers other topics");
+        ensure!(
+            answer.topics.len() == request.topics.len(),
+            "CreateTopics answers other topics"
+        );
         let codes = answer.topics.iter().map(|topic| ErrorCode(topic.error_code));
         Ok(codes
             .into_iter()

@@ -4,9 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use serde_json::Value;
 
-use super::load::{TOPIC, run_small};
+use super::load::{TOPIC, cpu_of_request, run_small};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
 use crate::node::Node;
@@ -48,16 +47,11 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
     bench.undisturbed(journal, &what, bench.plan.authorized_runs, || {
         let open = run_small(bench, &nodes[0], works[0], &["-keep"])?;
         let mut authorized = run_small(bench, &nodes[1], works[1], &["-keep"])?;
-        let times = cpu(&authorized)? / cpu(&open)?;
+        let times = cpu_of_request(&authorized)? / cpu_of_request(&open)?;
         authorized.figures.extend(figures([("cpu_times", times)]));
         Ok(vec![open, authorized])
     })?;
     nodes.iter_mut().try_for_each(Node::stop)
-}
-
-fn cpu(run: &Run) -> Result<f64> {
-    let figure = run.figures.get("cpu_us_per_req").and_then(Value::as_f64);
-    figure.context("no CPU time of a request")
 }
 
 /// The example of `klamm-authorizer` has a line for each way to spread the ACLs, which ends with the time of a check.

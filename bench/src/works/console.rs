@@ -6,18 +6,17 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use klamm_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use serde_json::Value;
 
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
 use crate::node::Node;
 use crate::server::free_port;
 use crate::wire::{Connection, produce_frame};
-use crate::works::{Bench, load};
+use crate::works::{Bench, load, wait_until};
 
 pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
     if implementation != Implementation::Klamm {
@@ -73,13 +72,7 @@ pub(super) fn measure_unseen(bench: &Bench, journal: &mut Journal, implementatio
         .iter_mut()
         .try_for_each(|node| node.start_with_topic("started", 1))?;
     for _ in 0..bench.plan.console_rounds {
-        let cost = |node: &Node| {
-            let run = load::run_small(bench, node, "unseen-console", &[])?;
-            run.figures
-                .get("cpu_us_per_req")
-                .and_then(Value::as_f64)
-                .context("no CPU time was measured")
-        };
+        let cost = |node: &Node| load::cpu_of_request(&load::run_small(bench, node, "unseen-console", &[])?);
         journal.add(Run {
             implementation,
             work: "unseen-console",
@@ -127,16 +120,6 @@ fn fill(connection: &mut Connection, topics: usize) -> Result<()> {
         })?;
     }
     Ok(())
-}
-
-fn wait_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
-    for _ in 0..1200 {
-        if is_so()? {
-            return Ok(());
-        }
-        thread::sleep(Duration::from_millis(100));
-    }
-    bail!("not within two minutes: {what}")
 }
 
 fn get(port: u16, path: &str) -> Result<String> {

@@ -1,6 +1,6 @@
 //! Records in and out of one warm node: produce, fetch, small requests, end to end, and idle connections.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::implementation::Implementation;
@@ -95,6 +95,12 @@ pub(super) fn run_small(bench: &Bench, node: &Node, work: &'static str, more: &[
     let duration = format!("{}s", bench.plan.small_seconds);
     let arguments = ["-m", "small", "-c", &connections, "-depth", "1", "-d", &duration];
     bench.kload.run(node, work, &[&arguments, more].concat())
+}
+
+/// Microseconds, in a run of [`run_small`].
+pub(super) fn cpu_of_request(run: &Run) -> Result<f64> {
+    let figure = run.figures.get("cpu_us_per_req").and_then(Value::as_f64);
+    figure.context("no CPU time of a request")
 }
 
 fn end_to_end(bench: &Bench, journal: &mut Journal, node: &Node) -> Result<()> {

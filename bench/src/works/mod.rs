@@ -8,6 +8,7 @@ mod compacted;
 mod console;
 mod controller_scale;
 mod failover;
+mod followers;
 mod groups;
 mod load;
 mod replicas;
@@ -18,6 +19,11 @@ mod synced;
 mod topics;
 mod transactions;
 mod undisturbed;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
 
 use crate::implementation::Implementation;
 use crate::journal::Journal;
@@ -68,10 +74,19 @@ pub(crate) fn is_wanted(only: &[String], work: &str) -> bool {
     only.is_empty() || only.iter().any(|name| name == work)
 }
 
-type Work = fn(&Bench, &mut Journal, Implementation) -> anyhow::Result<()>;
+fn wait_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
+    let began = Instant::now();
+    while !is_so()? {
+        ensure!(began.elapsed().as_secs() < 120, "not within two minutes: {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+    Ok(())
+}
+
+type Work = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The works that share a node.
-const NODES: [(&[&str], Work); 21] = [
+const NODES: [(&[&str], Work); 23] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -91,6 +106,8 @@ const NODES: [(&[&str], Work); 21] = [
     (&["unseen-console"], console::measure_unseen),
     (&["failover"], failover::measure),
     (&["replicas"], replicas::measure),
+    (&["follower-cost"], followers::measure_cost),
+    (&["takeover"], followers::measure_takeover),
     (&["controller-scale"], controller_scale::measure),
     (&["controller-million"], controller_scale::measure_million),
 ];

@@ -48,7 +48,7 @@ fn measure_waiting(bench: &Bench, journal: &mut Journal, implementation: Impleme
     let mut node = Node::format(implementation, "waiting-shares", &KEYS)?;
     node.start_with_topic("started", 1)?;
     journal.progress.step(&format!("{implementation} waiting shares"));
-    let count = bench.plan.idle_connections.to_string();
+    let count = bench.plan.waiting_share_consumers.to_string();
     let arguments = ["-m", "sharewait", "-n", &count, "-groups", "10", "-d", "3s"];
     journal.add(bench.kload.run(&node, "share-waiting", &arguments)?);
     node.stop()

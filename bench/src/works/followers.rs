@@ -1,0 +1,157 @@
+//! What followers cost, on three nodes of Klamm: the leader of small requests, and the time until they lead very many partitions.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use anyhow::Result;
+use klamm_protocol::messages::MetadataRequest;
+use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
+
+use super::load::{cpu_of_request, run_small};
+use super::{Bench, replicas, wait_until};
+use crate::implementation::Implementation;
+use crate::journal::{Journal, Run, figures};
+use crate::node::Node;
+use crate::wire::Connection;
+
+const METADATA_VERSION: i16 = 12;
+const LIST_OFFSETS_VERSION: i16 = 7;
+const LATEST: i64 = -1;
+
+/// Small requests to partitions without a follower and with one, in turns; the CPU time is the leader's.
+pub(super) fn measure_cost(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
+    if implementation != Implementation::Klamm {
+        return Ok(());
+    }
+    let mut nodes = start()?;
+    for (name, brokers) in [("alone", &[1][..]), ("followed", &[1, 2])] {
+        let assignments = (0..6).map(|partition_index| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: brokers.to_vec(),
+            ..Default::default()
+        });
+        let topic = CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: assignments.collect(),
+            ..Default::default()
+        };
+        nodes[0].retry("create a topic", |connection| connection.create(vec![topic.clone()]))?;
+    }
+    for (work, acks) in [("followed-small", "1"), ("followed-small-all", "-1")] {
+        bench.undisturbed(journal, work, bench.plan.load_runs, || {
+            let run = |work, topic| run_small(bench, &nodes[0], work, &["-keep", "-t", topic, "-acks", acks]);
+            let (alone, mut followed) = (run("unfollowed-small", "alone")?, run(work, "followed")?);
+            let times = cpu_of_request(&followed)? / cpu_of_request(&alone)?;
+            followed.figures.extend(figures([("cpu_times", times)]));
+            Ok(vec![alone, followed])
+        })?;
+    }
+    nodes.iter_mut().try_for_each(Node::kill)
+}
+
+/// Each node in turn is killed, with a replica of every partition.
+pub(super) fn measure_takeover(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
+    if implementation != Implementation::Klamm {
+        return Ok(());
+    }
+    let mut nodes = start()?;
+    let (topics, partitions) = (bench.plan.topics, bench.plan.topic_partitions);
+    let count = i32::try_from(partitions)?;
+    for topic in 0..topics {
+        let names = [format!("many-{topic}")];
+        nodes[0].retry("create a topic", |connection| {
+            connection.create_topics(&names, count, 3)
+        })?;
+    }
+    for at in 0..nodes.len() {
+        journal
+            .progress
+            .step(&format!("{implementation} takeover: node {}", at + 1));
+        let mut witness = nodes[(at + 1) % nodes.len()].connect()?;
+        wait_until("all replicas are in sync", || {
+            let told = metadata(&mut witness)?;
+            let in_sync = told
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .filter(|one| one.isr_nodes.len() == 3);
+            Ok(in_sync.count() == topics * partitions && are_served(&nodes, &told))
+        })?;
+        let began = Instant::now();
+        nodes[at].kill()?;
+        wait_until("all partitions are led", || {
+            Ok(are_served(&nodes, &metadata(&mut witness)?))
+        })?;
+        journal.add(Run {
+            implementation,
+            work: "takeover",
+            command: format!(
+                "kill -9 of one of three nodes with {} partitions each; Metadata and ListOffsets until each has a leader that answers",
+                topics * partitions
+            ),
+            figures: figures([("led_ms", began.elapsed().as_secs_f64() * 1000.0)]),
+        });
+        nodes[at].spawn()?;
+    }
+    nodes.iter_mut().try_for_each(Node::kill)
+}
+
+fn start() -> Result<Vec<Node>> {
+    let mut nodes = replicas::format(Implementation::Klamm, &[])?;
+    nodes.iter_mut().try_for_each(Node::spawn)?;
+    Ok(nodes)
+}
+
+fn metadata(connection: &mut Connection) -> Result<Vec<MetadataResponseTopic>> {
+    let request = MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    Ok(connection.call(&request, METADATA_VERSION)?.topics)
+}
+
+/// Whether each partition has a leader that tells its end, which a new one does once it has a high watermark.
+fn are_served(nodes: &[Node], topics: &[MetadataResponseTopic]) -> bool {
+    let mut requests: BTreeMap<i32, ListOffsetsRequest> = BTreeMap::new();
+    for topic in topics {
+        let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
+        for partition in &topic.partitions {
+            by_leader
+                .entry(partition.leader_id)
+                .or_default()
+                .push(ListOffsetsPartition {
+                    partition_index: partition.partition_index,
+                    timestamp: LATEST,
+                    ..Default::default()
+                });
+        }
+        for (leader, partitions) in by_leader {
+            requests.entry(leader).or_default().topics.push(ListOffsetsTopic {
+                name: topic.name.clone().unwrap_or_default(),
+                partitions,
+                ..Default::default()
+            });
+        }
+    }
+    // Nobody is asked before all leaders are there: the questions would take their time from the take-over.
+    let connect = |leader: &i32| nodes.get(usize::try_from(leader - 1).ok()?)?.connect().ok();
+    let connections: Option<Vec<Connection>> = requests.keys().map(connect).collect();
+    connections.is_some_and(|connections| {
+        connections
+            .into_iter()
+            .zip(requests.into_values())
+            .all(|(mut connection, request)| {
+                let request = ListOffsetsRequest {
+                    replica_id: -1,
+                    ..request
+                };
+                connection.call(&request, LIST_OFFSETS_VERSION).is_ok_and(|answer| {
+                    let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+                    partitions.all(|partition| partition.error_code == 0)
+                })
+            })
+    })
+}
