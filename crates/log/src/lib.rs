@@ -20,6 +20,7 @@ mod index_file;
 mod leader_epochs;
 mod log_config;
 mod log_dir;
+mod log_end;
 pub mod meta_properties;
 mod offset_checkpoint;
 mod offset_index;
@@ -46,6 +47,7 @@ pub use file_name::{DirKind, DirName, FileKind, FileName, FileState, marked_dir_
 pub use leader_epochs::{EpochEndOffset, EpochEntry};
 pub use log_config::LogConfig;
 pub use log_dir::{LogDir, LogDirEntry};
+pub use log_end::LogEnd;
 pub use meta_properties::MetaProperties;
 pub use offset_checkpoint::{OffsetCheckpoint, Offsets};
 pub use open_files::OpenFiles;

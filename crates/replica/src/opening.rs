@@ -40,6 +40,8 @@ pub(crate) struct Opening {
     found: Vec<Arc<Directory>>,
     /// The log directory that the metadata names.
     assigned: Option<Uuid>,
+    /// That one, if it has nothing of the partition but a copy on its way there.
+    destination: Option<Arc<Directory>>,
     /// The partition's leader epoch, if an old log would do harm: the metadata names a directory that this broker has not
     /// got, and counts on the records of this replica.
     expected_epoch: Option<LeaderEpoch>,
@@ -101,9 +103,11 @@ impl<'a> Openings<'a> {
         let is_away = assigned.is_some_and(|id| !id.is_reserved() && self.manager.directory(id).is_none());
         let is_needed = is_away && counts_on(registration, self.manager.node_id);
         let expected_epoch = is_needed.then_some(registration.leader_epoch);
-        let destination = assigned.and_then(|id| self.manager.directory(id));
-        let is_moving = destination.is_some_and(|directory| directory.has_future(&name));
-        if found.len() < 2 && expected_epoch.is_none() && !is_moving {
+        let destination = self.online().find(|directory| Some(directory.id()) == assigned);
+        let destination = destination
+            .filter(|directory| directory.has_future(&name) && !directory.has(&name))
+            .cloned();
+        if found.len() < 2 && expected_epoch.is_none() && destination.is_none() {
             found = Vec::new();
         }
         let settings = self.settings.entry(topic_id);
@@ -115,6 +119,7 @@ impl<'a> Openings<'a> {
             directory,
             found,
             assigned,
+            destination,
             expected_epoch,
             settings: settings.clone(),
         });
@@ -229,7 +234,10 @@ impl ReplicaManager {
 
     /// Settles which copy of a partition is the replica, where several were found.
     async fn settle_copies(self: &Arc<Self>, openings: Vec<Opening>, outcomes: &mut Vec<Outcome>) -> Vec<Opening> {
-        if openings.iter().all(|opening| opening.found.is_empty()) {
+        if openings
+            .iter()
+            .all(|opening| opening.found.is_empty() && opening.destination.is_none())
+        {
             return openings;
         }
         let manager = self.clone();
@@ -379,15 +387,19 @@ impl Opening {
 
     /// The opening with the directory that holds the replica, or its end if that cannot be told.
     fn settle_copy(mut self, manager: &ReplicaManager) -> Result<Self, Outcome> {
+        let disk = &*manager.io.disk;
+        if let Some((destination, future)) = self.finished_copy(disk) {
+            return match manager.place_of_moving(&self.name, (destination, &future), &self.found) {
+                Ok(directory) => Ok(Self { directory, ..self }),
+                Err(reason) => {
+                    tracing::error!(target: "kafka.log.LogManager", "{} stays offline. It was moving to {}, and {reason}", self.name, future.display());
+                    Err(self.ended(Err(NotOpened::Failed)))
+                }
+            };
+        }
         if self.found.is_empty() {
             return Ok(self);
         }
-        let destination = self.assigned.and_then(|id| manager.directory(id));
-        if let Some(directory) = destination.and_then(|to| manager.place_of_moving(&self.name, self.topic_id, to)) {
-            self.directory = directory;
-            return Ok(self);
-        }
-        let disk = &*manager.io.disk;
         let path = |directory: &Arc<Directory>| directory.log_dir().partition_dir(&self.name);
         let read = |directory: &Arc<Directory>| PartitionCopy::read(disk, directory.id(), &path(directory));
         let copies: Result<Vec<PartitionCopy>, _> = self.found.iter().map(read).collect();
@@ -419,6 +431,16 @@ impl Opening {
         };
         self.directory = directory;
         Ok(self)
+    }
+
+    /// The destination of a move that was almost over, and the copy there.
+    fn finished_copy(&self, disk: &dyn Disk) -> Option<(&Arc<Directory>, PathBuf)> {
+        let destination = self.destination.as_ref()?;
+        let is_ours = |path: &PathBuf| partition_metadata::read(disk, path).is_ok_and(|id| id == self.topic_id);
+        Some((
+            destination,
+            destination.futures_of(&self.name).into_iter().find(is_ours)?,
+        ))
     }
 
     /// Once the directory is settled, the others hold old copies. While it is away, they are not to be taken for a log that

@@ -10,7 +10,7 @@ use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::ConfigRecord;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_replica::{DirectoryAssignment, Isolation, MoveError};
-use klamm_types::{Offset, TopicPartition};
+use klamm_types::{Offset, PartitionId, TopicPartition};
 use scene::{Scene, assigned, directory, directory_id, id, removed};
 
 fn start(scene: &Scene, number: usize) -> Result<(), MoveError> {
@@ -297,49 +297,66 @@ fn a_copy_stands_in_for_a_replica_whose_directory_is_gone() {
     });
 }
 
+/// A move from the first log directory to the second is almost over: the metadata names the second, whose copy has 50 records of
+/// 55. The third has an old copy of ten.
+async fn scene_near_the_end(simulation: &sim::Simulation) -> Scene {
+    let mut scene = scene(simulation).await;
+    append(&scene, 0..10);
+    scene::copy(
+        scene.disk(),
+        &directory(0).join("orders-0"),
+        &directory(2).join("orders-0"),
+    );
+    scene.kill().await;
+    append(&scene, 10..50);
+    start(&scene, 1).unwrap();
+    while scene.manager.new_partitions().await.misplaced.is_empty() {}
+    scene.replay(&[assigned(id(1), 0, 1)]);
+    append(&scene, 50..55);
+    scene
+}
+
+/// As Apache Kafka names it.
+fn rename_future(scene: &Scene) {
+    let entries = scene.disk().list(&directory(1)).unwrap();
+    let future = entries.iter().find(|entry| entry.name.ends_with("-future")).unwrap();
+    let foreign = directory(1).join("orders-0.0f2b6d5e55a54c0f8a0c6b0f6f0b9a3e-future");
+    scene.disk().rename(&directory(1).join(&future.name), &foreign).unwrap();
+}
+
 #[test]
 fn an_old_copy_is_not_taken_for_the_source_of_a_move() {
-    for (directories, end) in [(&[2, 1, 0][..], 55), (&[2, 1], 50)] {
-        sim::run(1, |simulation| async move {
-            let mut scene = scene(&simulation).await;
-            append(&scene, 0..10);
-            scene::copy(
-                scene.disk(),
-                &directory(0).join("orders-0"),
-                &directory(2).join("orders-0"),
-            );
-            scene.kill().await;
-            append(&scene, 10..50);
-            start(&scene, 1).unwrap();
-            while scene.manager.new_partitions().await.misplaced.is_empty() {}
-            scene.replay(&[assigned(id(1), 0, 1)]);
-            // The copy does not get these before the kill.
-            append(&scene, 50..55);
-            scene.kill_with(directories).await;
-            arrival(&mut scene, 1).await;
-            assert_eq!(records_from(&scene, 0), numbers(0..end));
-            assert_eq!(kinds(&scene, 2), [DirKind::Current], "the old copy is left alone");
-        });
+    // The fourth log directory has the source, put there by hand.
+    for (directories, end) in [(&[2, 1, 0][..], 55), (&[2, 1], 50), (&[2, 1, 3], 55)] {
+        for is_foreign in [false, true] {
+            sim::run(1, |simulation| async move {
+                let mut scene = scene_near_the_end(&simulation).await;
+                scene::copy(
+                    scene.disk(),
+                    &directory(0).join("orders-0"),
+                    &directory(3).join("orders-0"),
+                );
+                if is_foreign {
+                    rename_future(&scene);
+                }
+                scene.kill_with(directories).await;
+                arrival(&mut scene, 1).await;
+                assert_eq!(records_from(&scene, 0), numbers(0..end), "{directories:?} {is_foreign}");
+                assert_eq!(kinds(&scene, 2), [DirKind::Current], "the old copy is left alone");
+            });
+        }
     }
 }
 
 #[test]
-fn a_copy_that_kafka_has_begun_is_gone_on_with_under_a_name_that_tells_its_source() {
+fn a_copy_does_not_stand_in_for_a_source_that_is_offline() {
     sim::run(1, |simulation| async move {
-        let mut scene = scene(&simulation).await;
-        append(&scene, 0..10);
-        let (source, foreign) = (
-            directory(0).join("orders-0"),
-            "orders-0.0f2b6d5e55a54c0f8a0c6b0f6f0b9a3e-future",
-        );
-        scene::copy(scene.disk(), &source, &directory(2).join("orders-0"));
-        append(&scene, 10..50);
-        scene::copy(scene.disk(), &source, &directory(1).join(foreign));
+        let mut scene = scene_near_the_end(&simulation).await;
+        scene.kill_without(0).await;
+        assert!(scene.manager.named("orders", PartitionId(0)).is_none());
         scene.kill().await;
-        assert_eq!(lag(&scene), 0);
-        scene.replay(&[assigned(id(1), 0, 1)]);
-        scene.kill_with(&[1, 2]).await;
-        assert_eq!(records_from(&scene, 0), numbers(0..50));
+        arrival(&mut scene, 1).await;
+        assert_eq!(records_from(&scene, 0), numbers(0..55));
     });
 }
 

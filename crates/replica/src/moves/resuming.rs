@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use klamm_log::{DirKind, LogError, OpenState, marked_dir_name, partition_metadata};
+use klamm_log::{DirKind, LogEnd, LogError, OpenState, marked_dir_name, partition_metadata};
 use klamm_types::{TopicPartition, Uuid};
 
 use super::source::MoveSource;
@@ -85,23 +85,36 @@ impl ReplicaManager {
         Ok(to)
     }
 
-    /// Where a replica lies whose move to `destination`, which the metadata names, was almost over: where it came from, or at
-    /// the destination if that log directory is gone. Nothing if there is no such move, or it does not tell.
+    /// Where a replica lies whose move was almost over, among the log directories in which it was `found`. `future` is its copy in
+    /// `destination`, which the metadata names: that has had all records. The error is a sentence for an operator.
     pub(crate) fn place_of_moving(
         &self,
         name: &TopicPartition,
-        topic_id: Uuid,
-        destination: &Arc<Directory>,
-    ) -> Option<Arc<Directory>> {
-        if destination.has(name) || !destination.is_online() {
-            return None;
+        (destination, future): (&Arc<Directory>, &Path),
+        found: &[Arc<Directory>],
+    ) -> Result<Arc<Directory>, String> {
+        let source = MoveSource::of_future(future);
+        let is_source = |directory: &&Arc<Directory>| Some(MoveSource::of_directory(directory.id())) == source;
+        if let Some(source) = found.iter().find(is_source) {
+            return Ok(source.clone());
         }
-        let is_ours = |path: &PathBuf| partition_metadata::read(&*self.io.disk, path).is_ok_and(|id| id == topic_id);
-        let source = MoveSource::of_future(&destination.futures_of(name).into_iter().find(is_ours)?)?;
-        let mut online = self.directories().iter().filter(|directory| directory.is_online());
-        match online.find(|directory| MoveSource::of_directory(directory.id()) == source) {
-            Some(source) => source.has(name).then(|| source.clone()),
-            None => Some(destination.clone()),
+        // Apache Kafka has named the copy, or the source was moved by hand, has a new id, or is gone.
+        let end = |path: &Path| {
+            LogEnd::read(&*self.io.disk, path).map_err(|e| format!("cannot read {}: {e}", path.display()))
+        };
+        let (copied, mut as_far) = (end(future)?, Vec::new());
+        for directory in found {
+            if end(&directory.log_dir().partition_dir(name))?.reaches(copied) {
+                as_far.push(directory);
+            }
+        }
+        match as_far[..] {
+            [only] => Ok(only.clone()),
+            [] if self.has_offline_directories() => Err(
+                "an offline log directory may have newer records. Mend it, or take it out of log.dirs to go on with the copy".to_owned(),
+            ),
+            [] => Ok(destination.clone()),
+            _ => Err("several log directories hold what it may have come from: remove the partition from all but one".to_owned()),
         }
     }
 
