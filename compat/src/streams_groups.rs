@@ -28,6 +28,11 @@ const SETTINGS: [(&str, &str); 5] = [
     ("group.streams.heartbeat.interval.ms", "500"),
     ("group.streams.initial.rebalance.delay.ms", "500"),
 ];
+const WARMUPS: [(&str, &str); 3] = [
+    ("group.streams.num.warmup.replicas", "1"),
+    ("group.streams.min.task.offset.interval.ms", "2000"),
+    ("group.streams.task.offset.interval.ms", "2000"),
+];
 const PLUGIN: (&str, &str) = (
     "group.streams.topology.description.plugin.class",
     "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
@@ -94,18 +99,25 @@ pub(crate) fn descriptions(setting: &Setting<'_>) -> Result<()> {
 
 /// A second instance gets tasks with state after it has filled copies of them; at once if it cannot tell how far it is.
 pub(crate) fn warmups(setting: &Setting<'_>) -> Result<()> {
-    let mut node = start(
-        setting,
-        setting.implementation,
-        &[("group.streams.num.warmup.replicas", "1")],
-    )?;
-    let mut count = WordCount::new(setting, "warmed", "exactly_once_v2");
-    count.run(&["create", &node.bootstrap(), count.name])?;
-    let _first = count.start(&node, "first")?;
-    count.go_on(&node)?;
-    let _second = count.spawn(&node, "second")?;
+    let mut node = start(setting, setting.implementation, &WARMUPS)?;
+    for (name, has_state) in [("warmed", true), ("empty", false)] {
+        let mut count = WordCount::new(setting, name, "exactly_once_v2");
+        count.run(&["create", &node.bootstrap(), count.name])?;
+        let _first = count.start(&node, "first")?;
+        // Of empty changelogs Kafka Streams tells no end.
+        if has_state {
+            count.go_on(&node)?;
+        }
+        let _second = count.spawn(&node, "second")?;
+        wait_until_shared(&node, name).context(name)?;
+        count.go_on(&node)?;
+    }
+    node.stop()
+}
+
+fn wait_until_shared(node: &Node, group: &str) -> Result<()> {
     let mut has_warmed = false;
-    wait_for(&node, count.name, |group| {
+    wait_for(node, group, |group| {
         let is_warming = group
             .members
             .iter()
@@ -127,8 +139,7 @@ pub(crate) fn warmups(setting: &Setting<'_>) -> Result<()> {
         processes.len() == 2 && !is_warming && group.group_state == "Stable"
     })?;
     ensure!(has_warmed == is_newest(), "there were warm-up tasks: {has_warmed}");
-    count.go_on(&node)?;
-    node.stop()
+    Ok(())
 }
 
 fn wait_for(node: &Node, group: &str, mut is_reached: impl FnMut(&DescribedGroup) -> bool) -> Result<()> {

@@ -48,7 +48,7 @@ const TYPES: [(&str, &Metric); 4] = [
 static DESCRIPTION_BYTES: Metric = Metric {
     name: "klamm_streams_topology_description_bytes",
     mbean: None,
-    help: "What the descriptions of topologies take that this broker keeps; at most 1 MiB for each group",
+    help: "What the descriptions of topologies take that this broker keeps; at most 2 MiB for each partition of __consumer_offsets",
 };
 
 macro_rules! metrics {

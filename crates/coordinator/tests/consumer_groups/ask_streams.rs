@@ -3,7 +3,7 @@
 //! ```text
 //! > streams g m1 reads=foo>~r+~r*c      StreamsGroupHeartbeat that joins, with a topology; also p=process i= tags=a:1 at=host:80 v=
 //! > streams g m1 epoch=2 owned=0:0/1    one that stays, with its active tasks; standby=1:0 shutdown=1 offsets=1:0 ends=1:0
-//!                                       knows=endpoint epoch; lag=5 puts the ends so far beyond the offsets
+//!                                       knows=endpoint epoch; read=5 and lag=5 add to the offsets and to the ends
 //! ```
 //! A topology's subtopologies stand between `+`: what each reads, what it writes to after `>`, its changelogs after `*`. `~` marks
 //! repartition topics, `~r/3` one with three partitions; `&` at the end copartitions all that is read.
@@ -53,7 +53,9 @@ pub(crate) fn beat(group_id: String, member_id: String, words: &Words<'_>) -> St
             }
         }),
         client_tags: tags,
-        task_offsets: words.partitions("offsets").map(|tasks| offsets(tasks, OFFSET)),
+        task_offsets: words
+            .partitions("offsets")
+            .map(|tasks| offsets(tasks, OFFSET + i64::from(words.number("read", 0)))),
         task_end_offsets: words
             .partitions("ends")
             .map(|tasks| offsets(tasks, OFFSET + i64::from(words.number("lag", 0)))),

@@ -148,7 +148,8 @@ impl World {
             standby_tasks: Some(told(&known.owned.standby)),
             warmup_tasks: Some(told(&known.owned.warmup)),
             task_offsets: Some([at(&filled, END), at(&(&copies - &filled), 0)].concat()),
-            task_end_offsets: Some(at(&copies, END)),
+            // Half of the members never find out where the changelogs end.
+            task_end_offsets: Some(at(&copies, if client.is_multiple_of(2) { END } else { i64::MAX })),
             ..Default::default()
         };
         let call = GroupCall::StreamsGroupHeartbeat(request.into());
@@ -214,12 +215,12 @@ impl World {
     }
 
     fn settle(&mut self) {
-        for _ in 0..40 {
+        for _ in 0..60 {
             let clients: Vec<u8> = self.clients.keys().copied().collect();
             for client in clients {
                 self.beat(client, false);
             }
-            self.script.wait(5_000);
+            self.script.wait(20_000);
         }
         if self.clients.is_empty() {
             return;

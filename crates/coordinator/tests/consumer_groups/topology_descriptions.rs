@@ -3,7 +3,8 @@
 
 use klamm_coordinator::{GroupCall, GroupResponse};
 use klamm_protocol::messages::streams_group_topology_description_update_request::{
-    StreamsGroupTopologyDescriptionUpdateRequest, TopologyDescription, TopologyDescriptionSubtopology,
+    StreamsGroupTopologyDescriptionUpdateRequest, TopologyDescription, TopologyDescriptionNode,
+    TopologyDescriptionSubtopology,
 };
 use klamm_types::ErrorCode;
 
@@ -37,8 +38,12 @@ fn update(script: &mut Script, subtopology_id: &str) -> ErrorCode {
         subtopology_id: subtopology_id.to_owned(),
         ..Default::default()
     };
+    update_group(script, "g", subtopology)
+}
+
+fn update_group(script: &mut Script, group: &str, subtopology: TopologyDescriptionSubtopology) -> ErrorCode {
     let request = StreamsGroupTopologyDescriptionUpdateRequest {
-        group_id: "g".to_owned(),
+        group_id: group.to_owned(),
         member_id: "m1".to_owned(),
         topology_description: TopologyDescription {
             subtopologies: vec![subtopology],
@@ -111,5 +116,30 @@ fn one_that_is_too_large_is_not_asked_for_again() {
     assert_eq!(refused, ErrorCode::STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED);
     script.wait(40_000);
     assert!(!is_asked(&mut script, BEAT));
+    assert_eq!(shown(&mut script), None);
+}
+
+#[test]
+fn descriptions_count_with_their_memory_and_those_of_empty_groups_make_room() {
+    let mut script = script(PLUGIN);
+    let give = |script: &mut Script, group: &str, nodes: usize| {
+        let node = TopologyDescriptionNode {
+            node_type: 2,
+            ..Default::default()
+        };
+        let subtopology = TopologyDescriptionSubtopology {
+            nodes: vec![node; nodes],
+            ..Default::default()
+        };
+        script.play(&format!("streams {group} m1 reads=bar"));
+        update_group(script, group, subtopology).is_none()
+    };
+    assert!(!give(&mut script, "a", 10_000), "70 kB on the wire");
+    assert_eq!(
+        ["g", "h", "i"].map(|group| give(&mut script, group, 5_000)),
+        [true, true, false]
+    );
+    script.play("streams g m1 epoch=-1");
+    assert!(give(&mut script, "i", 5_000));
     assert_eq!(shown(&mut script), None);
 }

@@ -78,3 +78,27 @@ fn an_owner_gets_no_standby_of_what_it_keeps() {
     let mut script = joined(&format!("{ONE}group.streams.num.standby.replicas=1\n"), SECOND);
     assert_eq!(targets(&mut script), "0:0/1/2/3 | standby 0:0/1 warmup 0:2");
 }
+
+/// Kafka Streams tells no end for a store that was never written.
+#[test]
+fn a_copy_whose_lag_is_not_known_has_its_time() {
+    // It stands still for two intervals of a minute, or grows for ten minutes.
+    for (growth, heartbeats) in [(0, 5), (1, 21)] {
+        let mut script = joined(ONE, SECOND);
+        for heartbeat in 0..heartbeats {
+            assert_eq!(targets(&mut script), "0:0/1/2/3 | warmup 0:2", "{heartbeat}");
+            script.wait(30_000);
+            script.play(&format!("streams g m1 epoch={}", 2 + heartbeat.min(1)));
+            script.play(&format!("streams g m2 epoch=3 offsets=0:2 read={}", growth * heartbeat));
+        }
+        assert_eq!(targets(&mut script), "0:0/1/3 | 0:2 warmup 0:3");
+    }
+}
+
+#[test]
+fn a_new_coordinator_goes_on_with_a_warm_up_before_it_has_heard_of_its_offsets() {
+    let mut script = joined(ONE, SECOND);
+    script.play("restart");
+    script.play("streams g m1 epoch=2 tags=a:1");
+    assert_eq!(targets(&mut script), "0:0/1/2/3 | warmup 0:2");
+}

@@ -11,7 +11,7 @@ use super::member::{Member, MemberMetadata, MemberState};
 use super::records::Records;
 use super::settings::StreamsSettings;
 use super::state::{GroupMetadata, StreamsGroup};
-use super::tasks::TaskOffsets;
+use super::task_offsets::TaskOffsets;
 use super::topics::ConfiguredTopology;
 use super::topology_description::Description;
 use crate::GroupRecord;

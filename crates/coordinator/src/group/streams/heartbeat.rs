@@ -107,7 +107,7 @@ impl Decider<'_> {
             check_tasks(request, &before, &readiness.configured)?;
         }
         self.note_task_offsets(request, &readiness.configured)?;
-        let has_changed = has_changed || self.has_warmed_up(&after);
+        let has_changed = self.watch_warmups(&after) || has_changed;
         let group_epoch = self.update_group_epoch(&after, &readiness, has_changed);
         let target = self.target(group_epoch, &after, &readiness.configured, &mut statuses);
         let current = self.reconcile(&after, &target, owned.as_ref());

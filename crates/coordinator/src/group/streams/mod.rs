@@ -23,6 +23,7 @@ mod settings;
 mod state;
 mod status;
 mod target;
+mod task_offsets;
 mod tasks;
 mod topics;
 mod topology;
@@ -49,7 +50,6 @@ use crate::{GroupCoordinatorConfig, GroupRecord, GroupResponse, RequestContext};
 
 use decider::{Decider, SoftGroup};
 use records::Records;
-use topology_description::Description;
 
 pub use event::StreamsEvent;
 pub(crate) use offset_check::StreamsCommitPermit;
@@ -129,16 +129,11 @@ impl StreamsGroups {
         request: &StreamsGroupTopologyDescriptionUpdateRequest,
         decision: &mut DecisionContext<'_>,
     ) -> GroupResponse {
+        let room_bytes = self.room_for_description(&request.group_id, decision.store);
         let updated = self.decide(&request.group_id, None, decision, |decider| {
-            decider.update_description(request)
+            decider.update_description(request, room_bytes)
         });
         description_response(updated.err())
-    }
-
-    /// What the descriptions of all topologies take.
-    pub(crate) fn description_bytes(&self) -> usize {
-        let descriptions = self.groups.values().flat_map(|group| &group.description);
-        descriptions.map(Description::size_bytes).sum()
     }
 
     fn try_heartbeat(

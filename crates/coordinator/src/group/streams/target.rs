@@ -145,16 +145,22 @@ impl Decider<'_> {
         targets
     }
 
-    /// Whether a task waits no longer for the member's copy, and no other assignment is due already.
-    pub(super) fn has_warmed_up(&mut self, member: &Member) -> bool {
-        let (epochs, lag_max) = (self.group.epochs(), self.streams_settings().warmups.lag_max);
-        let target = self.group.target(&member.member_id);
-        let Some(target) = target.filter(|target| !target.warmup.is_empty()) else {
+    /// Looks at the member's warm-ups: whether a task waits no longer for one, and no other assignment is due already.
+    pub(super) fn watch_warmups(&mut self, member: &Member) -> bool {
+        let (settings, warmups) = (self.streams_settings(), &member.current.assigned.warmup);
+        if !warmups.is_empty() {
+            self.soft.task_offsets.entry(member.member_id.clone()).or_default();
+        }
+        let Some(offsets) = self.soft.task_offsets.get_mut(&member.member_id) else {
             return false;
         };
-        let offsets = self.soft.task_offsets.get(&member.member_id);
-        epochs.assignment_epoch >= epochs.group_epoch
-            && offsets.is_some_and(|offsets| offsets.warm(lag_max).any(|task| target.warmup.contains(task)))
+        offsets.watch(warmups, self.decision.now, settings.task_offset_interval_ms);
+        let (epochs, target) = (self.group.epochs(), self.group.target(&member.member_id));
+        target.is_some_and(|target| {
+            let mut warm = offsets.warm(settings.warmups.lag_max);
+            let may_wait = !target.warmup.is_empty() && epochs.assignment_epoch >= epochs.group_epoch;
+            may_wait && warm.any(|task| target.warmup.contains(task))
+        })
     }
 
     /// Takes the member one step towards its target.

@@ -26,24 +26,6 @@ pub(crate) struct AssignedTasks {
     pub(super) warmup: BTreeSet<TaskId>,
 }
 
-/// How far a member says that its copies of tasks' state are, and how far they could be: sums over their changelogs.
-#[derive(Clone, Debug, Default)]
-pub(super) struct TaskOffsets {
-    pub(super) current: BTreeMap<TaskId, i64>,
-    pub(super) end: BTreeMap<TaskId, i64>,
-}
-
-impl TaskOffsets {
-    /// The tasks whose copies lack at most so many records. Members tell the greatest number for what they do not know.
-    pub(super) fn warm(&self, lag_max: i64) -> impl Iterator<Item = &TaskId> {
-        let is_known = |offset: &&i64| (0..i64::MAX).contains(*offset);
-        self.end.iter().filter_map(move |(task, end)| {
-            let lag = Some(end).filter(is_known)? - self.current.get(task).filter(is_known)?;
-            (lag <= lag_max).then_some(task)
-        })
-    }
-}
-
 impl AssignedTasks {
     pub(super) fn are(&self, tasks: &Tasks) -> bool {
         self.active.keys().eq(&tasks.active) && (&self.standby, &self.warmup) == (&tasks.standby, &tasks.warmup)

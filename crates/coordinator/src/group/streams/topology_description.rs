@@ -9,14 +9,16 @@ use klamm_protocol::messages::streams_group_describe_response as told;
 use klamm_protocol::messages::streams_group_topology_description_update_request::{
     StreamsGroupTopologyDescriptionUpdateRequest as Update, TopologyDescription, TopologyDescriptionNode,
 };
-use klamm_protocol::{Decoder, Message};
 use klamm_types::{ErrorCode, Timestamp};
 
+use super::StreamsGroups;
 use super::decider::Decider;
 use super::event::StreamsEvent;
 use super::member::Member;
 use crate::GroupCoordinatorConfig;
+use crate::group::Group;
 use crate::group::modern::Refused;
+use crate::store::GroupStore;
 
 /// What is known of the description of one topology epoch.
 #[derive(Debug)]
@@ -32,24 +34,27 @@ enum State {
         at: Timestamp,
         pause_ms: i64,
     },
-    /// The update as it came, which is a fraction of what it takes decoded.
-    Kept(Box<[u8]>),
+    Kept {
+        told: told::TopologyDescription,
+        size_bytes: usize,
+    },
     TooLarge,
 }
 
 impl Description {
     pub(super) fn size_bytes(&self) -> usize {
         match &self.state {
-            State::Kept(bytes) => bytes.len(),
+            State::Kept { size_bytes, .. } => *size_bytes,
             State::Asked { .. } | State::TooLarge => 0,
         }
     }
 
     /// As StreamsGroupDescribe shows it; nothing if none of this topology epoch is kept.
     pub(super) fn told(&self, topology_epoch: i32) -> Option<told::TopologyDescription> {
-        let State::Kept(bytes) = &self.state else { return None };
-        let update = Update::decode(&mut Decoder::new(bytes), VERSION).ok()?;
-        (self.topology_epoch == topology_epoch).then(|| told_description(update.topology_description))
+        match &self.state {
+            State::Kept { told, .. } if self.topology_epoch == topology_epoch => Some(told.clone()),
+            _ => None,
+        }
     }
 }
 
@@ -88,7 +93,8 @@ impl Decider<'_> {
         true
     }
 
-    pub(super) fn update_description(&mut self, request: &Update) -> Result<(), Refused> {
+    /// It may take `room_bytes` of memory.
+    pub(super) fn update_description(&mut self, request: &Update, room_bytes: usize) -> Result<(), Refused> {
         if self.group.member(&request.member_id).is_none() {
             return Err(self.unknown_member(&request.member_id));
         }
@@ -100,20 +106,65 @@ impl Decider<'_> {
             )));
         }
         check_nodes(&request.topology_description)?;
-        let fits = request.encoded_size(VERSION).is_ok_and(|size| size <= BYTES_MAX);
-        let bytes = fits.then(|| request.to_bytes(VERSION).ok()).flatten();
-        let state = bytes.map_or(State::TooLarge, |bytes| State::Kept(bytes.into()));
-        self.soft.description = Some(Description { topology_epoch, state });
-        if !fits {
-            let message =
-                format!("The description of the topology takes more than {BYTES_MAX} bytes, and is not kept.");
+        let size_bytes = size_bytes(&request.topology_description);
+        if size_bytes > room_bytes {
+            let state = State::TooLarge;
+            self.soft.description = Some(Description { topology_epoch, state });
+            let message = format!(
+                "The description of the topology takes {size_bytes} bytes, and there is room for {room_bytes}."
+            );
             return Err(Refused::new(
                 ErrorCode::STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED,
                 message,
             ));
         }
+        let told = told_description(request.topology_description.clone());
+        let state = State::Kept { told, size_bytes };
+        self.soft.description = Some(Description { topology_epoch, state });
         Ok(())
     }
+}
+
+impl StreamsGroups {
+    /// What the descriptions of all topologies take.
+    pub(crate) fn description_bytes(&self) -> usize {
+        let descriptions = self.groups.values().flat_map(|group| &group.description);
+        descriptions.map(Description::size_bytes).sum()
+    }
+
+    /// What a description of this group may take. When room runs short, those of groups without members go.
+    pub(super) fn room_for_description(&mut self, id: &str, store: &GroupStore) -> usize {
+        if self.description_bytes() + BYTES_MAX > PARTITION_BYTES_MAX {
+            for (id, soft) in &mut self.groups {
+                if !matches!(store.get(id), Some(Group::Streams(group)) if !group.is_empty()) {
+                    soft.description = None;
+                }
+            }
+        }
+        let own = self.groups.get(id).and_then(|soft| soft.description.as_ref());
+        let of_others = self.description_bytes() - own.map_or(0, Description::size_bytes);
+        BYTES_MAX.min(PARTITION_BYTES_MAX.saturating_sub(of_others))
+    }
+}
+
+/// In memory, where an empty node takes twenty times what it takes on the wire; and so in each answer that shows it.
+fn size_bytes(description: &TopologyDescription) -> usize {
+    let name = |name: &String| size_of::<String>() + name.len();
+    let node = |node: &TopologyDescriptionNode| {
+        let lists = [&node.source_topics, &node.stores, &node.successors]
+            .into_iter()
+            .flatten();
+        let names: usize = lists.chain([&node.name]).chain(&node.sink_topic).map(name).sum();
+        size_of::<told::TopologyDescriptionNode>() + names
+    };
+    let subtopologies = description.subtopologies.iter().map(|subtopology| {
+        let nodes: usize = subtopology.nodes.iter().map(node).sum();
+        size_of::<told::TopologyDescriptionSubtopology>() + name(&subtopology.subtopology_id) + nodes
+    });
+    let stores = description.global_stores.iter();
+    subtopologies
+        .chain(stores.map(|store| node(&store.source) + node(&store.processor)))
+        .sum()
 }
 
 fn check_nodes(description: &TopologyDescription) -> Result<(), Refused> {
@@ -180,9 +231,10 @@ fn told_node(node: TopologyDescriptionNode) -> told::TopologyDescriptionNode {
     }
 }
 
-const VERSION: i16 = 0;
-/// Of one group: as much as the record of its topology may take. That is some ten thousand processors.
+/// Of one group: some 3,000 processors.
 const BYTES_MAX: usize = 1 << 20;
+/// Of all groups of one partition of `__consumer_offsets`.
+const PARTITION_BYTES_MAX: usize = 2 << 20;
 const FIRST_PAUSE_MS: i64 = 30_000;
 const PAUSE_MS_MAX: i64 = 3_600_000;
 /// `TopologyDescriptionNode.NodeType`

@@ -10,7 +10,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::tasks::{AssignedTasks, TaskId, TaskOffsets, Tasks};
+use super::task_offsets::TaskOffsets;
+use super::tasks::{AssignedTasks, TaskId, Tasks};
 use process::{Processes, Share};
 pub(super) use warmups::{WarmupLimits, put_off_cold_moves};
 

@@ -79,9 +79,11 @@ fn cold_moves(
     let owners = former_active(members);
     let mut moves = Vec::new();
     for (to, (member, target)) in members.iter().zip(targets).enumerate() {
+        // A new coordinator has yet to hear from those that are warming up.
+        let tells_offsets = member.task_offsets.is_some() || !member.assigned.warmup.is_empty();
         let is_cold = |task: &&TaskId| {
             let has_state = stateful.contains(&task.subtopology_id);
-            has_state && member.task_offsets.is_some() && !warm.contains(&(member.process_id, task))
+            has_state && tells_offsets && !warm.contains(&(member.process_id, task))
         };
         for task in target.active.iter().filter(is_cold) {
             if let Some(&from) = owners.get(task)
