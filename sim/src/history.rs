@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use klamm_driver::{GROUP_METADATA_TOPIC, coordinator_partition};
 use klamm_metadata::MetadataImage;
 use klamm_types::{NodeId, TopicPartition, Uuid};
 use parking_lot::{Mutex, MutexGuard};
@@ -55,6 +56,8 @@ pub struct State {
     pub registered: BTreeMap<PartitionKey, Vec<Registered>>,
     /// The newest leader epoch of each partition that the leader itself has published, and the last tick before that.
     known_to_leaders: BTreeMap<PartitionKey, (i32, Tick)>,
+    /// The topic of the groups' coordinators, and its number of partitions.
+    offsets_topic: Option<(Uuid, i32)>,
     /// The newest epoch of each broker that was published.
     broker_epochs: BTreeMap<NodeId, i64>,
     /// That epoch when the last life of the broker ended.
@@ -250,6 +253,9 @@ impl History {
             let known = state.broker_epochs.entry(node).or_insert(epoch);
             *known = epoch.max(*known);
         }
+        if let Some(topic) = image.topics.named(GROUP_METADATA_TOPIC) {
+            state.offsets_topic = Some((topic.id, topic.partitions.len() as i32));
+        }
         let State {
             now,
             partitions,
@@ -342,6 +348,16 @@ impl History {
     /// What the metadata says of a partition now.
     pub fn registered(&self, partition: PartitionKey) -> Option<Registered> {
         self.lock().registered.get(&partition)?.last().copied()
+    }
+
+    /// Whether `node` coordinates the group no more, as far as any node knows. It may not have heard of that itself.
+    pub fn has_lost_group(&self, node: NodeId, group: &str) -> bool {
+        let offsets_topic = self.lock().offsets_topic;
+        let registered = offsets_topic.and_then(|(topic, count)| {
+            let partition = coordinator_partition(group, count).0;
+            self.registered(PartitionKey { topic, partition })
+        });
+        registered.is_some_and(|registered| registered.leader != node)
     }
 
     /// Whether a node has led a partition since, as far as any node knows, and lives.

@@ -13,6 +13,7 @@ use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_protocol::messages::metadata_response::MetadataResponse;
 use klamm_types::{ErrorCode, NodeId, Uuid};
 
+use crate::history::History;
 use crate::swarm::{Member, Swarm};
 
 /// The node that a request is for.
@@ -137,6 +138,12 @@ impl Link {
     /// Asks for the coordinator of a group; the first to ask has the offsets' topic made.
     pub async fn find_coordinator(&mut self, group: &str) -> Option<NodeId> {
         self.find_coordinator_of(KeyType::Group, group).await
+    }
+
+    /// Whether requests about the group go to a node that has a successor. What that one answers prolongs no session.
+    pub fn has_former_coordinator(&self, group: &str, history: &History) -> bool {
+        let known = self.coordinators.get(&(KeyType::Group, group.to_owned()));
+        known.is_some_and(|node| history.has_lost_group(*node, group))
     }
 
     async fn find_coordinator_of(&mut self, key_type: KeyType, key: &str) -> Option<NodeId> {

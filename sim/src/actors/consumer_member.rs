@@ -163,7 +163,8 @@ impl ConsumerMember {
             ErrorCode::NONE if answer.has_unknown_topic => self.membership.lose_track(),
             ErrorCode::NONE => {
                 let says_all = heartbeat.news.is_some();
-                self.membership.take(answer.epoch, answer.given, sent, says_all);
+                self.membership
+                    .take(answer.epoch, answer.given, sent, says_all, &self.link);
             }
             code if ends_membership(code) => {
                 self.is_refused = self.membership.epoch == 0 && code == ErrorCode::GROUP_ID_NOT_FOUND;

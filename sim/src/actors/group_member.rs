@@ -282,7 +282,7 @@ impl GroupMember {
             return true;
         };
         self.note("is there", membership.generation, response.error_code);
-        if response.error_code == 0 {
+        if response.error_code == 0 && !self.link.has_former_coordinator(&self.group, &self.world.history) {
             let until_ms = self.safe_until_ms(sent_ms);
             self.world.ownership.seen(self.world.moment(), &self.holder(), until_ms);
         }

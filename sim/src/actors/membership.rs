@@ -11,6 +11,7 @@ use klamm_types::ErrorCode;
 
 use crate::durability::Tick;
 use crate::history::Moment;
+use crate::link::Link;
 use crate::ownership::{Holder, Owned};
 use crate::sometimes::Sometimes;
 use crate::world::World;
@@ -126,7 +127,7 @@ impl Membership {
 
     /// The coordinator knows the member, and may have given it something else. `said_all` tells whether it heard what the
     /// member owns.
-    pub fn take(&mut self, epoch: i32, given: Option<BTreeSet<Owned>>, sent: Moment, said_all: bool) {
+    pub fn take(&mut self, epoch: i32, given: Option<BTreeSet<Owned>>, sent: Moment, said_all: bool, link: &Link) {
         if said_all && let Some(gave_up) = &mut self.contact.gave_up {
             *gave_up = sent.tick;
         }
@@ -163,7 +164,10 @@ impl Membership {
         };
         let revoke_by_ms = before.revoke_by_ms.unwrap_or(begun_ms + REBALANCE_TIMEOUT_MS);
         self.contact.revoke_by_ms = has_to_revoke.then_some(revoke_by_ms);
-        let safe_until_ms = self.safe_until_ms();
+        let safe_until_ms = match link.has_former_coordinator(&holder.group, &world.history) {
+            true => 0,
+            false => self.safe_until_ms(),
+        };
         let now = world.moment();
         if is_told {
             let wrong = world
