@@ -282,6 +282,11 @@ impl Directory {
         std::mem::take(&mut self.found.lock().futures)
     }
 
+    /// Puts one back that was taken.
+    pub(crate) fn keep_future(&self, partition: TopicPartition, path: PathBuf) {
+        self.found.lock().futures.push((partition, path));
+    }
+
     /// Whether a copy of this partition was on its way here, and is yet to be gone on with.
     pub(crate) fn has_future(&self, partition: &TopicPartition) -> bool {
         self.found.lock().futures.iter().any(|(future, _)| future == partition)

@@ -124,6 +124,11 @@ impl Following {
         registration.is_some_and(|registration| registration.replicas.contains(&node))
     }
 
+    /// The log directory that the metadata names for a replica.
+    pub(crate) fn assigned(&self, name: &TopicPartition, node: NodeId) -> Option<Uuid> {
+        self.wanted(name, node)?.1.directory(node)
+    }
+
     /// Whether the metadata has such a partition.
     pub(crate) fn knows(&self, name: &TopicPartition) -> bool {
         let topic = self.image.topics.named(&name.topic);

@@ -353,7 +353,11 @@ fn a_copy_does_not_stand_in_for_a_source_that_is_offline() {
     sim::run(1, |simulation| async move {
         let mut scene = scene_near_the_end(&simulation).await;
         scene.kill_without(0).await;
-        assert!(scene.manager.named("orders", PartitionId(0)).is_none());
+        // Each change of the partition has it tried again.
+        for leader in [-1, scene::NODE.0] {
+            scene.apply(&[scene::change(id(1), 0, leader, &[scene::NODE.0])]).await;
+            assert!(scene.manager.named("orders", PartitionId(0)).is_none());
+        }
         scene.kill().await;
         arrival(&mut scene, 1).await;
         assert_eq!(records_from(&scene, 0), numbers(0..55));

@@ -34,12 +34,15 @@ impl ReplicaManager {
         };
         let Some(replica) = replica else {
             let is_wanted = topic_id.is_some() && self.following.lock().is_wanted(name, topic_id, self.node_id);
-            // If the replica cannot be opened, this may be the best copy there is.
-            return if is_wanted {
-                Ok(())
-            } else {
-                self.drop_future(directory, name, path)
-            };
+            if !is_wanted {
+                return self.drop_future(directory, name, path);
+            }
+            // The replica cannot be opened, and this may be the best copy there is. The next try has to know of one that was
+            // finished: else it would begin an empty log beside it.
+            if self.following.lock().assigned(name, self.node_id) == Some(directory.id()) {
+                directory.keep_future(name.clone(), path.to_owned());
+            }
+            return Ok(());
         };
         let is_needless = replica.directory_id() == directory.id() || self.moves.of(&replica).is_some();
         if is_needless {
