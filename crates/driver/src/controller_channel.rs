@@ -155,12 +155,9 @@ impl ControllerChannel {
         *self.0.connection.lock() = None;
     }
 
-    /// Since when this node has heard nothing of what the controller decides, for want of room on the metadata's disk. The only
-    /// voter decides nothing either; in place of another the others have elected a leader.
+    /// See [`QuorumStatus::without_news_since`].
     pub(crate) fn without_news_since(&self) -> Option<Monotonic> {
-        let status = self.0.status.borrow();
-        let may_have_successor = !status.is_leader || status.voters.len() > 1;
-        status.without_room_since.filter(|_| may_have_successor)
+        self.0.status.borrow().without_news_since()
     }
 
     /// Why there is no active controller to send to, in words for an operator; nothing if there is one.

@@ -64,7 +64,7 @@ impl BrokerServer {
         updates: BrokerUpdates,
     ) -> Result<Self, StartError> {
         let SharedServer { io, config, quorum, .. } = shared;
-        let session = BrokerSession::new(config.duration(keys::BROKER_SESSION_TIMEOUT_MS));
+        let session = BrokerSession::new(config.duration(keys::BROKER_SESSION_TIMEOUT_MS)).with_quorum(quorum.watch());
         let subscribers = MetadataSubscribers::new(shared, &session);
         let replicas = open_replicas(io, config, directories)?;
         let (metadata, security) = (&shared.metadata, shared.inter_broker_security());

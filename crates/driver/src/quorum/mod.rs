@@ -146,6 +146,13 @@ impl QuorumStatus {
         Some(format!("the controllers {} have elected no leader yet", ids.join(", ")))
     }
 
+    /// Since when this node has heard nothing of what the controller decides, for want of room on the metadata's disk. The only
+    /// voter decides nothing either; in place of another the others have elected a leader.
+    pub(crate) fn without_news_since(&self) -> Option<Monotonic> {
+        let may_have_successor = !self.is_leader || self.voters.len() > 1;
+        self.without_room_since.filter(|_| may_have_successor)
+    }
+
     /// Whether there is an active controller, as far as this node can tell. Without one the metadata says nothing of now.
     pub fn has_controller(&self) -> bool {
         self.is_led && !self.is_at_a_standstill()
