@@ -124,11 +124,6 @@ impl Following {
         registration.is_some_and(|registration| registration.replicas.contains(&node))
     }
 
-    /// The log directory that the metadata names for a replica.
-    pub(crate) fn assigned(&self, name: &TopicPartition, node: NodeId) -> Option<Uuid> {
-        self.wanted(name, node)?.1.directory(node)
-    }
-
     /// Whether the metadata has such a partition.
     pub(crate) fn knows(&self, name: &TopicPartition) -> bool {
         let topic = self.image.topics.named(&name.topic);
@@ -136,7 +131,7 @@ impl Following {
     }
 
     /// The registration of a partition that this broker is to hold, with its topic's id.
-    fn wanted(&self, name: &TopicPartition, node: NodeId) -> Option<(Uuid, &PartitionRegistration)> {
+    pub(crate) fn wanted(&self, name: &TopicPartition, node: NodeId) -> Option<(Uuid, &PartitionRegistration)> {
         let topic = self.image.topics.named(&name.topic)?;
         let registration = topic.partition(name.partition)?;
         registration

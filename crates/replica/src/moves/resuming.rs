@@ -39,7 +39,11 @@ impl ReplicaManager {
             }
             // The replica cannot be opened, and this may be the best copy there is. The next try has to know of one that was
             // finished: else it would begin an empty log beside it.
-            if self.following.lock().assigned(name, self.node_id) == Some(directory.id()) {
+            let following = self.following.lock();
+            let wanted = following.wanted(name, self.node_id);
+            let assigned = wanted.and_then(|(_, registration)| registration.directory(self.node_id));
+            drop(following);
+            if assigned == Some(directory.id()) {
                 directory.keep_future(name.clone(), path.to_owned());
             }
             return Ok(());
