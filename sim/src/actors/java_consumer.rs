@@ -72,7 +72,7 @@ impl JavaConsumer {
             nodes.dedup();
             let mut has_failed = nodes.is_empty();
             for node in nodes {
-                has_failed |= !self.fetch(node).await;
+                has_failed |= !self.catch_up(node).await;
             }
             // Its application looks at what came.
             time::sleep(if has_failed { BACKOFF } else { PROCESSING }).await;
@@ -105,8 +105,23 @@ impl JavaConsumer {
         self.refresh_ms = self.world.verdict.now_ms() + REFRESH_MS;
     }
 
-    /// Asks one node for all that it leads; whether it answered.
-    async fn fetch(&mut self, node: NodeId) -> bool {
+    /// Whether the node answered. Java asks all nodes at once, so that those with nothing new do not slow it down where it is
+    /// behind; and an answer has one segment of a partition, which here may be a single batch. In good weather, where this
+    /// consumer is waited for, a node that has more is so asked again before the others.
+    async fn catch_up(&mut self, node: NodeId) -> bool {
+        for _ in 0..FETCHES_IN_ROW_MAX {
+            let Some(has_more) = self.fetch(node).await else {
+                return false;
+            };
+            if !has_more || !self.world.weather.is_good() {
+                break;
+            }
+        }
+        true
+    }
+
+    /// Asks one node for all that it leads; if it answers, whether it has more than it gave.
+    async fn fetch(&mut self, node: NodeId) -> Option<bool> {
         let link = &self.link;
         let led = self.followed.iter();
         let led = led.filter(|(key, _)| link.known_leader(key.topic, key.partition) == node);
@@ -134,12 +149,11 @@ impl JavaConsumer {
                 session.answered(response.session_id);
                 let follows_some = wanted.iter().any(|(_, wanted)| wanted.topic.starts_with(STABLE));
                 self.must_wait(&response, asked_ms, follows_some);
-                self.take(node, &response, call).await;
-                true
+                Some(self.take(node, &response, call).await)
             }
             _ => {
                 self.sessions.remove(&node);
-                false
+                None
             }
         }
     }
@@ -168,7 +182,9 @@ impl JavaConsumer {
         }
     }
 
-    async fn take(&mut self, node: NodeId, response: &FetchResponse, call: Tick) {
+    /// Whether a partition brought records and has more.
+    async fn take(&mut self, node: NodeId, response: &FetchResponse, call: Tick) -> bool {
+        let mut has_more = false;
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = PartitionKey {
@@ -182,6 +198,7 @@ impl JavaConsumer {
                     Ok(position) => {
                         if position > followed.position {
                             followed.fed = call;
+                            has_more |= position < data.high_watermark;
                         }
                         followed.position = position;
                         self.world.history.seen_to(self.link.name(), key, position);
@@ -200,6 +217,7 @@ impl JavaConsumer {
                 }
             }
         }
+        has_more
     }
 }
 
@@ -211,3 +229,4 @@ const REFRESH_MS: u64 = 1500;
 const BACKOFF: Duration = Duration::from_millis(100);
 const PROCESSING: Duration = Duration::from_millis(10);
 const EMPTY_MAX: u32 = 5;
+const FETCHES_IN_ROW_MAX: u32 = 10;

@@ -7,18 +7,18 @@ use klamm_io::time;
 use klamm_protocol::messages::DescribeShareGroupOffsetsRequest;
 use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use klamm_types::ErrorCode;
-use parking_lot::Mutex;
 
+use super::awaited::Awaited;
 use crate::deliveries::{PARTITIONS, Span, TOPIC};
 use crate::link::{Link, NEWEST, To};
 use crate::world::World;
 
 /// Waits until no group has anything left, and looks for records that none of them had.
-pub async fn check(world: &World, link: &mut Link, missing: &Mutex<String>) {
+pub async fn check(world: &World, link: &mut Link, awaited: &Awaited) {
     if world.swarm.shares.groups == 0 {
         return;
     }
-    *missing.lock() = format!("a producer of {TOPIC} that comes to rest");
+    awaited.set(format!("a producer of {TOPIC} that comes to rest"));
     while world.deliveries.topic().is_none() {
         time::sleep(PAUSE).await;
     }
@@ -33,7 +33,7 @@ pub async fn check(world: &World, link: &mut Link, missing: &Mutex<String>) {
             if left == Some(vec![0; PARTITIONS as usize]) {
                 break;
             }
-            *missing.lock() = format!("deliveries to {group}, which has left {left:?}");
+            awaited.set(format!("deliveries to {group}, which has left {left:?}"));
             time::sleep(PAUSE).await;
         }
         // The last answers may still be on their way.
@@ -42,8 +42,9 @@ pub async fn check(world: &World, link: &mut Link, missing: &Mutex<String>) {
             if lost.is_empty() {
                 break;
             }
-            *missing.lock() =
-                format!("records {lost:?} of {TOPIC}, which {group} has behind it and was never done with,");
+            awaited.set(format!(
+                "records {lost:?} of {TOPIC}, which {group} has behind it and was never done with,"
+            ));
             time::sleep(PAUSE).await;
         }
     }

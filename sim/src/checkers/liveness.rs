@@ -9,8 +9,8 @@ use klamm_protocol::messages::consumer_group_describe_request::ConsumerGroupDesc
 use klamm_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup};
 use klamm_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use klamm_types::ErrorCode;
-use parking_lot::Mutex;
 
+use super::awaited::Awaited;
 use crate::actors::admin::{self, Created};
 use crate::actors::produce::{self, Answer, Batch};
 use crate::checkers::{deliveries, transactions, unseen};
@@ -24,36 +24,38 @@ use crate::world::World;
 pub async fn check(world: &World, cluster: &Cluster, link: &mut Link, random: &SimRandom) {
     in_sync(world, cluster).await;
     let name = format!("{STABLE}liveness");
-    let missing = Mutex::new("writes to all partitions".to_owned());
+    let awaited = Awaited::new(world.verdict.clone());
     let served = time::timeout(LIMIT, async {
+        awaited.set(format!("a topic {name}"));
         while admin::create(world, link, random, &name).await != Created::Yes {
             time::sleep(PAUSE).await;
         }
         let mut written = BTreeMap::new();
         for topic in world.topics.living() {
             for partition in 0..topic.partitions {
+                awaited.set(format!("writes to {}-{partition}", topic.name));
                 if let Some((key, offset)) = write(world, link, random, &topic, partition).await {
                     written.insert(key, (topic.clone(), offset));
                 }
             }
         }
-        unseen::check(world, &written, &missing).await;
-        *missing.lock() = "replicas in the log directories that they are moved to".to_owned();
+        unseen::check(world, &written, &awaited).await;
+        awaited.set("replicas in the log directories that they are moved to");
         while cluster.nodes.iter().any(|node| node.moves_count() > 0) {
             time::sleep(PAUSE).await;
         }
-        *missing.lock() = "the groups".to_owned();
-        groups(world, &missing).await;
-        consumer_groups(world, link, &missing).await;
-        mixed_groups(world, link, &missing).await;
-        transactions::check(world, link, &missing).await;
-        deliveries::check(world, link, &missing).await;
+        awaited.set("the groups");
+        groups(world, &awaited).await;
+        consumer_groups(world, link, &awaited).await;
+        mixed_groups(world, link, &awaited).await;
+        transactions::check(world, link, &awaited).await;
+        deliveries::check(world, link, &awaited).await;
     });
     if served.await.is_err() {
         let message = format!(
             "after {} s of good weather the node does not serve all: {} are missing",
             LIMIT.as_secs(),
-            missing.lock()
+            awaited.get()
         );
         world.verdict.violate("liveness", message);
     }
@@ -74,12 +76,12 @@ async fn in_sync(world: &World, cluster: &Cluster) {
 }
 
 /// Every group comes to rest, with an owner for each partition that a member subscribes to: one who commits for it.
-async fn groups(world: &World, missing: &Mutex<String>) {
+async fn groups(world: &World, awaited: &Awaited) {
     let before = world.groups.acked_counts();
     let places = || world.subscriptions.places(&world.topics.living());
     for place in places() {
         let count = before.get(&place).copied().unwrap_or(0);
-        *missing.lock() = format!("commits for {place:?}");
+        awaited.set(format!("commits for {place:?}"));
         // One that is rolled back may come with another subscription.
         while places().contains(&place) && world.groups.acked_counts().get(&place).is_none_or(|now| *now <= count) {
             time::sleep(PAUSE).await;
@@ -88,26 +90,26 @@ async fn groups(world: &World, missing: &Mutex<String>) {
 }
 
 /// Every consumer group says that it is stable, and then all its members are where they are to be.
-async fn consumer_groups(world: &World, link: &mut Link, missing: &Mutex<String>) {
+async fn consumer_groups(world: &World, link: &mut Link, awaited: &Awaited) {
     for number in 0..world.swarm.consumer_groups {
         let group = format!("consumers-{number}");
-        while !consumer_group(world, link, &group, missing).await {
+        while !consumer_group(world, link, &group, awaited).await {
             time::sleep(PAUSE).await;
         }
     }
 }
 
 /// Every group whose members go from one protocol to the other is one of the two, and stable.
-async fn mixed_groups(world: &World, link: &mut Link, missing: &Mutex<String>) {
+async fn mixed_groups(world: &World, link: &mut Link, awaited: &Awaited) {
     for number in 0..world.swarm.mixed_groups {
         let group = format!("mixed-{number}");
-        while !consumer_group(world, link, &group, missing).await && !classic_group(link, &group, missing).await {
+        while !consumer_group(world, link, &group, awaited).await && !classic_group(link, &group, awaited).await {
             time::sleep(PAUSE).await;
         }
     }
 }
 
-async fn consumer_group(world: &World, link: &mut Link, group: &str, missing: &Mutex<String>) -> bool {
+async fn consumer_group(world: &World, link: &mut Link, group: &str, awaited: &Awaited) -> bool {
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![group.to_owned()],
         ..Default::default()
@@ -116,18 +118,18 @@ async fn consumer_group(world: &World, link: &mut Link, group: &str, missing: &M
     let groups = described.map(|response| response.groups).unwrap_or_default();
     link.heed(ErrorCode(groups.first().map_or(0, |group| group.error_code)));
     let Some(group) = groups.first().filter(|group| group.error_code == 0) else {
-        *missing.lock() = format!("descriptions of {group}");
+        awaited.set(format!("descriptions of {group}"));
         return false;
     };
     if group.group_state == STABLE_STATE {
         at_rest(world, group);
         return true;
     }
-    *missing.lock() = format!("signs of rest in {group:?}");
+    awaited.set(format!("signs of rest in {group:?}"));
     false
 }
 
-async fn classic_group(link: &mut Link, group: &str, missing: &Mutex<String>) -> bool {
+async fn classic_group(link: &mut Link, group: &str, awaited: &Awaited) -> bool {
     let request = DescribeGroupsRequest {
         groups: vec![group.to_owned()],
         ..Default::default()
@@ -138,7 +140,7 @@ async fn classic_group(link: &mut Link, group: &str, missing: &Mutex<String>) ->
     match groups.first().filter(|group| group.error_code == 0) {
         Some(group) if group.group_state == STABLE_STATE => true,
         Some(group) => {
-            *missing.lock() = format!("signs of rest in {group:?}");
+            awaited.set(format!("signs of rest in {group:?}"));
             false
         }
         None => false,

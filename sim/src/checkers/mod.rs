@@ -1,6 +1,7 @@
 //! One file per promise. Most read the history of one partition when the run is over; some ask a node that was restarted,
 //! or look at its disk. All report to the verdict, and none changes a node.
 
+pub mod awaited;
 pub mod book;
 pub mod deliveries;
 pub mod duplicate;

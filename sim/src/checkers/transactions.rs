@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_io::time;
-use parking_lot::Mutex;
 
+use super::awaited::Awaited;
 use crate::actors::{auditor, teller};
 use crate::ledger::{Entry, PARTITIONS, TOPIC};
 use crate::link::Link;
@@ -14,18 +14,18 @@ use crate::sometimes::Sometimes;
 use crate::world::World;
 
 /// Waits until all tellers rest and no transaction is open, and compares.
-pub async fn check(world: &World, link: &mut Link, missing: &Mutex<String>) {
+pub async fn check(world: &World, link: &mut Link, awaited: &Awaited) {
     let Some(topic) = world.ledger.topic() else {
         return;
     };
     world.ledger.close();
-    *missing.lock() = "tellers that come to rest".to_owned();
+    awaited.set("tellers that come to rest");
     while !world.ledger.is_closed() {
         time::sleep(PAUSE).await;
     }
     let mut found: BTreeMap<i32, Vec<Entry>> = BTreeMap::new();
     for partition in 0..PARTITIONS {
-        *missing.lock() = format!("an end of all transactions in {TOPIC}-{partition}");
+        awaited.set(format!("an end of all transactions in {TOPIC}-{partition}"));
         let (entries, mut next) = (found.entry(partition).or_default(), 0);
         loop {
             match auditor::read(link, topic, partition, next).await {
@@ -41,7 +41,7 @@ pub async fn check(world: &World, link: &mut Link, missing: &Mutex<String>) {
         }
     }
     for name in world.ledger.tellers() {
-        *missing.lock() = format!("the offset of {name}");
+        awaited.set(format!("the offset of {name}"));
         let committed = loop {
             match teller::committed(link, &name).await {
                 Some(committed) => break committed,

@@ -4,18 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_io::time;
-use parking_lot::Mutex;
 
+use super::awaited::Awaited;
 use crate::actors::java_consumer;
 use crate::history::PartitionKey;
 use crate::topics::Living;
 use crate::world::World;
 
 /// Waits until every consumer is behind these offsets.
-pub async fn check(world: &World, written: &BTreeMap<PartitionKey, (Living, i64)>, missing: &Mutex<String>) {
+pub async fn check(world: &World, written: &BTreeMap<PartitionKey, (Living, i64)>, awaited: &Awaited) {
     for consumer in (0..world.swarm.java_consumers).map(java_consumer::name) {
         for (key, (topic, offset)) in written {
-            *missing.lock() = format!("polls of {consumer} up to {offset} of {}-{}", topic.name, key.partition);
+            awaited.set(format!(
+                "polls of {consumer} up to {offset} of {}-{}",
+                topic.name, key.partition
+            ));
             while world.topics.is_living(topic) && !world.history.has_seen(&consumer, *key, *offset) {
                 time::sleep(PAUSE).await;
             }

@@ -1,0 +1,27 @@
+//! What the end of a run waits for, so that a time-out can name it and a verbose run shows where the time went.
+
+use parking_lot::Mutex;
+
+use crate::verdict::Verdict;
+
+pub struct Awaited {
+    verdict: Verdict,
+    what: Mutex<String>,
+}
+
+impl Awaited {
+    pub fn new(verdict: Verdict) -> Self {
+        let what = Mutex::default();
+        Self { verdict, what }
+    }
+
+    pub fn set(&self, what: impl Into<String>) {
+        let what = what.into();
+        self.verdict.note(|| format!("waiting for {what}"));
+        *self.what.lock() = what;
+    }
+
+    pub fn get(&self) -> String {
+        self.what.lock().clone()
+    }
+}
