@@ -29,6 +29,8 @@ pub(crate) enum Steps {
     Hostile(fn(&Node) -> Result<Vec<Row>>),
     /// With a node of its own, once for each implementation that it names.
     Own(&'static [Implementation], fn(&Setting<'_>) -> Result<()>),
+    /// The same, of what only the newest Apache Kafka and its clients can do.
+    Newest(&'static [Implementation], fn(&Setting<'_>) -> Result<()>),
 }
 
 /// What a case with nodes of its own is told.
@@ -228,7 +230,7 @@ pub(crate) const CASES: &[Case] = &[
     Case {
         name: "streams-descriptions",
         needs: &[JavaClients],
-        steps: Steps::Own(
+        steps: Steps::Newest(
             &[Implementation::Kafka, Implementation::Klamm],
             streams_groups::descriptions,
         ),
@@ -237,6 +239,11 @@ pub(crate) const CASES: &[Case] = &[
         name: "streams-warmups",
         needs: &[JavaClients],
         steps: Steps::Own(&[Implementation::Klamm], streams_groups::warmups),
+    },
+    Case {
+        name: "streams-swapped-in-warmup",
+        needs: &[ApacheKafka, JavaClients],
+        steps: Steps::Newest(&[Implementation::Klamm], streams_groups::swapped_in_warmup),
     },
     Case {
         name: "acls",

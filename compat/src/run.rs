@@ -10,19 +10,30 @@ use tempfile::TempDir;
 use crate::case::{CASES, Case, Setting, Steps};
 use crate::node::{Implementation, Node};
 use crate::scenario::Scenario;
-use crate::toolbox::Tool;
+use crate::toolbox::{Tool, apache_kafka};
 use crate::{Options, hostile, layout};
 
 /// Runs what the options choose, prints a line for each case, and returns how many failed.
 pub(crate) fn run(options: &Options) -> Result<usize> {
     let filter = options.filter.as_deref().unwrap_or_default();
-    let cases: Vec<&Case> = CASES.iter().filter(|case| case.name.contains(filter)).collect();
+    let mut cases: Vec<&Case> = CASES.iter().filter(|case| case.name.contains(filter)).collect();
     if cases.is_empty() {
         bail!("no case has `{filter}` in its name; --list shows all");
     }
     if options.list {
         cases.iter().for_each(|case| println!("{}", case.name));
         return Ok(0);
+    }
+    if !apache_kafka::is_newest() {
+        for case in cases.extract_if(.., |case| matches!(case.steps, Steps::Newest(..))) {
+            println!("not run: {} needs --kafka {}", case.name, apache_kafka::NEWEST);
+        }
+    }
+    if cases.is_empty() {
+        bail!(
+            "no case with `{filter}` in its name runs beside Apache Kafka {}",
+            options.kafka
+        );
     }
     let runs = |implementation: &Implementation| {
         let runs = cases.iter().filter(|case| case.runs_against(*implementation));
@@ -88,7 +99,9 @@ impl Tally {
 impl Case {
     fn runs_against(&self, implementation: Implementation) -> bool {
         match self.steps {
-            Steps::Own(implementations, _) => implementations.contains(&implementation),
+            Steps::Own(implementations, _) | Steps::Newest(implementations, _) => {
+                implementations.contains(&implementation)
+            }
             Steps::Scenario | Steps::Hostile(_) => true,
         }
     }
@@ -126,7 +139,7 @@ impl Round<'_> {
                 let record = self.options.record;
                 self.on_shared(|node| hostile::run(case.name, &rows(node)?, node, record))
             }
-            Steps::Own(_, check) => {
+            Steps::Own(_, check) | Steps::Newest(_, check) => {
                 // Memory is for one JVM.
                 self.stop_shared()?;
                 let directory = self.new_directory();

@@ -68,9 +68,7 @@ pub(crate) fn swapped(setting: &Setting<'_>) -> Result<()> {
     let _instances = [count.start(&node, "first")?, count.start(&node, "second")?];
     count.go_on(&node)?;
     for next in [setting.implementation, Implementation::Kafka] {
-        node.stop()?;
-        node.hand_over(next);
-        node.start()?;
+        replace(&mut node, next)?;
         count.go_on(&node).with_context(|| format!("on {next}"))?;
     }
     node.stop()
@@ -78,22 +76,15 @@ pub(crate) fn swapped(setting: &Setting<'_>) -> Result<()> {
 
 /// Descriptions of topologies (KIP-1331): what no member sends, and that of the word count by the tools of both.
 pub(crate) fn descriptions(setting: &Setting<'_>) -> Result<()> {
-    if !is_newest() && setting.implementation == Implementation::Kafka {
-        eprintln!("compat: Apache Kafka has descriptions of topologies from 4.4 on: try `--kafka 4.4.0`");
-        return Ok(());
-    }
     let mut node = start(setting, setting.implementation, &[PLUGIN])?;
     let rows = hostile::topology_descriptions::rows(&node)?;
     hostile::run("hostile-topology-descriptions", &rows, &node, setting.options.record)?;
-    // Kafka Streams before that gives none.
-    if is_newest() {
-        let count = WordCount::new(setting, "described", "at_least_once");
-        count.run(&["create", &node.bootstrap(), count.name])?;
-        let _instance = count.start(&node, "first")?;
-        wait_for(&node, count.name, |group| group.topology_description.is_some())?;
-        scenario::take("streams-descriptions", &node, setting.options.record)?;
-        Scenario::read("streams-descriptions")?.check_own_tools(&node)?;
-    }
+    let count = WordCount::new(setting, "described", "at_least_once");
+    count.run(&["create", &node.bootstrap(), count.name])?;
+    let _instance = count.start(&node, "first")?;
+    wait_for(&node, count.name, |group| group.topology_description.is_some())?;
+    scenario::take("streams-descriptions", &node, setting.options.record)?;
+    Scenario::read("streams-descriptions")?.check_own_tools(&node)?;
     node.stop()
 }
 
@@ -115,31 +106,52 @@ pub(crate) fn warmups(setting: &Setting<'_>) -> Result<()> {
     node.stop()
 }
 
+/// Apache Kafka takes over while a copy is filled. It has no warm-ups, and moves the task at once; the application counts on.
+pub(crate) fn swapped_in_warmup(setting: &Setting<'_>) -> Result<()> {
+    // With the default interval, a copy of an empty changelog is given two minutes.
+    let mut node = start(setting, setting.implementation, &WARMUPS[..1])?;
+    let mut count = WordCount::new(setting, "warming", "exactly_once_v2");
+    count.run(&["create", &node.bootstrap(), count.name])?;
+    let _instances = [count.start(&node, "first")?, count.spawn(&node, "second")?];
+    wait_for(&node, count.name, is_warming)?;
+    for next in [Implementation::Kafka, setting.implementation] {
+        replace(&mut node, next)?;
+        wait_for(&node, count.name, is_shared).with_context(|| format!("on {next}"))?;
+        count.go_on(&node).with_context(|| format!("on {next}"))?;
+    }
+    node.stop()
+}
+
+fn replace(node: &mut Node, next: Implementation) -> Result<()> {
+    node.stop()?;
+    node.hand_over(next);
+    node.start()
+}
+
 fn wait_until_shared(node: &Node, group: &str) -> Result<()> {
     let mut has_warmed = false;
     wait_for(node, group, |group| {
-        let is_warming = group
-            .members
-            .iter()
-            .any(|member| !member.assignment.warmup_tasks.is_empty());
-        has_warmed |= is_warming;
-        let counts = |member: &&Member| {
-            member
-                .assignment
-                .active_tasks
-                .iter()
-                .any(|tasks| tasks.subtopology_id == COUNTING)
-        };
-        let processes: BTreeSet<_> = group
-            .members
-            .iter()
-            .filter(counts)
-            .map(|member| &member.process_id)
-            .collect();
-        processes.len() == 2 && !is_warming && group.group_state == "Stable"
+        has_warmed |= is_warming(group);
+        is_shared(group)
     })?;
     ensure!(has_warmed == is_newest(), "there were warm-up tasks: {has_warmed}");
     Ok(())
+}
+
+fn is_warming(group: &DescribedGroup) -> bool {
+    let mut members = group.members.iter();
+    members.any(|member| !member.assignment.warmup_tasks.is_empty())
+}
+
+/// Whether the group rests, with tasks that have state in several processes.
+fn is_shared(group: &DescribedGroup) -> bool {
+    let counts = |member: &&Member| {
+        let mut active = member.assignment.active_tasks.iter();
+        active.any(|tasks| tasks.subtopology_id == COUNTING)
+    };
+    let counting = group.members.iter().filter(counts);
+    let processes: BTreeSet<_> = counting.map(|member| &member.process_id).collect();
+    processes.len() > 1 && !is_warming(group) && group.group_state == "Stable"
 }
 
 fn wait_for(node: &Node, group: &str, mut is_reached: impl FnMut(&DescribedGroup) -> bool) -> Result<()> {

@@ -68,7 +68,8 @@ const TOOLS: &[(&str, &str)] = &[
 ];
 
 /// Releases that the tests know, as [`choose`] takes them.
-pub(crate) const VERSIONS: [&str; 2] = ["4.3.1", "4.4.0"];
+pub(crate) const VERSIONS: [&str; 2] = ["4.3.1", NEWEST];
+pub(crate) const NEWEST: &str = "4.4.0";
 
 static VERSION: OnceLock<String> = OnceLock::new();
 
@@ -81,9 +82,8 @@ pub(super) fn version() -> &'static str {
     VERSION.get().map_or(VERSIONS[0], String::as_str)
 }
 
-/// Whether it is the last of the [`VERSIONS`].
 pub(crate) fn is_newest() -> bool {
-    VERSIONS.last().is_some_and(|newest| *newest == version())
+    version() == NEWEST
 }
 
 /// 4.4 has the tool under another name.
