@@ -140,6 +140,8 @@ fn descriptions_count_with_their_memory_and_those_of_empty_groups_make_room() {
         [true, true, false]
     );
     script.play("streams g m1 epoch=-1");
+    assert_eq!(update(&mut script, "0"), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert!(shown(&mut script).is_some(), "none goes for one who is no member");
     assert!(give(&mut script, "i", 5_000));
     assert_eq!(shown(&mut script), None);
 }

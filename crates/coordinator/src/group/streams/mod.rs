@@ -129,7 +129,7 @@ impl StreamsGroups {
         request: &StreamsGroupTopologyDescriptionUpdateRequest,
         decision: &mut DecisionContext<'_>,
     ) -> GroupResponse {
-        let room_bytes = self.room_for_description(&request.group_id, decision.store);
+        let room_bytes = self.room_for_description(request, decision.store);
         let updated = self.decide(&request.group_id, None, decision, |decider| {
             decider.update_description(request, room_bytes)
         });

@@ -132,9 +132,12 @@ impl StreamsGroups {
         descriptions.map(Description::size_bytes).sum()
     }
 
-    /// What a description of this group may take. When room runs short, those of groups without members go.
-    pub(super) fn room_for_description(&mut self, id: &str, store: &GroupStore) -> usize {
-        if self.description_bytes() + BYTES_MAX > PARTITION_BYTES_MAX {
+    /// What the description in this request may take. When room runs short for a member, those of groups without members go.
+    pub(super) fn room_for_description(&mut self, request: &Update, store: &GroupStore) -> usize {
+        let id = request.group_id.as_str();
+        let is_member =
+            matches!(store.get(id), Some(Group::Streams(group)) if group.member(&request.member_id).is_some());
+        if is_member && self.description_bytes() + BYTES_MAX > PARTITION_BYTES_MAX {
             for (id, soft) in &mut self.groups {
                 if !matches!(store.get(id), Some(Group::Streams(group)) if !group.is_empty()) {
                     soft.description = None;
