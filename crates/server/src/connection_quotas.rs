@@ -140,6 +140,11 @@ impl ConnectionQuotas {
         quotas
     }
 
+    /// Connections that may be open, by `max.connections` and the descriptors.
+    pub(crate) fn max(&self) -> usize {
+        self.0.state.lock().max()
+    }
+
     /// Takes new limits over. What is too much for the node's limit is closed, those that wait look again.
     pub(crate) async fn set_config(&self, config: &NodeConfig) {
         let has_other_overrides = self.set_limits(config);

@@ -108,10 +108,8 @@ pub(crate) fn quota_samples(kind: QuotaKind, holder: &QuotaHolder, (rate, wait_m
 }
 
 /// The bound of all listeners' connections.
-pub(crate) fn connections_max(metrics: &Metrics, max: i32) -> Gauge {
-    let gauge = metrics.gauge(&CONNECTIONS_MAX, Vec::new());
-    gauge.set(i64::from(max));
-    gauge
+pub(crate) fn connections_max(metrics: &Metrics) -> Gauge {
+    metrics.gauge(&CONNECTIONS_MAX, Vec::new())
 }
 
 /// How many connections an HTTP listener has, and how many it may have.
@@ -294,7 +292,8 @@ metrics! {
     HTTP_CONNECTIONS_MAX "klamm_http_connections_max" None, "Such connections before a new one ends the oldest";
     CONNECTIONS "kafka_server_socket_server_metrics_connection_count"
         Some("kafka.server:type=socket-server-metrics,name=connection-count"), "Connections that are open";
-    CONNECTIONS_MAX "klamm_connections_max" None, "Connections that may be open: max.connections";
+    CONNECTIONS_MAX "klamm_connections_max" None,
+        "Connections that may be open: max.connections, or what the limit of open files leaves";
     CONNECTION_BUFFER_BYTES "klamm_connection_buffer_bytes" None,
         "Bytes of buffers that hold what connections have received";
     CERTIFICATE_EXPIRY "klamm_certificate_expiry_seconds" None,

@@ -136,7 +136,7 @@ impl SocketServer {
         let eighths = |count: usize| (count * io.disk.open_files_max() / 8).max(CONNECTIONS_MIN);
         let (of_broker, of_controller) = match broker.is_empty() || controller.is_empty() {
             true => (eighths(6), eighths(6)),
-            false => (eighths(4), eighths(2)),
+            false => (eighths(5), eighths(1)),
         };
         let server = Self {
             threads: Arc::new(io.network_threads("klamm-net", threads, tasks.clone())?),
@@ -149,12 +149,13 @@ impl SocketServer {
             },
             controller_memory: MemoryPool::new("controller", config.get(keys::QUEUED_MAX_REQUEST_BYTES)),
             tasks,
-            connections_max: connections_max(&io.metrics, config.get(keys::MAX_CONNECTIONS)),
+            connections_max: connections_max(&io.metrics),
             request_phases: config.serves_metrics().then(|| RequestPhases::start(io)),
             metrics: io.metrics.clone(),
             certificates: Certificates::start(io, tls),
             logins: logins(io, config, (&sasl, &oauth)),
         };
+        server.tell_connections_max();
         server.limits.memory.measure(&io.metrics);
         server.controller_memory.measure(&io.metrics);
         server.broker_quotas.resolve_overrides(config).await;
@@ -162,9 +163,13 @@ impl SocketServer {
         Ok(server)
     }
 
+    fn tell_connections_max(&self) {
+        let max = self.broker_quotas.max();
+        self.connections_max.set(i64::try_from(max).unwrap_or(i64::MAX));
+    }
+
     /// Takes the keys over that may change while the node runs.
     pub async fn set_config(&self, config: &NodeConfig) {
-        self.connections_max.set(i64::from(config.get(keys::MAX_CONNECTIONS)));
         let threads = usize::try_from(config.get(keys::NUM_NETWORK_THREADS)).unwrap_or(1);
         let before = self.threads.len();
         if threads != before {
@@ -178,6 +183,7 @@ impl SocketServer {
         }
         self.certificates.reload(config.properties().clone()).await;
         self.broker_quotas.set_config(config).await;
+        self.tell_connections_max();
         self.controller_quotas.set_config(config).await;
     }
 

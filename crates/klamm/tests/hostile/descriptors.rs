@@ -34,6 +34,10 @@ fn a_flood_of_connections_is_named_and_keeps_no_producer_from_its_log() {
     for topic in &topics {
         assert_eq!(client.produce(topic, &batch), Some((ErrorCode::NONE, 0)), "{topic}");
     }
+    assert!(
+        said(directory.path()).contains("connections=125"),
+        "5/8 are the broker's"
+    );
     drop(flood);
     let lines = said(directory.path())
         .lines()
