@@ -1,14 +1,14 @@
 //! Groups: their configuration as resolved from the group's own settings and the broker's defaults, and the bounds
 //! that the broker sets to both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::definition::Key;
 use crate::error::{ConfigError, ConfigErrors};
 use crate::keys::{self, Scope, group};
 use crate::node::NodeConfig;
 use crate::topic::Overrides;
-use crate::value::{ConfigValue, Value};
+use crate::value::{ConfigValue, Value, java_trim, split_list};
 use crate::values::Values;
 
 /// The effective configuration of one group.
@@ -197,6 +197,7 @@ pub fn validate_group(overrides: &Overrides, node: &NodeConfig) -> Result<(), Co
     if let Some(name) = overrides.keys().find(|name| Scope::Group.find(name).is_none()) {
         return Err(ConfigError::new(format!("Unknown group config name: {name}")));
     }
+    check_tags(overrides)?;
     let config = GroupConfig::parse(overrides, node).map_err(ConfigErrors::into_first)?;
     for bounds in BOUNDS {
         let name = bounds.key.name();
@@ -232,6 +233,20 @@ pub fn validate_group(overrides: &Overrides, node: &NodeConfig) -> Result<(), Co
             let sentence = format!("{} must be greater than {}", session.name(), heartbeat.name());
             return Err(ConfigError::new(sentence));
         }
+    }
+    let queue = group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
+    if config.get(queue).starts_with("__") {
+        let sentence = format!("{}: DLQ topic name must not start with '__'", queue.name());
+        return Err(ConfigError::new(sentence));
+    }
+    Ok(())
+}
+
+fn check_tags(overrides: &Overrides) -> Result<(), ConfigError> {
+    let name = group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS.name();
+    let tags = split_list(overrides.get(name).map_or("", |text| java_trim(text)));
+    if tags.iter().collect::<BTreeSet<_>>().len() < tags.len() {
+        return Err(ConfigError::new(format!("{name} must not contain duplicate tag keys.")));
     }
     Ok(())
 }

@@ -126,6 +126,16 @@ fn groups() {
         "streams.assignor.name=range",
         "streams.assignor.name 'range' is not a registered task assignor. Registered assignors are: [sticky].",
     );
+    check("streams.rack.aware.assignment.tags=zone,rack", "fine");
+    check(
+        "streams.rack.aware.assignment.tags=zone, zone",
+        "streams.rack.aware.assignment.tags must not contain duplicate tag keys.",
+    );
+    check("errors.deadletterqueue.topic.name=_x", "fine");
+    check(
+        "errors.deadletterqueue.topic.name=__x",
+        "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'",
+    );
     check("x=1", "Unknown group config name: x");
     check(
         "share.auto.offset.reset=foo",
