@@ -5,6 +5,9 @@ use crate::error::ConfigError;
 use crate::properties::Properties;
 use crate::value::{java_trim, split_list};
 
+/// The class with which coordinators keep descriptions of topologies (KIP-1331).
+pub const IN_MEMORY_TOPOLOGY_DESCRIPTIONS: &str = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin";
+
 /// The keys that hold class names, or lists of them, and the names that are understood. An empty name means none.
 const KNOWN: &[(&str, &[&str])] = &[
     ("alter.config.policy.class.name", &[]),
@@ -44,7 +47,7 @@ const KNOWN: &[(&str, &[&str])] = &[
     ("group.streams.assignors", &["sticky"]),
     (
         "group.streams.topology.description.plugin.class",
-        &["org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"],
+        &[IN_MEMORY_TOPOLOGY_DESCRIPTIONS],
     ),
     ("kafka.metrics.reporters", &[]),
     ("metric.reporters", &["org.apache.kafka.common.metrics.JmxReporter"]),
@@ -106,7 +109,10 @@ pub(crate) fn unknown_classes(properties: &Properties) -> Vec<ConfigError> {
         };
         for class in split_list(java_trim(&property.value)) {
             if !class.is_empty() && !known.contains(&class.as_str()) {
-                let reason = format!("Class {class} could not be found. {}", hint(&property.key));
+                let reason = format!(
+                    "Class {class} could not be found. Klamm loads no Java classes: {}",
+                    hint(&property.key, known)
+                );
                 errors.push(ConfigError::invalid(&property.key, &class, &reason));
             }
         }
@@ -115,16 +121,19 @@ pub(crate) fn unknown_classes(properties: &Properties) -> Vec<ConfigError> {
 }
 
 /// No jar on a class path would help.
-fn hint(key: &str) -> &'static str {
-    match key {
-        "metric.reporters" => {
-            "Klamm loads no Java classes: remove it from the configuration. docs/metrics.md says how metrics are read."
+fn hint(key: &str, known: &[&str]) -> String {
+    match (key, known) {
+        ("metric.reporters", _) => {
+            "remove it from the configuration. docs/metrics.md says how metrics are read.".to_owned()
         }
-        "authorizer.class.name" => {
-            "Klamm loads no Java classes: set org.apache.kafka.metadata.authorizer.StandardAuthorizer, which goes by the ACLs of the \
-             metadata. Without an authorizer everybody may do everything."
-        }
-        _ => "Klamm loads no Java classes: remove it from the configuration.",
+        ("authorizer.class.name", [standard]) => format!(
+            "set {standard}, which goes by the ACLs of the metadata. Without an authorizer everybody may do everything."
+        ),
+        (_, []) => "remove it from the configuration.".to_owned(),
+        (_, known) => format!(
+            "remove it from the configuration, or name what is built in: {}.",
+            known.join(", ")
+        ),
     }
 }
 
@@ -187,8 +196,12 @@ mod tests {
         let key = "listener.name.internal.plain.sasl.server.callback.handler.class";
         let sentence = format!(
             "Invalid value a.B for configuration {key}: Class a.B could not be found. Klamm loads no Java classes: \
-             remove it from the configuration."
+             remove it from the configuration, or name what is built in: \
+             org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler."
         );
         check(key, "a.B", &[&sentence]);
+        let sentence = "Invalid value a.B for configuration sasl.login.class: Class a.B could not be found. Klamm loads no \
+            Java classes: remove it from the configuration.";
+        check("sasl.login.class", "a.B", &[sentence]);
     }
 }

@@ -29,6 +29,7 @@ mod validator;
 mod value;
 mod values;
 
+pub use classes::IN_MEMORY_TOPOLOGY_DESCRIPTIONS;
 pub use client_metrics::{client_metrics_values, match_patterns, validate_client_metrics};
 pub use config_providers::ProviderSource;
 pub use definition::{DefaultValue, Definition, Importance, Key, UpdateMode};
