@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
-use klamm_config::{NodeConfig, Properties};
+use klamm_config::{IN_MEMORY_TOPOLOGY_DESCRIPTIONS, NodeConfig, Properties};
 use klamm_io::{Io, ListenOptions, Net, OsRandom, Random, SocketAddr, block_on};
 use klamm_log::{LogDir, LogError, MetaProperties};
 use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
@@ -233,6 +233,10 @@ fn properties(data_dir: &Path, listen: &Address, advertised: &str, console_port:
         ("share.coordinator.state.topic.replication.factor", "1".to_owned()),
         ("share.coordinator.state.topic.min.isr", "1".to_owned()),
         ("group.initial.rebalance.delay.ms", "0".to_owned()),
+        (
+            "group.streams.topology.description.plugin.class",
+            IN_MEMORY_TOPOLOGY_DESCRIPTIONS.to_owned(),
+        ),
         ("klamm.console.listeners", format!(":{console_port}")),
     ];
     let mut properties = Properties::default();

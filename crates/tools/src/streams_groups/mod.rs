@@ -64,7 +64,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("offsets", "Describe the offsets, which is the default."),
     flag(
         "topology",
-        "Describe the topology. Only Apache Kafka with a plugin keeps such descriptions; Klamm has none.",
+        "Describe the topology. Brokers keep such descriptions if group.streams.topology.description.plugin.class is set.",
     ),
     flag(
         "reset-offsets",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use klamm_config::IN_MEMORY_TOPOLOGY_DESCRIPTIONS;
 use klamm_protocol::messages::streams_group_describe_response::{
     DescribedGroup, TopologyDescription, TopologyDescriptionNode,
 };
@@ -26,6 +27,12 @@ pub(super) fn print(described: &DescribedGroup, terminal: &mut Terminal<'_>) -> 
         _ => format!("No topology description is available for streams group '{group}' (status: NOT_REQUESTED)."),
     };
     print_error(terminal, &sentence)?;
+    if described.topology_description_status == NOT_STORED {
+        terminal.error_line(format!(
+            "Brokers keep one if group.streams.topology.description.plugin.class is {IN_MEMORY_TOPOLOGY_DESCRIPTIONS}, and an \
+             instance with Kafka Streams 4.4 or later has run since the group's coordinator began."
+        ))?;
+    }
     Ok(false)
 }
 
