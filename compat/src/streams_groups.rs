@@ -114,6 +114,11 @@ pub(crate) fn swapped_in_warmup(setting: &Setting<'_>) -> Result<()> {
     count.run(&["create", &node.bootstrap(), count.name])?;
     let _instances = [count.start(&node, "first")?, count.spawn(&node, "second")?];
     wait_for(&node, count.name, is_warming)?;
+    let log = std::fs::read_to_string(node.log_path())?;
+    ensure!(
+        log.contains("until their warm-up copies"),
+        "the log does not say why a task stays"
+    );
     for next in [Implementation::Kafka, setting.implementation] {
         replace(&mut node, next)?;
         wait_for(&node, count.name, is_shared).with_context(|| format!("on {next}"))?;

@@ -40,6 +40,11 @@ pub enum StreamsEvent {
     TargetComputed {
         epoch: i32,
     },
+    /// The target assignment has so many warm-up tasks. Kafka has no such line.
+    WarmingUp {
+        epoch: i32,
+        count: usize,
+    },
     DescriptionAsked {
         epoch: i32,
     },
@@ -103,6 +108,10 @@ impl StreamsEvent {
             Self::TargetComputed { epoch } => write!(
                 f,
                 "[GroupId {group}] Computed a new target assignment for epoch {epoch} with '{STICKY_ASSIGNOR}' assignor."
+            ),
+            Self::WarmingUp { epoch, count } => write!(
+                f,
+                "[GroupId {group}] At epoch {epoch}, {count} task(s) stay where they are until their warm-up copies have caught up."
             ),
             Self::DescriptionAsked { epoch } => write!(
                 f,

@@ -115,6 +115,13 @@ impl Decider<'_> {
         let now = self.decision.now.0;
         self.push(|records| records.assignment_epoch(group_epoch, now));
         self.tell(StreamsEvent::TargetComputed { epoch: group_epoch });
+        let count = assigned.values().map(|target| target.warmup.len()).sum();
+        if count > 0 {
+            self.tell(StreamsEvent::WarmingUp {
+                epoch: group_epoch,
+                count,
+            });
+        }
         assigned
     }
 
