@@ -139,6 +139,11 @@ fn descriptions_count_with_their_memory_and_those_of_empty_groups_make_room() {
         ["g", "h", "i"].map(|group| give(&mut script, group, 5_000)),
         [true, true, false]
     );
+    script.wait(30_000);
+    assert!(
+        is_asked(&mut script, &BEAT.replace(" g ", " i ")),
+        "there may be room by now"
+    );
     script.play("streams g m1 epoch=-1");
     assert_eq!(update(&mut script, "0"), ErrorCode::UNKNOWN_MEMBER_ID);
     assert!(shown(&mut script).is_some(), "none goes for one who is no member");

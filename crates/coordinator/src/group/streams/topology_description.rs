@@ -108,8 +108,11 @@ impl Decider<'_> {
         check_nodes(&request.topology_description)?;
         let size_bytes = size_bytes(&request.topology_description);
         if size_bytes > room_bytes {
-            let state = State::TooLarge;
-            self.soft.description = Some(Description { topology_epoch, state });
+            // Other groups may make room: then it is asked for again.
+            if size_bytes > BYTES_MAX {
+                let state = State::TooLarge;
+                self.soft.description = Some(Description { topology_epoch, state });
+            }
             let message = format!(
                 "The description of the topology takes {size_bytes} bytes, and there is room for {room_bytes}."
             );
