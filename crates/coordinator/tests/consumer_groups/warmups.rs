@@ -102,3 +102,53 @@ fn a_new_coordinator_goes_on_with_a_warm_up_before_it_has_heard_of_its_offsets()
     script.play("streams g m1 epoch=2 tags=a:1");
     assert_eq!(targets(&mut script), "0:0/1/2/3 | warmup 0:2");
 }
+
+#[test]
+fn a_new_coordinator_lets_those_wait_whose_turn_has_not_come() {
+    let mut script = joined(ONE, SECOND);
+    script.play("streams g m3 reads=bar*c offsets=");
+    let before = targets(&mut script);
+    assert!(before.starts_with("0:0/1/2/3 |"), "{before}");
+    script.play("restart");
+    script.play("streams g m1 epoch=2 tags=a:1");
+    assert_eq!(targets(&mut script), before);
+}
+
+#[test]
+fn a_task_that_is_changing_hands_does_not_go_to_a_newcomer() {
+    let mut script = joined("group.streams.num.warmup.replicas=2\n", SECOND);
+    script.play("streams g m2 epoch=3 offsets=0:2/3 ends=0:2/3");
+    script.play("streams g m1 epoch=2");
+    script.play("streams g m1 epoch=2 owned=0:0/1");
+    script.play("streams g m3 reads=bar*c offsets=");
+    assert_eq!(targets(&mut script), "0:0/1 | 0:2/3 | warmup 0:3");
+}
+
+/// `m1` and `m2` have two tasks each, and warm standbys of the other's; `m3` joins.
+fn with_standbys() -> Script {
+    let mut script = joined("group.streams.num.standby.replicas=1\n", SECOND);
+    script.play("streams g m1 epoch=2");
+    script.play("streams g m1 epoch=2 owned=0:0/1");
+    script.play("streams g m2 epoch=3 offsets=0:0/1 ends=0:0/1");
+    script.play("streams g m1 epoch=3 offsets=0:2/3 ends=0:2/3");
+    assert_eq!(targets(&mut script), "0:0/1 standby 0:2/3 | 0:2/3 standby 0:0/1");
+    script.play("config g streams.num.warmup.replicas=2");
+    script.play("streams g m3 reads=bar*c offsets=");
+    script
+}
+
+#[test]
+fn warm_standbys_stay_while_a_newcomer_fills_its_copies() {
+    assert_eq!(
+        targets(&mut with_standbys()),
+        "0:0/1 standby 0:2/3 | 0:2/3 standby 0:0/1 | standby 0:0 warmup 0:3"
+    );
+}
+
+#[test]
+fn tasks_of_an_owner_that_has_gone_run_on_their_warm_standbys() {
+    let mut script = with_standbys();
+    script.play("streams g m1 epoch=-1");
+    script.play("streams g m3 epoch=4");
+    assert_eq!(targets(&mut script), "0:0/1/2/3 | standby 0:2/3 warmup 0:0/1");
+}

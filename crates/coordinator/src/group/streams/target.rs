@@ -139,6 +139,8 @@ impl Decider<'_> {
         let specs = members.values().map(|member| MemberSpec {
             process_id: &member.metadata.process_id,
             assigned: &member.current.assigned,
+            revoking: &member.current.pending_revocation,
+            target: self.last_target_if_any(member),
             task_offsets: self.soft.task_offsets.get(&member.member_id),
         });
         let subtopologies = subtopologies.iter().map(|(id, subtopology)| SubtopologySpec {
@@ -148,7 +150,13 @@ impl Decider<'_> {
         });
         let (specs, subtopologies): (Vec<_>, Vec<_>) = (specs.collect(), subtopologies.collect());
         let mut targets = assign(&specs, &subtopologies, settings.standby_replicas);
-        put_off_cold_moves(&specs, &subtopologies, settings.warmups, &mut targets);
+        put_off_cold_moves(
+            &specs,
+            &subtopologies,
+            settings.warmups,
+            settings.standby_replicas,
+            &mut targets,
+        );
         targets
     }
 

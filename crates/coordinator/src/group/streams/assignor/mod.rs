@@ -23,6 +23,10 @@ pub(super) const STICKY_ASSIGNOR: &str = "sticky";
 pub(super) struct MemberSpec<'a> {
     pub(super) process_id: &'a Arc<str>,
     pub(super) assigned: &'a AssignedTasks,
+    /// What it was told to give up, and has not yet.
+    pub(super) revoking: &'a AssignedTasks,
+    /// What the last assignment gave it.
+    pub(super) target: Option<&'a Tasks>,
     /// How far the state is that the member has of tasks, be they its own or not.
     pub(super) task_offsets: Option<&'a TaskOffsets>,
 }
@@ -41,6 +45,8 @@ struct Assignment<'a> {
     former_active: BTreeMap<&'a TaskId, usize>,
     /// Members with a copy of a task's state, the best first.
     copies: BTreeMap<&'a TaskId, Vec<usize>>,
+    /// Tasks of which a warm-up is filled.
+    warming: BTreeSet<&'a TaskId>,
     active_share: Share,
     share: Share,
 }
@@ -60,6 +66,7 @@ pub(super) fn assign(members: &[MemberSpec<'_>], subtopologies: &[SubtopologySpe
         processes: Processes::of(members),
         former_active: former_active(members),
         copies: copies(members),
+        warming: members.iter().flat_map(|member| &member.assigned.warmup).collect(),
         active_share: Share::new(tasks.len(), members.len()),
         share: Share::new(tasks.len() + stateful.len() * standbys, members.len()),
     };
@@ -73,7 +80,10 @@ pub(super) fn assign(members: &[MemberSpec<'_>], subtopologies: &[SubtopologySpe
 impl Assignment<'_> {
     fn assign_active(&mut self, tasks: &BTreeSet<TaskId>) {
         let mut left = tasks.clone();
-        for task in by_partition(tasks) {
+        // Who has too many gives up those that another is getting ready for.
+        let mut staying_first = by_partition(tasks);
+        staying_first.sort_by_key(|task| self.warming.contains(task));
+        for task in staying_first {
             let former = self.former_active.get(task).copied();
             if let Some(member) = former.filter(|member| self.has_room_for_active(*member)) {
                 self.give_active(member, task);
