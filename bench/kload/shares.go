@@ -336,6 +336,8 @@ func sharewait() {
 	for i := range all {
 		all[i] = &shareConsumer{group: fmt.Sprintf("%s-%d", base, i%*groups), id: fmt.Sprintf("consumer-%05d", i), topicID: id, conn: cs[i]}
 	}
+	// Connections give back the memory of what they have received: before the first look, and before the last.
+	time.Sleep(*dur)
 	_, r0 := cpu()
 	t0 := time.Now()
 	for joined := 0; joined < *n; {
@@ -358,7 +360,6 @@ func sharewait() {
 		_, _, err := s.ask(int32(time.Minute.Milliseconds()))
 		must(err)
 	}
-	// Connections give back the memory of what they have received.
 	time.Sleep(*dur)
 	_, r2 := cpu()
 	report(map[string]any{"consumers": *n, "groups": *groups, "joined_s": joined, "kib_per_member": (r1 - r0) * 1024 / float64(*n),
