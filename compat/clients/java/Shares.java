@@ -26,6 +26,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** Works off a topic with share consumers (KIP-932), in both acknowledgement modes. */
 final class Shares {
     private static final int RECORDS = 2000;
+    private static final int FIRST_RECORDS = 200;
     private static final int CONSUMERS = 4;
     private final Clients clients;
     private final String name;
@@ -54,13 +55,14 @@ final class Shares {
     private void crowd() throws Exception {
         open(3);
         List<Thread> threads = new ArrayList<>();
-        for (int number = 0; number < CONSUMERS; number++) {
-            boolean isExplicit = number % 2 == 0;
-            Thread thread = new Thread(() -> work(isExplicit));
-            thread.start();
-            threads.add(thread);
+        // Implicit ones give nothing back, and could take all there is: the first records are for the others.
+        start(threads, true);
+        fill(0, FIRST_RECORDS);
+        for (int waits = 0; waits < 600 && deliveredAgain.get() == 0; waits++) {
+            Thread.sleep(100);
         }
-        fill(0, RECORDS);
+        start(threads, false);
+        fill(FIRST_RECORDS, RECORDS);
         for (Thread thread : threads) {
             thread.join();
         }
@@ -70,6 +72,14 @@ final class Shares {
         System.out.println("given back and delivered again: " + (deliveredAgain.get() > 0));
         System.out.println("rejected and accepted: "
             + rejected.keySet().stream().filter(accepted::containsKey).count());
+    }
+
+    private void start(List<Thread> threads, boolean isExplicit) {
+        for (int number = 0; number < CONSUMERS / 2; number++) {
+            Thread thread = new Thread(() -> work(isExplicit));
+            thread.start();
+            threads.add(thread);
+        }
     }
 
     private boolean isDone() {
