@@ -148,7 +148,7 @@ fn is_warming(group: &DescribedGroup) -> bool {
     members.any(|member| !member.assignment.warmup_tasks.is_empty())
 }
 
-/// Whether the group rests, with tasks that have state in several processes.
+/// Whether the group rests, with tasks that have state in both processes.
 fn is_shared(group: &DescribedGroup) -> bool {
     let counts = |member: &&Member| {
         let mut active = member.assignment.active_tasks.iter();
@@ -156,7 +156,7 @@ fn is_shared(group: &DescribedGroup) -> bool {
     };
     let counting = group.members.iter().filter(counts);
     let processes: BTreeSet<_> = counting.map(|member| &member.process_id).collect();
-    processes.len() > 1 && !is_warming(group) && group.group_state == "Stable"
+    processes.len() == 2 && !is_warming(group) && group.group_state == "Stable"
 }
 
 fn wait_for(node: &Node, group: &str, mut is_reached: impl FnMut(&DescribedGroup) -> bool) -> Result<()> {

@@ -51,7 +51,7 @@ final class Shares {
         }
     }
 
-    /** Several consumers, every other one with explicit acknowledgements, until each record is done. */
+    /** Several consumers, half of them with explicit acknowledgements, until each record is done. */
     private void crowd() throws Exception {
         open(3);
         List<Thread> threads = new ArrayList<>();
