@@ -152,3 +152,15 @@ fn tasks_of_an_owner_that_has_gone_run_on_their_warm_standbys() {
     script.play("streams g m3 epoch=4");
     assert_eq!(targets(&mut script), "0:0/1/2/3 | standby 0:2/3 warmup 0:0/1");
 }
+
+#[test]
+fn who_has_too_many_gives_up_the_tasks_that_were_warmed_up() {
+    let mut script = with_standbys();
+    script.play("streams g m1 epoch=-1");
+    script.play("streams g m3 epoch=4");
+    script.play("streams g m2 epoch=3");
+    script.play("streams g m2 epoch=3 owned=0:2/3");
+    script.play("streams g m3 epoch=4 owned=");
+    script.play("streams g m3 epoch=5 offsets=0:0/1 ends=0:0/1");
+    assert_eq!(targets(&mut script), "0:2/3 standby 0:0/1 | 0:0/1 standby 0:2/3");
+}
