@@ -232,17 +232,23 @@ fn properties(data_dir: &Path, listen: &Address, advertised: &str, console_port:
         ("transaction.state.log.min.isr", "1".to_owned()),
         ("share.coordinator.state.topic.replication.factor", "1".to_owned()),
         ("share.coordinator.state.topic.min.isr", "1".to_owned()),
-        ("group.initial.rebalance.delay.ms", "0".to_owned()),
-        (
-            "group.streams.topology.description.plugin.class",
-            IN_MEMORY_TOPOLOGY_DESCRIPTIONS.to_owned(),
-        ),
         ("klamm.console.listeners", format!(":{console_port}")),
     ];
-    let mut properties = Properties::default();
+    let mut properties = convenient_properties();
     for (key, value) in pairs {
         properties.set(key, value);
     }
+    properties
+}
+
+/// What any node for development has, alone or not: groups begin at once, and tools can show topologies.
+pub(crate) fn convenient_properties() -> Properties {
+    let mut properties = Properties::default();
+    properties.set("group.initial.rebalance.delay.ms", "0");
+    properties.set(
+        "group.streams.topology.description.plugin.class",
+        IN_MEMORY_TOPOLOGY_DESCRIPTIONS,
+    );
     properties
 }
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use klamm_config::{IN_MEMORY_TOPOLOGY_DESCRIPTIONS, NodeConfig, Properties};
+use klamm_config::{NodeConfig, Properties};
 use klamm_io::{ConnectOptions, Io, Net, OsRandom, Random, RealDisk, block_on, time};
 use klamm_log::MetaProperties;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use crate::dev::{Address, is_in_use, quoted, shown_program};
+use crate::dev::{Address, convenient_properties, is_in_use, quoted, shown_program};
 use crate::log_file::LogFile;
 use crate::logging::{self, LogOutput};
 use crate::node::Node;
@@ -238,14 +238,9 @@ impl Plan {
             ("transaction.state.log.min.isr", min_isr.to_owned()),
             ("share.coordinator.state.topic.replication.factor", factor),
             ("share.coordinator.state.topic.min.isr", min_isr.to_owned()),
-            ("group.initial.rebalance.delay.ms", "0".to_owned()),
-            (
-                "group.streams.topology.description.plugin.class",
-                IN_MEMORY_TOPOLOGY_DESCRIPTIONS.to_owned(),
-            ),
             ("klamm.console.listeners", format!(":{console_port}")),
         ];
-        let mut properties = Properties::default();
+        let mut properties = convenient_properties();
         for (key, value) in pairs {
             properties.set(key, value);
         }
