@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_io::net::WriteHalf;
-use klamm_io::{Io, Monotonic, Part};
+use klamm_io::{Io, Monotonic, Part, time};
 use klamm_oauth::TokenSource;
 use klamm_protocol::Request;
 use klamm_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -29,6 +29,8 @@ pub(crate) struct Login {
     correlation: i32,
     /// When it is time; none after a login for ever.
     due: Option<Monotonic>,
+    /// From when on the server hears another handshake; none before the first login.
+    heard_from: Option<Monotonic>,
 }
 
 /// The way of a request to the server and of its response back.
@@ -50,6 +52,7 @@ impl Login {
             client_id: client_id.to_owned(),
             correlation: 0,
             due: Some(Monotonic::default()),
+            heard_from: None,
         })
     }
 
@@ -58,7 +61,14 @@ impl Login {
     }
 
     /// An error without a reason says that the connection broke meanwhile.
+    ///
+    /// After a session of about a second or less it waits first, for up to a second. The session may end meanwhile: a server
+    /// takes a handshake then as well.
     pub(crate) async fn log_in(&mut self, mut line: Line<'_>) -> Result<(), Option<ClientError>> {
+        let now = self.io.clock.monotonic();
+        if let Some(heard_from) = self.heard_from.filter(|heard_from| now < *heard_from) {
+            time::sleep(heard_from.since(now)).await;
+        }
         line.lacks_credentials.store(true, Ordering::Relaxed);
         // First, for a provider may take longer than a server waits between two requests.
         if let Some(tokens) = &self.tokens {
@@ -69,15 +79,7 @@ impl Login {
             })?;
             self.sasl = self.sasl.with_token(token.value, token.extensions);
         }
-        let mechanism = self.sasl.mechanism.name();
-        let handshake = SaslHandshakeRequest {
-            mechanism: mechanism.to_owned(),
-        };
-        let response = self.ask(&handshake, &mut line).await?;
-        let code = ErrorCode(response.error_code);
-        if code != ErrorCode::NONE {
-            return Err(Some(refused(code, mechanism, &response.mechanisms)));
-        }
+        self.shake_hands(&mut line).await?;
         let mut random = [0; 24];
         self.io.random.fill(&mut random);
         let (sasl, host) = (self.sasl.clone(), self.host.clone());
@@ -122,6 +124,23 @@ impl Login {
                 }
             }
         }
+    }
+
+    /// Agrees on the mechanism.
+    async fn shake_hands(&mut self, line: &mut Line<'_>) -> Result<(), Option<ClientError>> {
+        let mechanism = self.sasl.mechanism.name();
+        let handshake = SaslHandshakeRequest {
+            mechanism: mechanism.to_owned(),
+        };
+        let response = self.ask(&handshake, line).await?;
+        let code = ErrorCode(response.error_code);
+        if code != ErrorCode::NONE {
+            return Err(Some(refused(code, mechanism, &response.mechanisms)));
+        }
+        // From the answer, for the handshake may have waited behind a fetch. The first login does not count.
+        let now = self.io.clock.monotonic();
+        self.heard_from = Some(self.heard_from.map_or(now, |_| now.plus(RENEWAL_INTERVAL_MIN)));
+        Ok(())
     }
 
     /// With GSSAPI a library does it, which may ask a key distribution centre and wait.
@@ -196,3 +215,5 @@ fn refused(code: ErrorCode, mechanism: &str, enabled: &[String]) -> ClientError 
 
 /// Of both requests: the first with SaslAuthenticate, and with the life of a session.
 const VERSION: i16 = 1;
+/// A server refuses a renewal within a second of the last (KIP-368), as if it had no SASL. Its clock may be a little slower.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(1010);

@@ -314,6 +314,23 @@ fn a_client_that_logs_in_again_keeps_its_connection() {
     });
 }
 
+/// A node hears one renewal a second, as Kafka does. The last sessions of a token that nobody renews are shorter, too.
+#[test]
+fn a_client_keeps_its_connection_through_sessions_of_a_second_and_less() {
+    for lifetime_ms in [1100, 1000, 200] {
+        let more = format!("{LISTENERS}connections.max.reauth.ms={lifetime_ms}\n");
+        with_node(Box::leak(more.into_boxed_str()), move |node| async move {
+            let connection = Connection::open(&node.io(), "node", SASL_PORT, plain("alice", "wonder")).await;
+            let connection = connection.unwrap();
+            for _ in 0..500 {
+                time::sleep(Duration::from_millis(10)).await;
+                let answer = connection.send(&MetadataRequest::default()).await;
+                assert!(answer.is_ok(), "sessions of {lifetime_ms} ms: {answer:?}");
+            }
+        });
+    }
+}
+
 #[test]
 fn a_session_lives_as_long_as_its_token() {
     let more: &'static str = Box::leak(format!("{LISTENERS}{OAUTHBEARER}").into_boxed_str());
