@@ -71,6 +71,17 @@ fn said(output: &Output, succeeds: bool) -> String {
     out + &error
 }
 
+/// A broker learns of a user and of an ACL a moment after the controller has answered.
+fn wait_until_all_show(cluster: &Cluster, client: &str, topic: &str) {
+    for server in cluster.servers() {
+        let shows = |_| {
+            let listed = cluster.tool_at(&server, "topics", client, &["--list"], "").stdout;
+            String::from_utf8_lossy(&listed).trim() == topic
+        };
+        assert!((0..500).any(shows), "{server} does not show {topic}");
+    }
+}
+
 #[test]
 fn everybody_logs_in_and_no_secret_is_told() {
     let dir = tempfile::tempdir().unwrap();
@@ -117,14 +128,18 @@ fn everybody_logs_in_and_no_secret_is_told() {
         "*",
     ];
     said(&cluster.tool("acls", &by_plain, &allow, ""), true);
+    wait_until_all_show(&cluster, &by_scram, "t");
 
     let lines: String = (0..3000).map(|line| format!("{line}\n")).collect();
     let acked = ["--topic", "t", "--command-property", "acks=all"];
-    said(&cluster.tool("console-producer", &by_scram, &acked, &lines), true);
-    said(&cluster.tool("console-producer", &by_scram, &acked, "last\n"), true);
+    // Both tools tell of what fails, and end well.
+    for input in [lines.as_str(), "last\n"] {
+        let told = said(&cluster.tool("console-producer", &by_scram, &acked, input), true);
+        assert_eq!(told.lines().take(2).collect::<String>(), "");
+    }
     let consume = ["--topic", "t", "--from-beginning", "--max-messages", "3001"];
     let consumed = said(&cluster.tool("console-consumer", &by_scram, &consume, ""), true);
-    assert!(consumed.contains("2999\nlast\n"));
+    assert_eq!(consumed, lines + "last\nProcessed a total of 3001 messages\n");
 
     let wrong = login(dir.path(), "PLAIN", PLAIN, "alice", "canary-wrong");
     let refused = said(&cluster.tool("topics", &wrong, &["--list"], ""), false);
@@ -132,6 +147,10 @@ fn everybody_logs_in_and_no_secret_is_told() {
         refused.contains("Authentication failed: Invalid username or password"),
         "{refused}"
     );
+    stop_and_read_the_logs(cluster);
+}
+
+fn stop_and_read_the_logs(cluster: Cluster) {
     for node in cluster.nodes.into_iter().flatten() {
         let start = node.start.clone();
         let (rest, code) = node.stop();
@@ -139,6 +158,8 @@ fn everybody_logs_in_and_no_secret_is_told() {
         let told = |line: &&str| line.contains(CANARY);
         assert_eq!(start.lines().chain(rest.lines()).find(told), None);
         // Nodes have begun new sessions all the while.
-        assert!(start.contains(" DEBUG ") && !rest.contains("Failed re-authentication"));
+        assert!(start.contains(" DEBUG "));
+        let is_refusal = |line: &&str| line.contains("Failed re-authentication") || line.contains("come to terms");
+        assert_eq!(rest.lines().find(is_refusal), None);
     }
 }

@@ -50,17 +50,23 @@ impl Cluster {
         }
     }
 
-    fn servers(&self) -> String {
+    /// Where each node serves clients.
+    pub(crate) fn servers(&self) -> Vec<String> {
         let ports = (0..self.nodes.len() as u16).map(|at| format!("127.0.0.1:{}", self.port + 2 * at));
-        ports.collect::<Vec<_>>().join(",")
+        ports.collect()
     }
 
     /// Runs a tool with the properties of a client, and `input`.
     pub(crate) fn tool(&self, name: &str, client: &str, args: &[&str], input: &str) -> Output {
+        self.tool_at(&self.servers().join(","), name, client, args, input)
+    }
+
+    /// As [`Cluster::tool`], with these bootstrap servers.
+    pub(crate) fn tool_at(&self, servers: &str, name: &str, client: &str, args: &[&str], input: &str) -> Output {
         let file = self.dir.join("client.properties");
         std::fs::write(&file, client).unwrap();
         let mut command = (self.program)();
-        command.args([name, "--bootstrap-server", &self.servers(), "--command-config"]);
+        command.args([name, "--bootstrap-server", servers, "--command-config"]);
         command
             .arg(&file)
             .args(args)
