@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::quality::FixedState;
-use klamm_log::{CleanShutdown, DirKind, LogDir, LogError, OffsetCheckpoint, Offsets, OpenState};
+use klamm_io::Disk;
+use klamm_log::{CleanShutdown, DirKind, LogDir, LogError, OffsetCheckpoint, Offsets, OpenState, partition_metadata};
 use klamm_types::{BrokerEpoch, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
@@ -292,19 +293,22 @@ impl Directory {
         self.found.lock().futures.iter().any(|(future, _)| future == partition)
     }
 
-    /// Where the copies of this partition lie that were on their way here.
-    pub(crate) fn futures_of(&self, partition: &TopicPartition) -> Vec<PathBuf> {
-        let found = self.found.lock();
-        let futures = found.futures.iter().filter(|(future, _)| future == partition);
-        futures.map(|(_, path)| path.clone()).collect()
+    /// Where a copy of this partition lies that was on its way here. One of an earlier topic of that name does not count.
+    pub(crate) fn find_future(&self, disk: &dyn Disk, partition: &TopicPartition, topic_id: Uuid) -> Option<PathBuf> {
+        let paths: Vec<PathBuf> = {
+            let found = self.found.lock();
+            let futures = found.futures.iter().filter(|(future, _)| future == partition);
+            futures.map(|(_, path)| path.clone()).collect()
+        };
+        let is_ours = |path: &PathBuf| partition_metadata::read(disk, path).is_ok_and(|id| id == topic_id);
+        paths.into_iter().find(is_ours)
     }
 
-    /// A copy of this partition that was on its way here, if `is_wanted` says so of its path.
-    pub(crate) fn take_future(&self, partition: &TopicPartition, is_wanted: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    /// Takes the copy that lies there. False if it was taken before.
+    pub(crate) fn take_future(&self, path: &Path) -> bool {
         let futures = &mut self.found.lock().futures;
-        let is_searched = |(future, path): &(TopicPartition, PathBuf)| future == partition && is_wanted(path);
-        let index = futures.iter().position(is_searched)?;
-        Some(futures.swap_remove(index).1)
+        let index = futures.iter().position(|(_, future)| future == path);
+        index.map(|index| futures.swap_remove(index)).is_some()
     }
 
     /// What deletions had renamed when the node stopped; to be removed.

@@ -436,11 +436,7 @@ impl Opening {
     /// The destination of a move that was almost over, and the copy there.
     fn finished_copy(&self, disk: &dyn Disk) -> Option<(&Arc<Directory>, PathBuf)> {
         let destination = self.destination.as_ref()?;
-        let is_ours = |path: &PathBuf| partition_metadata::read(disk, path).is_ok_and(|id| id == self.topic_id);
-        Some((
-            destination,
-            destination.futures_of(&self.name).into_iter().find(is_ours)?,
-        ))
+        Some((destination, destination.find_future(disk, &self.name, self.topic_id)?))
     }
 
     /// Once the directory is settled, the others hold old copies. While it is away, they are not to be taken for a log that

@@ -143,9 +143,8 @@ impl ReplicaManager {
         topic_id: Uuid,
         assigned: Option<Uuid>,
     ) -> Result<(), LogError> {
-        let disk = &*self.io.disk;
-        let is_ours = |path: &Path| partition_metadata::read(disk, path).is_ok_and(|found| found == topic_id);
-        let Some(path) = directory.take_future(name, is_ours) else {
+        let found = directory.find_future(&*self.io.disk, name, topic_id);
+        let Some(path) = found.filter(|path| directory.take_future(path)) else {
             return Ok(());
         };
         if assigned != Some(directory.id()) {
