@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_coordinator::{GroupCall, GroupResponse};
+use klamm_protocol::messages::streams_group_describe_response::DescribedGroup;
 use klamm_protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, TaskIds};
 use klamm_protocol::messages::streams_group_heartbeat_response::TaskIds as GivenTasks;
 use klamm_types::ErrorCode;
@@ -158,17 +159,17 @@ impl World {
             panic!("{response:?}");
         };
         let response = heartbeat.response;
-        let known = self.clients.entry(client).or_default();
         if response.error_code != 0 {
-            // It was silent too long, and joins again with nothing.
-            assert_eq!(
-                ErrorCode(response.error_code),
-                ErrorCode::UNKNOWN_MEMBER_ID,
-                "{response:?}"
-            );
-            *known = Client::default();
+            // It was silent too long, and joins again with nothing. A group without members and offsets expires meanwhile.
+            let expected = match self.describe().error_code {
+                0 => ErrorCode::UNKNOWN_MEMBER_ID,
+                _ => ErrorCode::GROUP_ID_NOT_FOUND,
+            };
+            assert_eq!(ErrorCode(response.error_code), expected, "{response:?}");
+            self.clients.insert(client, Client::default());
             return;
         }
+        let known = self.clients.entry(client).or_default();
         assert!(response.member_epoch >= known.epoch, "{response:?}");
         known.epoch = response.member_epoch;
         if let Some(active) = response.active_tasks {
@@ -184,15 +185,18 @@ impl World {
         self.check_owners();
     }
 
+    fn describe(&mut self) -> DescribedGroup {
+        match self.script.decide(1, "", call("streams-describe g").call).1 {
+            GroupResponse::StreamsGroupDescribe(mut groups) => groups.remove(0),
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// Members that have gone or fallen silent may still work on tasks until they hear of it: they are not asked.
     fn check_owners(&mut self) {
-        let GroupResponse::StreamsGroupDescribe(groups) = self.script.decide(1, "", call("streams-describe g").call).1
-        else {
-            panic!("no description");
-        };
         let mut owners: BTreeMap<(String, i32), String> = BTreeMap::new();
         let mut copies: BTreeSet<(String, i32, String)> = BTreeSet::new();
-        for member in groups.iter().flat_map(|group| &group.members) {
+        for member in &self.describe().members {
             for tasks in &member.assignment.active_tasks {
                 for partition in &tasks.partitions {
                     let task = (tasks.subtopology_id.clone(), *partition);
