@@ -8,6 +8,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use klamm_config::IN_MEMORY_TOPOLOGY_DESCRIPTIONS;
 use klamm_tools::Tool;
 use process::{Node, free_ports, klamm, signal};
 
@@ -56,6 +57,22 @@ fn the_words_of_dev_stand_alone_and_name_the_log() {
     assert!(!dev.start.contains("INFO"), "{}", dev.start);
     assert!(std::fs::read_to_string(log).unwrap().contains("Kafka Server started"));
     interrupt(dev);
+}
+
+#[test]
+fn dev_keeps_descriptions_of_topologies_and_begins_groups_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let dev = dev(&dir.path().join("data"), &format!("127.0.0.1:{}", free_ports()));
+    let all = ["--describe", "--broker", "1", "--all"];
+    let configs = run(&[&["configs", "--bootstrap-server", server(&dev)], &all[..]].concat());
+    interrupt(dev);
+    let configs = String::from_utf8_lossy(&configs.stdout);
+    for setting in [
+        format!("  group.streams.topology.description.plugin.class={IN_MEMORY_TOPOLOGY_DESCRIPTIONS} "),
+        "  group.initial.rebalance.delay.ms=0 ".to_owned(),
+    ] {
+        assert!(configs.contains(&setting), "{setting}\n{configs}");
+    }
 }
 
 #[test]

@@ -109,3 +109,17 @@ fn only_internal_topics_go_with_a_reset_of_offsets() {
         assert!(said.contains("Deleted internal topic app-counts-changelog."), "{said}");
     });
 }
+
+#[test]
+fn who_misses_a_topology_is_told_what_keeps_one() {
+    with_cluster(|cluster| async move {
+        start(&cluster).await;
+        let line = "streams-groups --group app --describe --topology";
+        let said = check(&cluster, line, 1, &[CHANGELOG, "orders", "payments"]).await;
+        let hint = "group.streams.topology.description.plugin.class is org.apache.kafka.";
+        assert!(
+            said.contains("No topology description is stored for streams group 'app'.") && said.contains(hint),
+            "{said}"
+        );
+    });
+}

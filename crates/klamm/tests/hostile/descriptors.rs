@@ -1,6 +1,7 @@
 //! More connections than the process has descriptors for. Apache Kafka keeps the files of its logs open for ever, and fails
 //! a whole log directory when a new segment finds no descriptor.
 
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
@@ -8,6 +9,7 @@ use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Timestamp};
 
 use crate::node::{Node, PATIENCE, format, pause, said};
+use crate::process::free_ports;
 
 const DESCRIPTORS: usize = 200;
 const FLOOD: usize = 140;
@@ -45,4 +47,22 @@ fn a_flood_of_connections_is_named_and_keeps_no_producer_from_its_log() {
         .count();
     assert!(lines <= 4, "{lines} lines of the same");
     node.stop();
+}
+
+#[test]
+fn the_bound_of_connections_is_a_metric() {
+    for (more, expected) in [("", 125), ("max.connections=100\n", 100)] {
+        let (directory, port) = (tempfile::tempdir().unwrap(), free_ports());
+        format(directory.path(), &format!("klamm.metrics.listeners=:{port}\n{more}"));
+        let node = Node::start_with(directory.path(), &format!("-n {DESCRIPTORS}"));
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        let mut metrics = String::new();
+        stream.read_to_string(&mut metrics).unwrap();
+        let bound = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("klamm_connections_max "));
+        assert_eq!(bound, Some(expected.to_string().as_str()), "{more}");
+        node.stop();
+    }
 }
