@@ -158,6 +158,9 @@ impl Node {
         if !quorum.is_leader || quorum.voters.len() > 1 {
             return;
         }
+        // A broker may know that it is unfenced before this node's own image does.
+        let is_current = |published: &PublishedImage| published.last_offset + 1 >= quorum.end.offset;
+        let _ = time::timeout(IMAGE_WAIT_MAX, self.metadata.until(is_current)).await;
         let are_others = |published: &PublishedImage, settled: fn(&BrokerRegistration) -> bool| {
             let mut brokers = published.image.cluster.brokers.values();
             brokers.all(|broker| broker.id == self.id || broker.is_fenced || settled(broker))
@@ -218,6 +221,8 @@ fn addresses(sockets: &[BoundListener]) -> Result<Vec<(String, SocketAddr)>, Sta
     sockets.iter().map(address).collect()
 }
 
+/// Until the image has all of the log; it never will if the disk is full.
+const IMAGE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Within it brokers that stop at the same time have asked for leave.
 const LEAVE_REQUEST_WAIT: Duration = Duration::from_secs(2);
 /// Until they have it.

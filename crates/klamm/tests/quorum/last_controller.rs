@@ -44,14 +44,13 @@ impl Cluster {
 fn a_controller_that_stops_lets_its_brokers_go() {
     let dir = tempfile::tempdir().unwrap();
     let (controller, broker) = Cluster::format(dir.path()).start();
-    let (said, code) = thread::scope(|scope| {
+    let (of_controller, of_broker) = thread::scope(|scope| {
         let controller = scope.spawn(|| controller.stop());
-        let stopped = broker.stop();
-        let (said, code) = controller.join().unwrap();
-        assert_eq!(code, Some(0), "{said}");
-        stopped
+        let broker = broker.stop();
+        (controller.join().unwrap(), broker)
     });
-    assert_eq!(code, Some(0), "{said}");
+    let said = of_controller.0 + &of_broker.0;
+    assert_eq!((of_controller.1, of_broker.1), (Some(0), Some(0)), "{said}");
     assert!(said.contains(LEAVE), "{said}");
 }
 
