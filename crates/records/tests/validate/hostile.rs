@@ -1,7 +1,11 @@
 //! Bytes that a client may send with an intact checksum: no answer is a panic, and what is accepted is sound.
 
-use klamm_records::validate::{self, AppendOrigin, AppendRules, Budget, Check, check_produce};
-use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, DecompressionLimits, RecordHeader, TimestampType};
+use std::fmt::Debug;
+
+use klamm_records::validate::{self, AppendOrigin, AppendRules, Budget, Check, ValidationError, check_produce};
+use klamm_records::{
+    Batch, BatchBuilder, BatchSpec, Batches, CompressionError, DecompressionLimits, RecordHeader, TimestampType,
+};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -44,7 +48,7 @@ fn check(mut bytes: Vec<u8>, target: usize, timestamp_type: TimestampType) -> Re
     let checked = validate::check(&mut bytes, &against);
     match checked_at_once {
         Some(at_once_too) => {
-            prop_assert_eq!(format!("{at_once_too:?}"), format!("{checked:?}"));
+            prop_assert_eq!(answer(&at_once_too), answer(&checked));
             prop_assert_eq!(&at_once, &bytes);
         }
         None => prop_assert_eq!(&at_once, &untouched),
@@ -71,6 +75,14 @@ fn check(mut bytes: Vec<u8>, target: usize, timestamp_type: TimestampType) -> Re
     prop_assert_eq!(batch.next_offset(), Offset(next));
     prop_assert_eq!(max, validated.max_timestamp);
     Ok(())
+}
+
+/// Without a codec's own words for a broken stream: those of zstd differ between the two ways.
+fn answer(checked: &Result<impl Debug, ValidationError>) -> String {
+    match checked {
+        Err(ValidationError::Compression(CompressionError::Broken(_))) => "broken".to_owned(),
+        other => format!("{other:?}"),
+    }
 }
 
 fn timestamp_type() -> impl Strategy<Value = TimestampType> {
