@@ -65,9 +65,8 @@ impl Login {
     /// After a session of about a second or less it waits first, for up to a second. The session may end meanwhile: a server
     /// takes a handshake then as well.
     pub(crate) async fn log_in(&mut self, mut line: Line<'_>) -> Result<(), Option<ClientError>> {
-        let now = self.io.clock.monotonic();
-        if let Some(heard_from) = self.heard_from.filter(|heard_from| now < *heard_from) {
-            time::sleep(heard_from.since(now)).await;
+        if let Some(heard_from) = self.heard_from {
+            time::sleep_until(&*self.io.clock, heard_from).await;
         }
         line.lacks_credentials.store(true, Ordering::Relaxed);
         // First, for a provider may take longer than a server waits between two requests.

@@ -157,8 +157,8 @@ fn stop_and_read_the_logs(cluster: Cluster) {
         assert_eq!(code, Some(0));
         let told = |line: &&str| line.contains(CANARY);
         assert_eq!(start.lines().chain(rest.lines()).find(told), None);
-        // Nodes have begun new sessions all the while.
         assert!(start.contains(" DEBUG "));
+        // Nodes have begun new sessions all the while.
         let is_refusal = |line: &&str| line.contains("Failed re-authentication") || line.contains("come to terms");
         assert_eq!(rest.lines().find(is_refusal), None);
     }
