@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::binary::Binary;
 use super::dependencies::{self, Dependency};
-use super::{Release, VERSION, files, licenses, sbom};
+use super::{Release, VERSION, files, licenses, manual, sbom};
 use crate::root;
 
 pub(super) const THIRD_PARTY_LICENSES: &str = "THIRD-PARTY-LICENSES.txt";
@@ -30,6 +30,7 @@ impl ReleaseTree {
         for file in ["CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md"] {
             files::copy(&root().join(file), &path.join(file))?;
         }
+        manual::remove_dead_links(&path)?;
         files::copy(&binary.path, &path.join("bin/klamm"))?;
         for shell in ["bash", "fish", "zsh"] {
             let script = binary.output(&["completions", shell])?;

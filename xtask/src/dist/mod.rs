@@ -10,6 +10,7 @@ mod dependencies;
 mod files;
 mod image;
 mod licenses;
+mod manual;
 mod sbom;
 mod toolchain;
 mod wheel;
