@@ -52,6 +52,9 @@ impl PartitionQueue {
 impl FlushQueue {
     /// Requests an immediate checkpoint of the log start offsets. A leader waits for that checkpoint before it confirms a
     /// deletion of records.
+    ///
+    /// Release the partition's lock first. The partition joins the work queue only then, and a flusher that runs earlier
+    /// would miss it.
     pub(crate) fn request_log_start_checkpoint(&self) {
         self.has_log_start_work.notify_one();
     }

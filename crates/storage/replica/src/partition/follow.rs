@@ -140,10 +140,10 @@ impl Partition {
         let after = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
         state.replicated_in += fetched.records.len() as u64;
         self.queue_disk_work(&state);
+        drop(state);
         if before.2 != after.2 {
             self.flush_queue.request_log_start_checkpoint();
         }
-        drop(state);
         for (event, has_moved) in [
             (Event::End, before.0 != after.0),
             (Event::HighWatermark, before.1 != after.1),
@@ -252,10 +252,11 @@ impl Partition {
         let log = state.log_mut()?;
         let (start, durable) = (log.log_start_offset(), log.recovery_point());
         state.checkpointed_start = state.checkpointed_start.min(start);
-        if state.checkpointed_start < start {
+        let needs_checkpoint = state.checkpointed_start < start;
+        drop(state);
+        if needs_checkpoint {
             self.flush_queue.request_log_start_checkpoint();
         }
-        drop(state);
         self.waiting
             .wake(Events::of(&[Event::End, Event::HighWatermark, Event::Start]));
         Ok(durable < durable_before || start < start_before)
@@ -283,5 +284,101 @@ fn resolve_suspect_range(log: &mut PartitionLog, suspect: Range<Offset>, fetched
 fn take_high_watermark(follower: &Follower, log: &mut PartitionLog) {
     if let Some(committed) = follower.high_watermark(log.log_end_offset()) {
         log.set_high_watermark(committed.max(log.log_start_offset()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Wake, Waker};
+
+    use klamm_io::sim::{SimClock, SimDisk, SimRandom};
+    use klamm_log::{LogDir, LogEnv, OpenState};
+    use klamm_records::{BatchBuilder, BatchSpec};
+    use klamm_types::{Timestamp, Uuid};
+
+    use super::*;
+    use crate::disk_guard::DiskGuard;
+    use crate::partition::{PartitionConfig, Work, WorkQueues};
+
+    const EPOCH: LeaderEpoch = LeaderEpoch(0);
+    const LEADER: NodeId = NodeId(2);
+
+    /// A flusher that runs as soon as it is woken, as it can on another thread.
+    #[derive(Default)]
+    struct EagerFlusher {
+        queues: Arc<WorkQueues>,
+        partitions_found: AtomicUsize,
+    }
+
+    impl Wake for EagerFlusher {
+        fn wake(self: Arc<Self>) {
+            let found = self.queues.len(Work::LogStartCheckpoint);
+            self.partitions_found.store(found, Ordering::Relaxed);
+        }
+    }
+
+    fn empty_follower() -> Arc<Partition> {
+        let disk = Arc::new(SimDisk::new(1));
+        let log_dir = LogDir::open(disk.clone(), Path::new("/logs")).unwrap();
+        let env = LogEnv {
+            disk,
+            clock: Arc::new(SimClock::manual(Timestamp(0))),
+            random: Arc::new(SimRandom::new(1)),
+            files: Arc::default(),
+        };
+        let log = PartitionLog::open(env, Path::new("/logs/t-0"), Arc::default(), OpenState::default()).unwrap();
+        let config = PartitionConfig {
+            in_sync_min: 1,
+            allows_delete_records: true,
+        };
+        let directory = (Uuid::ZERO, Arc::new(DiskGuard::new(Arc::new(log_dir))));
+        let name = log.topic_partition().clone();
+        let partition = Partition::new(name, Uuid::ZERO, NodeId(1), directory, log, config, Arc::default());
+        partition.state.lock().role = Role::Follower(Follower::new(LEADER, EPOCH));
+        Arc::new(partition)
+    }
+
+    /// Returns the number of partitions whose log start offset the flusher would checkpoint after `change`.
+    fn checkpointed_after(change: impl FnOnce(&Partition)) -> usize {
+        let (partition, flusher) = (empty_follower(), Arc::new(EagerFlusher::default()));
+        partition.start_tracking(&flusher.queues);
+        let mut waiting = pin!(partition.flush_queue.wait_for_log_start_work());
+        let waker = Waker::from(flusher.clone());
+        assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        change(&partition);
+        flusher.partitions_found.load(Ordering::Relaxed)
+    }
+
+    #[test]
+    fn a_fetched_log_start_offset_is_queued_before_the_flusher_is_woken() {
+        let mut batch = BatchBuilder::new(BatchSpec {
+            leader_epoch: EPOCH,
+            ..BatchSpec::default()
+        });
+        batch.push(Timestamp(0), None, None);
+        let records = batch.build();
+        let append = |partition: &Partition| {
+            let fetched = FetchedRecords {
+                position: partition.fetch_position(LEADER).unwrap(),
+                diverging: None,
+                high_watermark: Offset(1),
+                log_start: Offset(1),
+                records: &records,
+            };
+            assert_eq!(partition.append_fetched(&fetched).unwrap(), FollowerStep::Append);
+        };
+        assert_eq!(checkpointed_after(append), 1);
+    }
+
+    #[test]
+    fn a_truncated_log_is_queued_before_the_flusher_is_woken() {
+        let truncate = |partition: &Partition| {
+            partition.truncate_fully_as_follower(EPOCH, Offset(5)).unwrap();
+        };
+        assert_eq!(checkpointed_after(truncate), 1);
     }
 }
