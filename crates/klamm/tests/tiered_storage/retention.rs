@@ -6,7 +6,7 @@ use klamm_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 
-use super::simulated_cluster::{Cluster, EARLIEST, sleep_seconds, until};
+use super::simulated_cluster::{Cluster, EARLIEST, LATEST_TIERED, sleep_seconds, until};
 
 /// KAFKA-20732. The log is within its limit, but would exceed it if its uploaded local segments were counted twice.
 #[test]
@@ -74,27 +74,45 @@ fn time_retention_empties_an_idle_topic_in_both_tiers() {
     });
 }
 
+async fn delete_records(cluster: &Cluster, offset: i64) {
+    let partition = DeleteRecordsPartition {
+        offset,
+        ..Default::default()
+    };
+    let topic = DeleteRecordsTopic {
+        name: "t".to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = DeleteRecordsRequest {
+        topics: vec![topic],
+        timeout_ms: 10_000,
+        ..Default::default()
+    };
+    let response = cluster.client.send_once(Target::Node(1), &request).await.unwrap();
+    assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
+}
+
+#[test]
+fn the_latest_tiered_offset_remains_after_all_remote_segments_are_deleted() {
+    sim::run(4, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.tier(&[1]).await;
+        sleep_seconds(10).await;
+        let latest_tiered = cluster.offset("t", LATEST_TIERED).await;
+        assert!(latest_tiered > 0);
+        delete_records(&cluster, latest_tiered + 1).await;
+        until("the deletion", async || cluster.bucket.keys().is_empty()).await;
+        assert_eq!(cluster.offset("t", LATEST_TIERED).await, latest_tiered);
+    });
+}
+
 #[test]
 fn delete_records_moves_the_start_into_a_remote_segment() {
     sim::run(4, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 2, "").await;
         let records = cluster.tier(&[1, 2]).await;
-        let partition = DeleteRecordsPartition {
-            offset: 15,
-            ..Default::default()
-        };
-        let topic = DeleteRecordsTopic {
-            name: "t".to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = DeleteRecordsRequest {
-            topics: vec![topic],
-            timeout_ms: 10_000,
-            ..Default::default()
-        };
-        let response = cluster.client.send_once(Target::Node(1), &request).await.unwrap();
-        assert_eq!(response.topics[0].partitions[0].low_watermark, 15);
+        delete_records(&cluster, 15).await;
         let is_first = |key: &String| key.contains("/00000000000000000000-");
         until("the deletion", async || !cluster.bucket.keys().iter().any(is_first)).await;
         cluster.stop(1).await;

@@ -40,11 +40,16 @@ impl Plan {
         }
     }
 
-    /// Returns the offset after the last uploaded record of the log, or -1 if there is none.
+    /// Returns the offset after the last uploaded record of the log, or -1 if there is none. As in Kafka, the offset remains
+    /// after all uploaded records were deleted.
     pub(super) fn uploaded_end(&self, log: &LogView) -> Offset {
-        Some(self.upload_from)
-            .filter(|from| *from > log.log_start_offset)
-            .unwrap_or(Offset::UNKNOWN)
+        if self.upload_from > log.log_start_offset {
+            self.upload_from
+        } else if log.uploaded_end <= log.log_start_offset {
+            log.uploaded_end
+        } else {
+            Offset::UNKNOWN
+        }
     }
 
     /// Returns the leader's log start offset after retention. That offset is never below the first record that exists.
