@@ -78,8 +78,6 @@ pub(crate) const CASES: &[Case] = &[
     scenario("confluent-kafka", &[ConfluentKafka]),
     scenario("franz-go", &[FranzGo]),
     scenario("kafkajs", &[Kafkajs]),
-    scenario("share-franz-go", &[FranzGo]),
-    scenario("share-confluent-kafka", &[ConfluentKafka]),
     hostile("hostile-frames", hostile::frames::rows),
     hostile("hostile-produce", hostile::produce::rows),
     hostile("hostile-bombs", hostile::bombs::rows),
@@ -93,6 +91,9 @@ pub(crate) const CASES: &[Case] = &[
     hostile("hostile-upgrades", hostile::upgrades::rows),
     hostile("hostile-offsets", hostile::offsets::rows),
     hostile("hostile-controller", hostile::controller::rows),
+    // These come after `hostile-classic-groups`, which expects the shared node to have no share groups.
+    scenario("share-franz-go", &[FranzGo]),
+    scenario("share-confluent-kafka", &[ConfluentKafka]),
     Case {
         name: "codecs",
         required_tools: &[ApacheKafka],
