@@ -2,9 +2,11 @@ package klamm;
 
 import java.io.*;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.util.*;
 import java.util.function.Consumer;
 import org.apache.kafka.common.record.internal.*;
+import org.apache.kafka.storage.internals.log.EpochEntry;
 
 /** Reads the files of a partition directory. */
 final class LogFiles {
@@ -41,6 +43,17 @@ final class LogFiles {
             at += size;
         }
         return position + at;
+    }
+
+    static Optional<EpochEntry> firstEpoch(File directory) throws IOException {
+        File checkpoint = new File(directory, "leader-epoch-checkpoint");
+        if (!checkpoint.exists()) return Optional.empty();
+        // The first two lines hold the version and the number of entries.
+        return Files.readAllLines(checkpoint.toPath()).stream()
+                .skip(2)
+                .findFirst()
+                .map(line -> line.split(" "))
+                .map(fields -> new EpochEntry(Integer.parseInt(fields[0]), Long.parseLong(fields[1])));
     }
 
     static long endOffset(File directory) throws IOException {

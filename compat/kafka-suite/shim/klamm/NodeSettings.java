@@ -1,5 +1,6 @@
 package klamm;
 
+import java.io.File;
 import java.net.*;
 import java.util.*;
 import java.util.function.Supplier;
@@ -9,13 +10,17 @@ import kafka.server.KafkaConfig;
 import org.apache.kafka.common.Endpoint;
 import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.security.auth.*;
+import org.apache.kafka.server.log.remote.storage.LocalTieredStorage;
 
 /**
- * A test's server properties for Klamm. Only ports, in-memory JAAS configurations and principal builder classes are
- * adapted.
+ * A test's server properties for Klamm. Only ports, in-memory JAAS configurations, principal builder classes and remote
+ * storage managers are adapted.
  */
 final class NodeSettings {
     record Proxied(int port, int nodePort, Supplier<String> user) {}
+
+    private static final String STORAGE_MANAGER = "remote.log.storage.manager.class.name";
+    private static final String METADATA_MANAGER = "remote.log.metadata.manager.class.name";
 
     final Properties properties = new Properties();
     final List<Proxied> proxied = new ArrayList<>();
@@ -59,6 +64,7 @@ final class NodeSettings {
             properties.remove("authorizer.class.name", "kafka.server.AlterCredentialsTest$TestStandardAuthorizer");
         if (!properties.containsKey("log.dir")) properties.putIfAbsent("log.dirs", config.metadataLogDir());
         if (onlyController) properties.put("process.roles", "controller");
+        if (properties.containsKey(STORAGE_MANAGER)) convertRemoteStorage();
 
         // The harness configures port 0 and supplies the real ports later.
         if (properties.getProperty("controller.quorum.voters", "").endsWith(":0"))
@@ -71,6 +77,27 @@ final class NodeSettings {
                                     .map(voter -> voter.getKey() + "@localhost:"
                                             + voter.getValue().getPort())
                                     .collect(Collectors.joining(",")));
+    }
+
+    /** Returns the directory of the node's remote storage. Without the setting, each node has a temporary one, as in Kafka. */
+    static String remoteDirectory(KafkaConfig config) {
+        Object directory =
+                config.remoteLogManagerConfig().remoteStorageManagerProps().get("dir");
+        return directory != null ? directory.toString() : new File(config.metadataLogDir()) + "-remote";
+    }
+
+    /** Replaces the managers that do nothing with those that Klamm implements. */
+    private void convertRemoteStorage() {
+        properties.put(config.remoteLogManagerConfig().remoteStorageManagerPrefix() + "dir", remoteDirectory(config));
+        if (properties.getProperty(STORAGE_MANAGER).endsWith(".NoOpRemoteStorageManager"))
+            properties.put(STORAGE_MANAGER, LocalTieredStorage.class.getName());
+        if (properties.getProperty(METADATA_MANAGER, "").endsWith(".NoOpRemoteLogMetadataManager")) {
+            properties.remove(METADATA_MANAGER);
+            String prefix = config.remoteLogManagerConfig().remoteLogMetadataManagerPrefix();
+            properties.put(prefix + "remote.log.metadata.topic.num.partitions", "1");
+            properties.put(prefix + "remote.log.metadata.topic.replication.factor", "1");
+            properties.put(prefix + "remote.log.metadata.topic.min.isr", "1");
+        }
     }
 
     private static String text(Object value) {

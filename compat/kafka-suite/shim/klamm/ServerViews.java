@@ -29,6 +29,8 @@ import org.apache.kafka.security.CredentialProvider;
 import org.apache.kafka.server.*;
 import org.apache.kafka.server.authorizer.*;
 import org.apache.kafka.server.common.ApiMessageAndVersion;
+import org.apache.kafka.server.log.remote.storage.RemoteLogManager;
+import org.apache.kafka.storage.internals.epoch.LeaderEpochFileCache;
 import org.apache.kafka.storage.internals.log.LogConfig;
 import org.apache.kafka.storage.internals.log.LogSegment;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
@@ -41,6 +43,7 @@ import scala.Option;
 public final class ServerViews {
     private final KlammNode node;
     private final KafkaConfig config;
+    private TieredStorageView tieredStorage;
 
     ServerViews(KlammNode node) {
         this.node = node;
@@ -276,6 +279,12 @@ public final class ServerViews {
                         a -> node.image.now().cluster().broker(config.nodeId()).epoch()));
     }
 
+    public synchronized Option<RemoteLogManager> remoteLogManager() {
+        if (!config.remoteLogManagerConfig().isRemoteStorageSystemEnabled()) return Option.empty();
+        if (tieredStorage == null) tieredStorage = new TieredStorageView(node);
+        return Option.apply(tieredStorage.manager());
+    }
+
     List<File> logDirectories() {
         return config.logDirs().stream()
                 .map(name -> new File(name).getAbsoluteFile())
@@ -352,34 +361,32 @@ public final class ServerViews {
         File found = directory(name, future);
         if (found == null) return Option.empty();
         Callable<File> dir = () -> Objects.requireNonNullElse(directory(name, future), found);
-        return Option.apply(fake(
-                UnifiedLog.class,
-                Map.of(
-                        "dir",
-                        a -> dir.call(),
-                        "parentDir",
-                        a -> dir.call().getParent(),
-                        "logEndOffset",
-                        a -> LogFiles.endOffset(dir.call()),
-                        "size",
-                        a -> LogFiles.list(dir.call(), ".log").stream()
-                                .mapToLong(File::length)
-                                .sum(),
-                        "numberOfSegments",
-                        a -> LogFiles.list(dir.call(), ".log").size(),
-                        "logSegments",
-                        a -> LogFiles.list(dir.call(), ".log").stream()
-                                .map(file -> JvmInternals.<LogSegment>fake(
-                                        LogSegment.class,
-                                        Map.of("baseOffset", b -> LogFiles.baseOffset(file), "size", b ->
-                                                (int) file.length())))
-                                .toList(),
-                        "highWatermark",
-                        a -> fetch(name, dir.call()).highWatermark(),
-                        "logStartOffset",
-                        a -> fetch(name, dir.call()).logStartOffset(),
-                        "config",
-                        a -> topicConfig(name.topic()))));
+        Callable<List<File>> segments = () -> LogFiles.list(dir.call(), ".log");
+        Map<String, JvmInternals.Method> methods = new HashMap<>();
+        methods.put("dir", a -> dir.call());
+        methods.put("parentDir", a -> dir.call().getParent());
+        methods.put("logEndOffset", a -> LogFiles.endOffset(dir.call()));
+        methods.put(
+                "size", a -> segments.call().stream().mapToLong(File::length).sum());
+        methods.put("numberOfSegments", a -> segments.call().size());
+        methods.put(
+                "logSegments",
+                a -> segments.call().stream().map(ServerViews::segment).toList());
+        methods.put(
+                "localLogStartOffset", a -> LogFiles.baseOffset(segments.call().get(0)));
+        methods.put("highWatermark", a -> fetch(name, dir.call()).highWatermark());
+        methods.put("logStartOffset", a -> fetch(name, dir.call()).logStartOffset());
+        methods.put("config", a -> topicConfig(name.topic()));
+        methods.put(
+                "leaderEpochCache",
+                a -> fake(LeaderEpochFileCache.class, Map.of("earliestEntry", b -> LogFiles.firstEpoch(dir.call()))));
+        return Option.apply(fake(UnifiedLog.class, methods));
+    }
+
+    private static LogSegment segment(File file) {
+        return fake(
+                LogSegment.class,
+                Map.of("baseOffset", a -> LogFiles.baseOffset(file), "size", a -> (int) file.length()));
     }
 
     private FetchResponseData.PartitionData fetch(TopicPartition name, File directory) throws Exception {

@@ -115,7 +115,7 @@ public class BrokerServer extends ReleaseBroker {
     }
 
     public Option<RemoteLogManager> remoteLogManagerOpt() {
-        return Option.empty();
+        return node.views.remoteLogManager();
     }
 
     public Metrics metrics() {
