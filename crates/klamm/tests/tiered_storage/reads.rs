@@ -30,6 +30,24 @@ fn remote_records_stay_readable_after_a_stop_and_after_a_crash() {
 }
 
 #[test]
+fn a_memory_limit_reduces_the_cache_unless_its_size_is_set() {
+    sim::run(1, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 1, "").await;
+        let records = cluster.tier(&[1]).await;
+        cluster.memory_limit = Some(8000);
+        let mut sizes = Vec::new();
+        for cache in ["", "klamm.remote.cache.bytes=1000000"] {
+            cluster.extra = format!("queued.max.request.bytes=-1\nlog.cleaner.dedupe.buffer.size=2000000\n{cache}");
+            cluster.stop(1).await;
+            cluster.start_node(1).await.unwrap();
+            assert_eq!(cluster.read("t").await, records);
+            sizes.push(cluster.metric(1, "klamm_remote_cache_bytes"));
+        }
+        assert!(sizes[0] * 2 < sizes[1], "{sizes:?}");
+    });
+}
+
+#[test]
 fn offsets_are_listed_across_both_tiers() {
     sim::run(2, |simulation| async move {
         let cluster = Cluster::start(&simulation, 1, "").await;

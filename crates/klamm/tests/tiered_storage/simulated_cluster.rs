@@ -38,6 +38,8 @@ pub(super) struct Cluster {
     nodes: Vec<Option<Node>>,
     /// The properties that override the defaults at the next start of a broker.
     pub(super) extra: String,
+    /// The cgroup's memory limit at the next start of a node.
+    pub(super) memory_limit: Option<u64>,
     pub(super) client: Client,
     pub(super) admin: Admin,
     pub(super) bucket: SimBucket,
@@ -61,6 +63,7 @@ impl Cluster {
             nodes: hosts.iter().map(|_| None).collect(),
             hosts,
             extra: extra.to_owned(),
+            memory_limit: None,
             admin: Admin::new(client.clone()),
             client,
             bucket: simulation.net.bucket("bucket"),
@@ -103,7 +106,8 @@ impl Cluster {
     }
 
     pub(super) async fn start_node(&mut self, id: usize) -> Result<(), String> {
-        let (io, (sender, receiver)) = (self.hosts[id].io(), oneshot::channel());
+        let (mut io, (sender, receiver)) = (self.hosts[id].io(), oneshot::channel());
+        io.memory_limit = self.memory_limit;
         let starting = Node::start(
             io.clone(),
             NodeOptions {

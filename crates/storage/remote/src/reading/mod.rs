@@ -42,7 +42,9 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        let capacity = context.replicas.config().get(keys::KLAMM_REMOTE_CACHE_BYTES);
+        let default_bytes_max = context.io.memory_limit.map(|limit| limit / MEMORY_LIMIT_DIVISOR);
+        let config = context.replicas.config();
+        let capacity = config.buffer_bytes(keys::KLAMM_REMOTE_CACHE_BYTES, default_bytes_max);
         let downloads = Arc::new(Downloads::new(context.clone()));
         Self {
             blocks: Arc::new(BlockCache::new(downloads.clone(), capacity as usize)),
@@ -220,5 +222,7 @@ pub(crate) async fn download_state(context: &Context, segment: Arc<RemoteSegment
 
 /// The memory for aborted transactions, and for the producer snapshots of followers.
 const INDEX_CACHE_BYTES: usize = 8 << 20;
+/// By default, the cache of blocks uses at most an eighth of the cgroup's memory limit.
+const MEMORY_LIMIT_DIVISOR: u64 = 8;
 /// The time that a consumer has to fetch a download, even if the configured lifetime is shorter.
 const LIFETIME_MIN: Duration = Duration::from_secs(30);
