@@ -1,5 +1,10 @@
 //! Tests adding and removing voters while the quorum is running (KIP-853).
 
+use std::time::Duration;
+
+use klamm_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use klamm_testkit::ConnectionOptions;
+
 use super::cluster::{CombinedCluster, Voters, failure_output, output, success_output};
 use crate::process::klamm;
 
@@ -36,6 +41,8 @@ fn voters_are_added_removed_and_replaced() {
     let directory = &ids[previous.leader];
     let expected = format!("Removed KRaft controller {id} with directory id {directory}\n");
     assert_eq!(removed, expected);
+    // The Java admin client hangs if the resigned leader reports no active controller.
+    assert_ne!(active_controller_id(&cluster.controller(previous.leader)), -1);
     let rest: Vec<usize> = (0..3).filter(|index| *index != previous.leader).collect();
     let next = cluster.await_voters(&rest);
     assert!(
@@ -193,4 +200,18 @@ fn a_removed_voter_is_unregistered_on_request() {
                 .ends_with("run `kafka-cluster.sh unregister-controller --id 3`."),
         "{again}"
     );
+}
+
+fn active_controller_id(address: &str) -> i32 {
+    let options = ConnectionOptions {
+        client_id: "voters",
+        connect_timeout: None,
+        request_timeout: Duration::from_secs(30),
+    };
+    let port = address.rsplit(':').next().unwrap().parse().unwrap();
+    let request = DescribeClusterRequest {
+        endpoint_type: 2,
+        ..DescribeClusterRequest::default()
+    };
+    options.connect(port).unwrap().call(1, &request).unwrap().controller_id
 }

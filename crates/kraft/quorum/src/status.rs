@@ -14,6 +14,8 @@ pub struct QuorumStatus {
     /// The leader's endpoints; empty while there is no leader.
     pub leader_endpoints: Arc<Vec<Endpoint>>,
     pub is_leader: bool,
+    /// Whether this node was the leader of the current epoch and has given up its leadership.
+    pub has_resigned: bool,
     /// Whether this node is the leader or has had recent contact with it.
     pub has_live_leader: bool,
     /// The offset below which all records are committed. It is `None` until a leader's epoch has a committed record.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use klamm_io::{Io, LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
 use klamm_raft::message::Request;
-use klamm_raft::{Effects, Event, Raft, RaftStart, RequestId};
+use klamm_raft::{Effects, Event, Raft, RaftStart, RequestId, RoleName};
 use klamm_types::{LeaderEpoch, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -487,6 +487,7 @@ fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&Q
             |previous| previous.leader_endpoints.clone(),
         ),
         is_leader: raft.is_leader(),
+        has_resigned: raft.role() == RoleName::Resigned,
         has_live_leader: raft.has_live_leader(now_ms),
         high_watermark: raft.high_watermark(),
         reported_high_watermark: raft.reported_high_watermark(),

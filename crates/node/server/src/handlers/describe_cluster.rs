@@ -104,7 +104,11 @@ fn describe_controllers(
             ..Default::default()
         })
     });
-    let leader = node.quorum.status().leader.leader;
+    // A leader that has resigned reports itself until the next epoch, as in Kafka. The Java admin client then retries, whereas
+    // without a controller ID it waits until its request times out.
+    let status = node.quorum.status();
+    let resigned = status.has_resigned.then(|| node.config.node_id());
+    let leader = status.leader.leader.or(resigned);
     build_response(
         EndpointType::Controller,
         &node.cluster_id,

@@ -49,6 +49,7 @@ pub(crate) fn quorum_with_leader() -> QuorumStatus {
         },
         leader_endpoints: vec![endpoint].into(),
         is_leader: false,
+        has_resigned: false,
         has_live_leader: true,
         high_watermark: None,
         reported_high_watermark: Offset::ZERO,
