@@ -1,7 +1,7 @@
 //! Tests streams groups: task movement, standby tasks, static members and application shutdown. The expected records and
 //! responses match those of Kafka 4.4.0's GroupMetadataManager.
 
-use super::script::{check, check_with};
+use super::script::{Script, check, check_with};
 
 #[test]
 fn a_member_gets_the_tasks_of_its_topology() {
@@ -468,6 +468,30 @@ fn a_new_coordinator_restores_the_group_and_deletes_leftovers() {
          current g m2 stable 5<-0 0:0@5/1@5/2@5
          = m2 5 0:0/1/2",
     );
+}
+
+#[test]
+fn a_leftover_member_does_not_take_the_instance_id_from_its_successor() {
+    let mut script = Script::new("");
+    for command in [
+        "topics bar=3",
+        "streams g m1 reads=bar i=one",
+        "streams g m1 epoch=-1 i=one",
+        "streams g m2 reads=bar i=one",
+        "lose tombstone",
+        "restart",
+        "wait 30000",
+        "streams g m2 epoch=4 i=one",
+    ] {
+        script.run(command);
+    }
+    let expiration = script.run("wait 30000");
+    assert!(
+        expiration.contains(&"member g m1 tombstone".to_owned()),
+        "{expiration:?}"
+    );
+    let response = script.run("streams g m2 epoch=4 i=one").pop().unwrap();
+    assert!(response.starts_with("= m2 "), "{response}");
 }
 
 #[test]

@@ -235,6 +235,14 @@ impl Holders {
 
 impl Counts {
     fn replace(&mut self, before: Option<&Member>, after: Option<&Member>) {
+        // Only new metadata claims an instance ID. Otherwise, a departed member whose tombstones this replica has missed would
+        // take the ID from its successor when its own assignment is deleted.
+        let is_same_metadata = before
+            .zip(after)
+            .is_some_and(|(before, after)| Arc::ptr_eq(&before.metadata, &after.metadata));
+        if !is_same_metadata {
+            self.replace_instance_id(before, after);
+        }
         if let Some(before) = before {
             self.remove(before);
         }
@@ -243,11 +251,23 @@ impl Counts {
         }
     }
 
-    fn add(&mut self, member: &Member) {
-        if let Some(instance_id) = &member.metadata.instance_id {
+    fn replace_instance_id(&mut self, before: Option<&Member>, after: Option<&Member>) {
+        // Another member may have taken over the instance ID already.
+        if let Some(member) = before
+            && let Some(instance_id) = &member.metadata.instance_id
+            && self.static_members.get(instance_id) == Some(&member.member_id)
+        {
+            self.static_members.remove(instance_id);
+        }
+        if let Some(member) = after
+            && let Some(instance_id) = &member.metadata.instance_id
+        {
             self.static_members
                 .insert(instance_id.clone(), member.member_id.clone());
         }
+    }
+
+    fn add(&mut self, member: &Member) {
         let process_id = &member.metadata.process_id;
         for tasks in held_tasks(member) {
             self.active.add(tasks.active.keys(), process_id);
@@ -260,12 +280,6 @@ impl Counts {
     }
 
     fn remove(&mut self, member: &Member) {
-        // Another member may have taken over the instance ID already.
-        if let Some(instance_id) = &member.metadata.instance_id
-            && self.static_members.get(instance_id) == Some(&member.member_id)
-        {
-            self.static_members.remove(instance_id);
-        }
         let process_id = &member.metadata.process_id;
         for tasks in held_tasks(member) {
             self.active.remove(tasks.active.keys(), process_id);
