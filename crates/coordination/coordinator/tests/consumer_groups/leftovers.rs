@@ -17,6 +17,7 @@ fn a_leftover_member_whose_partitions_were_reassigned_is_removed() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
+         target-epoch g 3
          = m1 -1
          > heartbeat g m2 topics=foo
          member g m2 [foo]
@@ -62,6 +63,7 @@ fn targets_and_regexes_without_a_member_are_deleted() {
          member g m1 tombstone
          regex g ba. tombstone
          epoch g 3
+         target-epoch g 3
          = m1 -1
          > heartbeat g m2 topics=bar
          member g m2 [bar]
@@ -96,6 +98,7 @@ fn a_member_without_a_metadata_record_must_rejoin() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
+         target-epoch g 3
          > heartbeat g m1 epoch=2
          = UNKNOWN_MEMBER_ID Member m1 is not a member of group g.",
     );

@@ -80,9 +80,10 @@ fn the_partitions_of_a_member_that_leaves_are_reassigned() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
+         target-epoch g 3
          = m1 -1
          > describe g
-         = Empty 3/2 uniform
+         = Empty 3/3 uniform
          > heartbeat g m1 epoch=2
          = UNKNOWN_MEMBER_ID Member m1 is not a member of group g.
          > heartbeat g m2 topics=bar
@@ -99,6 +100,7 @@ fn the_partitions_of_a_member_that_leaves_are_reassigned() {
          target g m2 tombstone
          member g m2 tombstone
          epoch g 5
+         target-epoch g 5
          = m2 -1
          > delete g
          target-epoch g tombstone
@@ -212,7 +214,8 @@ fn a_member_is_removed_when_its_session_expires() {
          current g m1 tombstone
          target g m1 tombstone
          member g m1 tombstone
-         epoch g 3",
+         epoch g 3
+         target-epoch g 3",
     );
 }
 
@@ -398,7 +401,8 @@ fn a_failed_append_leaves_the_group_unchanged() {
          current g m1 tombstone
          target g m1 tombstone
          member g m1 tombstone
-         epoch g 3",
+         epoch g 3
+         target-epoch g 3",
     );
 }
 

@@ -201,6 +201,7 @@ fn an_empty_group_of_the_other_type_is_replaced() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
+         target-epoch g 3
          = m1 -1
          > join g i=i2 topics=bar
          target-epoch g tombstone

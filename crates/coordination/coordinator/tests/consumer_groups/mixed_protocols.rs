@@ -187,7 +187,7 @@ fn incompatible_classic_members_are_rejected() {
          > join g c1 topics=bar type=connect
          = INCONSISTENT_GROUP_PROTOCOL
          > join g c1 raw=x
-         = UNKNOWN_SERVER_ERROR
+         = INCONSISTENT_GROUP_PROTOCOL
          > join g c1 topics=foo p=range,sticky
          member g c1 [foo] classic=range,sticky
          epoch g 3

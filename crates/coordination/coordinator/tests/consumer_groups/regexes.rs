@@ -39,6 +39,7 @@ fn a_regex_is_resolved_after_the_heartbeat_that_subscribes_to_it() {
          member g m1 tombstone
          regex g ba. tombstone
          epoch g 5
+         target-epoch g 5
          = m1 -1",
     );
 }

@@ -114,9 +114,10 @@ fn a_member_is_removed_when_it_leaves_or_its_session_expires() {
          target g m2 tombstone
          member g m2 tombstone
          epoch g 5
+         target-epoch g 5
          = m2 -1
          > share-describe g
-         = Empty 5/3 simple
+         = Empty 5/5 simple
          > share g m2 epoch=-1
          = UNKNOWN_MEMBER_ID Member m2 is not a member of group g.",
     );
@@ -138,7 +139,8 @@ fn the_group_configuration_overrides_the_session_timeout() {
          current g m1 tombstone
          target g m1 tombstone
          member g m1 tombstone
-         epoch g 3",
+         epoch g 3
+         target-epoch g 3",
     );
 }
 
@@ -312,6 +314,7 @@ fn a_group_is_deleted_after_its_share_state() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
+         target-epoch g 3
          = m1 -1
          > delete g
          state g deleting bar
@@ -442,6 +445,7 @@ fn leftover_records_of_departed_members_are_deleted() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 4
+         target-epoch g 4
          = m1 -1
          > lose target g m1 tombstone
          > restart

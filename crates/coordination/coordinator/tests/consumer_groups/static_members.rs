@@ -37,6 +37,7 @@ fn a_static_member_keeps_its_assignment_across_a_restart() {
          target g m2 tombstone
          member g m2 tombstone
          epoch g 3
+         target-epoch g 3
          = m2 -1
          > heartbeat g m2 i=i1 epoch=-1
          = UNKNOWN_MEMBER_ID Instance id i1 is unknown.
@@ -62,7 +63,8 @@ fn a_static_member_that_does_not_rejoin_is_removed() {
          current g m1 tombstone
          target g m1 tombstone
          member g m1 tombstone
-         epoch g 3",
+         epoch g 3
+         target-epoch g 3",
     );
 }
 

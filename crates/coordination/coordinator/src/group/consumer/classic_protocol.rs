@@ -92,7 +92,7 @@ impl Decider<'_> {
             .and_then(|protocol| Subscription::decode(&protocol.metadata));
         let subscription = subscription.ok_or_else(|| {
             let message = "Malformed embedded consumer protocol in subscription deserialization.";
-            Rejection::new(ErrorCode::UNKNOWN_SERVER_ERROR, message.to_owned())
+            Rejection::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message.to_owned())
         })?;
         let owned = Assignment::from_topics(subscription.owned_partitions(self.decision.image));
         let mut after = before.clone();

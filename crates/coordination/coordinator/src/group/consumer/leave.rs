@@ -87,6 +87,7 @@ impl Decider<'_> {
             }
         }
         let hash = self.hash_topics(subscriptions.topic_names());
-        self.bump_and_log_group_epoch(hash);
+        let epoch = self.bump_and_log_group_epoch(hash);
+        self.complete_assignment_if_empty(epoch, members.len());
     }
 }

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use klamm_types::Timestamp;
+
 use super::{Decider, FenceReason, GroupMember, MemberProgress, ModernGroup, RecordBuilder};
 use crate::timers::{MemberTimeout, TimerKey};
 
@@ -74,6 +76,14 @@ impl<G: ModernGroup> Decider<'_, G> {
     pub(crate) fn remove_member(&mut self, member_id: &Arc<str>) {
         self.cancel_timers(member_id);
         self.emit_member_tombstones(member_id);
+    }
+
+    /// Advances the assignment epoch to `group_epoch` if the `removed` members were the last ones. The assignment timestamp is
+    /// reset, so that the next member to join does not wait for the assignment interval.
+    pub(crate) fn complete_assignment_if_empty(&mut self, group_epoch: i32, removed: usize) {
+        if self.group.member_count() == removed {
+            self.emit(|records| records.assignment_epoch(group_epoch, Timestamp(0)));
+        }
     }
 
     pub(crate) fn emit_member_tombstones(&mut self, member_id: &str) {

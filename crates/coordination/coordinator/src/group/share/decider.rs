@@ -195,7 +195,8 @@ impl<'a> Decider<'a> {
         let mut subscriptions = self.group.subscriptions().clone();
         subscriptions.remove(&*member.metadata);
         let metadata_hash = self.hash_topics(subscriptions.topic_names());
-        self.bump_group_epoch(metadata_hash);
+        let epoch = self.bump_group_epoch(metadata_hash);
+        self.complete_assignment_if_empty(epoch, 1);
     }
 }
 

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use klamm_types::Timestamp;
-
 use super::member::Member;
 use super::settings::StreamsSettings;
 use super::state::StreamsGroup;
 use super::task_offsets::TaskOffsets;
 use super::topics::ConfiguredTopology;
 use super::topology_description::Description;
-use crate::group::modern::{self, ModernGroup, RecordBuilder};
+use crate::group::modern::{self, ModernGroup};
 
 /// Makes the decisions for one streams group.
 pub(super) type Decider<'a> = modern::Decider<'a, StreamsGroup>;
@@ -49,9 +47,6 @@ impl Decider<'_> {
         self.remove_member(&member.member_id);
         // Keep the metadata hash, because it covers the topology's topics, which do not depend on the members.
         let epoch = self.bump_group_epoch(self.group.epochs().metadata_hash);
-        if self.group.member_count() == 1 {
-            // Reset the assignment timestamp, so that the next member to join does not wait for the assignment interval.
-            self.emit(|records| records.assignment_epoch(epoch, Timestamp(0)));
-        }
+        self.complete_assignment_if_empty(epoch, 1);
     }
 }
