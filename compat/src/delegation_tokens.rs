@@ -109,7 +109,8 @@ fn run_turn(node: &mut Node, implementation: Implementation, tokens: &mut Vec<To
     token.authenticate(node)?;
     tokens.push(token);
     node.stop()?;
-    dump_log::check(&node.log_directory(), true)
+    // Apache Kafka 4.4.0 leaves the index files of the metadata log filled with zeros, which its own tool reports.
+    dump_log::check(&node.log_directory(), implementation == Klamm)
 }
 
 struct Token {

@@ -156,8 +156,10 @@ impl JbodNode {
     fn check_all(mut self, count: usize) -> Result<()> {
         let started = self.node.start();
         if self.node.implementation == Implementation::Kafka {
+            // The error may not be among the last lines, because the other threads continue to load their logs.
+            let log = fs::read_to_string(self.node.log_path())?;
             return match started {
-                Err(e) if format!("{e:#}").contains(DUPLICATE_DIRECTORY_ERROR) => Ok(()),
+                Err(_) if log.contains(DUPLICATE_DIRECTORY_ERROR) => Ok(()),
                 Err(e) => Err(e.context("the start failed with an unexpected error")),
                 Ok(()) => bail!("Apache Kafka starts with two copies of a partition"),
             };

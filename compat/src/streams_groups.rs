@@ -120,7 +120,7 @@ pub(crate) fn swapped_in_warmup(context: &CaseContext<'_>) -> Result<()> {
     wait_for(&node, word_count.name, is_warming)?;
     let log = std::fs::read_to_string(node.log_path())?;
     ensure!(
-        log.contains("until their warm-up copies"),
+        log.contains("until their warm-up tasks have caught up"),
         "the log does not explain why a task is not moved"
     );
     for next in [Implementation::Kafka, context.implementation] {

@@ -180,7 +180,8 @@ fn check_voters(cluster: &mut MixedCluster, expected: &[usize]) -> Result<()> {
     })?;
     let mut replication_status = String::new();
     let described = cluster.wait_for("all nodes to be listed", |cluster| {
-        replication_status = run_tool(cluster, "metadata-quorum", &[], &["describe", "--replication"])?.stdout;
+        let output = run_tool(cluster, "metadata-quorum", &[], &["describe", "--replication"])?;
+        replication_status = output.stdout + &output.stderr;
         Ok(is_described(cluster, &replication_status, expected).then_some(()))
     });
     described.with_context(|| replication_status.clone())?;

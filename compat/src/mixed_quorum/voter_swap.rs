@@ -29,8 +29,8 @@ fn switch_implementation(cluster: &mut MixedCluster, to: Implementation, is_kill
     } else {
         voter.stop()?;
     }
-    // Skip the index check after a kill, because the index files of a killed node end in zeros.
-    dump_log::check(&voter.log_directory(), !is_killed)?;
+    // The index files of a killed node end in zeros, and so do those of the metadata log after Apache Kafka 4.4.0 has stopped.
+    dump_log::check(&voter.log_directory(), !is_killed && voter.implementation == Klamm)?;
     voter.switch_implementation(to);
     cluster.change()?;
     cluster.voters[0].start()?;
