@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use klamm_io::sim::{SimRandom, Simulation};
 use klamm_io::{Clock, Random, time};
+use klamm_metadata::PartitionRegistration;
 use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
 
 use crate::durability::StopKind;
@@ -16,6 +17,14 @@ use crate::world::World;
 
 pub struct Cluster {
     pub nodes: Vec<Server>,
+}
+
+/// A partition without a leader or without a full ISR.
+#[derive(Debug)]
+pub struct OutOfSync {
+    pub topic: String,
+    pub partition: i32,
+    pub registration: PartitionRegistration,
 }
 
 /// The cluster ID and voter set with which all nodes are formatted.
@@ -77,14 +86,18 @@ impl Cluster {
     }
 
     /// Describes a partition that has no leader or an incomplete ISR in the newest metadata, if there is one.
-    pub fn out_of_sync(&self) -> Option<String> {
+    pub fn out_of_sync(&self) -> Option<OutOfSync> {
         let published = self.nodes.iter().filter_map(Server::metadata);
         let newest = published.max_by_key(|published| published.last_offset)?;
         newest.image.topics.iter().find_map(|topic| {
             let mut partitions = topic.partitions.iter();
             let (id, found) =
                 partitions.find(|(_, state)| !state.has_leader() || state.isr.len() < state.replicas.len())?;
-            Some(format!("{}-{}: {found:?}", topic.name, id.0))
+            Some(OutOfSync {
+                topic: topic.name.to_string(),
+                partition: id.0,
+                registration: PartitionRegistration::clone(found),
+            })
         })
     }
 

@@ -38,4 +38,5 @@ pub mod topics;
 pub mod transaction_history;
 pub mod value;
 pub mod verdict;
+mod watchdog;
 pub mod world;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use klamm_sim::runner::{self, Conclusion, Run};
+use klamm_sim::runner::{self, Run};
 
 #[global_allocator]
 static ALLOCATOR: klamm_io::Allocator = klamm_io::Allocator;
@@ -59,11 +59,7 @@ fn main() -> ExitCode {
         is_verbose: arguments.verbose,
         required_texts: &arguments.with,
     });
-    match conclusion {
-        Conclusion::Clean => ExitCode::SUCCESS,
-        Conclusion::Violated => ExitCode::from(1),
-        Conclusion::HarnessFailed => ExitCode::from(2),
-    }
+    ExitCode::from(conclusion as u8)
 }
 
 const SEEDS: u64 = 200;

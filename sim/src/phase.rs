@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use klamm_io::time;
 
 /// The phase of a run. Clones share the same flags.
 #[derive(Clone, Debug, Default)]
 pub struct Phase {
     is_liveness: Arc<AtomicBool>,
     are_topics_frozen: Arc<AtomicBool>,
+    is_load_reduced: Arc<AtomicBool>,
 }
 
 impl Phase {
@@ -26,5 +30,17 @@ impl Phase {
 
     pub fn are_topics_frozen(&self) -> bool {
         self.are_topics_frozen.load(Ordering::Relaxed)
+    }
+
+    /// Pauses or resumes the plain and idempotent producers and the reassignments. A fetch returns at most one segment, so
+    /// with tiny segments and a slow network, the producers can outrun a checker or a follower.
+    pub fn reduce_load(&self, is_reduced: bool) {
+        self.is_load_reduced.store(is_reduced, Ordering::Relaxed);
+    }
+
+    pub async fn wait_while_load_is_reduced(&self) {
+        while self.is_load_reduced.load(Ordering::Relaxed) {
+            time::sleep(Duration::from_millis(100)).await;
+        }
     }
 }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::coverage::{Counters, Coverage};
 use crate::scenario::{self, Report};
+use crate::watchdog::Watchdog;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Run<'a> {
@@ -23,14 +24,14 @@ pub struct Run<'a> {
     pub required_texts: &'a [String],
 }
 
-/// The overall result of all seeds.
+/// The overall result of all seeds. Its value is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conclusion {
-    Clean,
+    Clean = 0,
     /// A node violated an invariant.
-    Violated,
+    Violated = 1,
     /// The simulator failed: it was nondeterministic, could not run the nodes, or missed a required coverage state.
-    HarnessFailed,
+    HarnessFailed = 2,
 }
 
 #[derive(Default)]
@@ -50,27 +51,51 @@ pub fn run(run: Run<'_>) -> Conclusion {
         .map_or(1, usize::from)
         .min(run.seeds as usize);
     let is_over = || run.time_max.is_some_and(|limit| start.elapsed() > limit);
-    std::thread::scope(|scope| {
-        for _ in 0..threads.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= run.first_seed.saturating_add(run.seeds) || is_over() {
-                        return;
-                    }
-                    let swarm = || format!("{:#?}", scenario::swarm_of(seed));
-                    if !run.required_texts.iter().all(|text| swarm().contains(text)) {
-                        continue;
-                    }
-                    let is_repeated = run.seeds > 1 && (seed - run.first_seed).is_multiple_of(REPEAT_EVERY);
-                    let outcome = run_seed(seed, &run, is_repeated);
-                    record_outcome(&totals, &counters, outcome, seed, &commit, &run, start);
-                }
-            });
+    let watchdog = Watchdog::default();
+    let run_seeds = || {
+        loop {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= run.first_seed.saturating_add(run.seeds) || is_over() {
+                return;
+            }
+            let swarm = || format!("{:#?}", scenario::swarm_of(seed));
+            if !run.required_texts.iter().all(|text| swarm().contains(text)) {
+                continue;
+            }
+            let is_repeated = run.seeds > 1 && (seed - run.first_seed).is_multiple_of(REPEAT_EVERY);
+            let outcome = watchdog.watch(seed, now(), || run_seed(seed, &run, is_repeated));
+            record_outcome(&totals, &counters, outcome, seed, &commit, &run, start);
         }
+    };
+    std::thread::scope(|scope| {
+        // A single seed has no time limit, because it may run in a debugger.
+        if run.seeds > 1 {
+            scope.spawn(|| exit_if_stuck(&watchdog, &commit));
+        }
+        let workers: Vec<_> = (0..threads.max(1)).map(|_| scope.spawn(run_seeds)).collect();
+        for worker in workers {
+            if worker.join().is_err() {
+                totals.lock().conclusion = Some(Conclusion::HarnessFailed);
+            }
+        }
+        watchdog.stop();
     });
     let totals = totals.into_inner();
     conclude(&totals, &counters, start.elapsed(), run.required_texts.is_empty())
+}
+
+/// Ends the process if a seed does not end, because its thread cannot be interrupted.
+fn exit_if_stuck(watchdog: &Watchdog, commit: &str) {
+    if let Some(seed) = watchdog.wait_for_stuck_seed(Duration::from_mins(SEED_MINUTES_MAX)) {
+        clear_line();
+        let reproduce = reproduction(seed, commit);
+        println!("HARNESS the seed has not ended after {SEED_MINUTES_MAX} minutes\n  {reproduce}");
+        std::process::exit(Conclusion::HarnessFailed as i32);
+    }
+}
+
+fn reproduction(seed: u64, commit: &str) -> String {
+    format!("cargo xtask sim --seed {seed}   (commit {commit})")
 }
 
 /// Runs a seed, twice if `is_repeated`. An error is a failure of the simulator itself.
@@ -107,7 +132,7 @@ fn record_outcome(
 ) {
     let mut totals = totals.lock();
     totals.done += 1;
-    let reproduce = format!("cargo xtask sim --seed {seed}   (commit {commit})");
+    let reproduce = reproduction(seed, commit);
     match outcome {
         Ok(report) => {
             totals.simulated += report.simulated;
@@ -190,6 +215,8 @@ fn commit() -> String {
 
 /// The determinism check runs one seed twice out of every `REPEAT_EVERY` seeds.
 const REPEAT_EVERY: u64 = 50;
+/// The real time after which a seed counts as stuck. A seed normally takes seconds.
+const SEED_MINUTES_MAX: u64 = 15;
 const LOG_EVERY: u64 = 25;
 /// A run with at least this many seeds must reach every state in [`Coverage`].
 const SEEDS_FOR_FULL_COVERAGE: u64 = 200;

@@ -395,13 +395,20 @@ impl Scenario {
         }
         // The checks read every record, including the remote ones.
         self.heal_bucket();
+        let reduce_load = async {
+            time::sleep(CHECK_TIME_UNDER_LOAD).await;
+            world.phase.reduce_load(true);
+            std::future::pending().await
+        };
         tokio::select! {
             biased;
+            () = reduce_load => {}
             reason = self.cluster.failed() => {
                 world.verdict.report("liveness", format!("a node stopped itself after a restart: {reason}"));
             }
             () = checkers::after_restart(&world, &mut self.checker, &self.cluster, &mut self.quorum) => {}
         }
+        world.phase.reduce_load(false);
     }
 
     fn heal_bucket(&self) {
@@ -422,6 +429,8 @@ impl Scenario {
     }
 }
 
+/// The time after which the checks that follow a restart continue with a reduced load.
+const CHECK_TIME_UNDER_LOAD: Duration = Duration::from_secs(30);
 /// The maximum delay caused by packet loss. The minimum retransmission timeout of Linux is 200 ms, and it doubles with each
 /// further loss.
 const RETRANSMISSION_DELAY_MAX: Duration = Duration::from_millis(400);

@@ -58,6 +58,7 @@ impl IdempotentProducer {
     pub async fn run(mut self) {
         loop {
             think(&self.random, self.world.swarm.think_ms_max).await;
+            self.world.phase.wait_while_load_is_reduced().await;
             let Some((topic, partition)) = pick(&self.world, &self.random) else {
                 continue;
             };

@@ -12,6 +12,7 @@ use crate::world::World;
 pub async fn run(world: World, mut link: Link, random: SimRandom) {
     loop {
         think(&random, world.swarm.think_ms_max).await;
+        world.phase.wait_while_load_is_reduced().await;
         let Some((topic, partition)) = pick(&world, &random) else {
             continue;
         };

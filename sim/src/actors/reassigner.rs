@@ -32,6 +32,7 @@ pub async fn run(world: World, link: Link, random: SimRandom) {
     while !reassigner.world.phase.is_liveness() {
         reassigner.reassign_one().await;
         time::sleep(Duration::from_millis(reassigner.random.between(50, 1500))).await;
+        reassigner.world.phase.wait_while_load_is_reduced().await;
     }
 }
 

@@ -14,7 +14,7 @@ use super::wait_reason::WaitReason;
 use crate::actors::admin::{self, CreateOutcome};
 use crate::actors::produce::{self, Batch, ProduceOutcome};
 use crate::checkers::{balancer, deliveries, share_reset, transactions, unseen};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, OutOfSync};
 use crate::history::PartitionKey;
 use crate::link::{Link, NEWEST, Route};
 use crate::topics::{LiveTopic, STABLE};
@@ -65,21 +65,36 @@ pub async fn check(world: &World, cluster: &Cluster, link: &mut Link, random: &S
     share_reset::check(world, link, random).await;
 }
 
-/// Waits until every partition has a leader and a full ISR.
+/// Waits until every partition has a leader and a full ISR. A partition with very many segments gets a second chance with a
+/// reduced load, because its followers need a round trip for each segment.
 async fn wait_for_full_isr(world: &World, cluster: &Cluster) {
+    let has_many_segments = |found: &OutOfSync| {
+        let mut nodes = cluster.nodes.iter();
+        nodes.any(|node| node.segments(&found.topic, found.partition).len() > MANY_SEGMENTS)
+    };
+    let mut missing = find_lasting_out_of_sync(cluster).await;
+    if missing.as_ref().is_some_and(has_many_segments) {
+        world.phase.reduce_load(true);
+        missing = find_lasting_out_of_sync(cluster).await;
+        world.phase.reduce_load(false);
+    }
+    if let Some(missing) = missing {
+        let message = format!(
+            "{} s after the faults stopped, no leader or a partial ISR: {missing:?}",
+            IN_SYNC_LIMIT.as_secs()
+        );
+        world.verdict.report("liveness", message);
+    }
+}
+
+/// Returns a partition that is still out of sync after [`IN_SYNC_LIMIT`].
+async fn find_lasting_out_of_sync(cluster: &Cluster) -> Option<OutOfSync> {
     let all = time::timeout(IN_SYNC_LIMIT, async {
         while cluster.out_of_sync().is_some() {
             time::sleep(PAUSE).await;
         }
     });
-    if all.await.is_err() {
-        let missing = cluster.out_of_sync().unwrap_or_default();
-        let message = format!(
-            "{} s after the faults stopped, no leader or a partial ISR: {missing}",
-            IN_SYNC_LIMIT.as_secs()
-        );
-        world.verdict.report("liveness", message);
-    }
+    all.await.err().and_then(|_| cluster.out_of_sync())
 }
 
 /// Waits until every group has stabilized, as shown by a new commit for each subscribed partition.
@@ -216,5 +231,7 @@ async fn write(
 
 const STABLE_STATE: &str = "Stable";
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(30);
+/// About the number of round trips that a slow simulated network allows in [`IN_SYNC_LIMIT`].
+const MANY_SEGMENTS: usize = 1000;
 const LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(300);
