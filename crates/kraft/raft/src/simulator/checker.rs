@@ -5,7 +5,7 @@
 //! - R3: committed records are on a majority, and the high watermark never decreases.
 //! - R4: records of older epochs are committed only through a record of the leader's own epoch.
 //! - R5: the log is synced up to the fetch offset.
-//! - R6: committed records are never truncated.
+//! - R6: a node never truncates a record that was committed in its epoch or an earlier one.
 //! - R7: committed logs are identical.
 //! - R8: a leader has all committed records.
 //! - R9: the voter set changes by one voter at a time.
@@ -78,7 +78,7 @@ impl Checker {
                     node.id, fetch.offset
                 ));
             }
-            Effect::Truncate(offset) => self.check_truncation(node, *offset),
+            Effect::Truncate(offset) => self.check_truncation(node, raft.epoch(), *offset),
             Effect::InstallSnapshot(id) => {
                 self.check_not_below_high_watermark(node, id.offset);
                 if !matches!(raft.role(), RoleName::Follower | RoleName::Observer) {
@@ -142,8 +142,14 @@ impl Checker {
     }
 
     /// Checks that a truncation removes no committed record, whether or not the node knows that it is committed.
-    fn check_truncation(&mut self, node: &Node, offset: Offset) {
+    ///
+    /// A record that only a later epoch has committed is exempt. The node was not part of that majority, because it is still
+    /// in `epoch`, and the leader of `epoch` may lack the record.
+    fn check_truncation(&mut self, node: &Node, epoch: LeaderEpoch, offset: Offset) {
         self.check_not_below_high_watermark(node, offset);
+        if self.high_watermarks.range(..=epoch).all(|(_, end)| *end <= offset) {
+            return;
+        }
         let truncated = node.disk.record(offset);
         let committed = self
             .committed

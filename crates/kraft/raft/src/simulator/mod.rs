@@ -84,6 +84,12 @@ fn a_late_fetch_response_does_not_disturb_a_snapshot_download() {
     assert_eq!(run(2, 300, None, false).err(), None);
 }
 
+/// A late response of a deposed leader makes an observer truncate records that the next leader has committed.
+#[test]
+fn a_replica_in_an_old_epoch_may_truncate_what_a_later_epoch_committed() {
+    assert_eq!(run(654_907_029_980, 600, None, false).err(), None);
+}
+
 #[test]
 fn the_same_seed_produces_the_same_run() {
     for seed in [1, 2, 3, 4, 5, 6, 7, 8] {
