@@ -41,8 +41,7 @@ fn voters_are_added_removed_and_replaced() {
     let directory = &ids[previous.leader];
     let expected = format!("Removed KRaft controller {id} with directory id {directory}\n");
     assert_eq!(removed, expected);
-    // The Java admin client hangs if the resigned leader reports no active controller.
-    assert_ne!(active_controller_id(&cluster.controller(previous.leader)), -1);
+    assert_reports_an_active_controller(&cluster.controller(previous.leader));
     let rest: Vec<usize> = (0..3).filter(|index| *index != previous.leader).collect();
     let next = cluster.await_voters(&rest);
     assert!(
@@ -202,7 +201,8 @@ fn a_removed_voter_is_unregistered_on_request() {
     );
 }
 
-fn active_controller_id(address: &str) -> i32 {
+/// The Java admin client hangs if a resigned leader reports no active controller.
+fn assert_reports_an_active_controller(address: &str) {
     let options = ConnectionOptions {
         client_id: "voters",
         connect_timeout: None,
@@ -213,5 +213,6 @@ fn active_controller_id(address: &str) -> i32 {
         endpoint_type: 2,
         ..DescribeClusterRequest::default()
     };
-    options.connect(port).unwrap().call(1, &request).unwrap().controller_id
+    let response = options.connect(port).unwrap().call(1, &request).unwrap();
+    assert_ne!(response.controller_id, -1);
 }
