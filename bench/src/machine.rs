@@ -59,8 +59,12 @@ pub(crate) fn steal_time_ms() -> u64 {
     ticks.unwrap_or(0) * TICK_MS
 }
 
+pub(crate) fn cpu_count() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 fn describe_hardware() -> String {
-    let cpus = std::thread::available_parallelism().map_or(0, usize::from);
+    let cpus = cpu_count();
     let memory_kib = first_value("/proc/meminfo", "MemTotal");
     let memory_gib = memory_kib
         .split_whitespace()

@@ -54,8 +54,11 @@ struct Arguments {
     /// Measure only this server
     #[arg(long, value_name = "SERVER", value_parser = ["kafka", "klamm"])]
     server: Option<String>,
+    /// Repeat at most this many runs per workload because of steal time [default: 5, or 0 with --short]
+    #[arg(long, value_name = "COUNT")]
+    retries: Option<usize>,
     /// Measure nothing; regenerate the tables in docs/performance.md and the README from bench/results.jsonl
-    #[arg(long, conflicts_with_all = ["short", "only", "server"])]
+    #[arg(long, conflicts_with_all = ["short", "only", "server", "retries"])]
     render: bool,
     /// Run one process of the floor probe, with its own port and the ports of its followers
     #[arg(long, hide = true, value_delimiter = ',')]
@@ -102,8 +105,10 @@ fn run(arguments: &Arguments) -> Result<()> {
     if servers.contains(&Implementation::Klamm) {
         prerequisites::klamm()?;
     }
+    let mut plan = if arguments.short { Plan::SHORT } else { Plan::FULL };
+    plan.disturbed_runs = arguments.retries.unwrap_or(plan.disturbed_runs);
     let bench = Bench {
-        plan: if arguments.short { Plan::SHORT } else { Plan::FULL },
+        plan,
         only: arguments.only.clone(),
         kload,
     };

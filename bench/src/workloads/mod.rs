@@ -60,7 +60,9 @@ impl Bench {
                 journal.progress.start_workload(&label);
                 // Flush the previous workload's dirty pages, so that their writeback does not delay the next workload.
                 rustix::fs::sync();
-                journal.attempt(&label, |journal| measure(self, journal, implementation));
+                steal_time::record_share(journal, |journal| {
+                    journal.attempt(&label, |journal| measure(self, journal, implementation));
+                });
             }
             if journal.failures.len() > failures_before {
                 journal.mark_incomplete(first_run);

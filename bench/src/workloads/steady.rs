@@ -9,8 +9,8 @@ use anyhow::{Result, ensure};
 use super::{Bench, replicas};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
-use crate::layout;
 use crate::node::Node;
+use crate::{layout, machine};
 
 const MIN_IN_SYNC: (&str, &str) = ("min.insync.replicas", "2");
 const SUSTAINED_RECORD_BYTES: f64 = 65_536.0;
@@ -49,7 +49,7 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
 }
 
 fn has_cores_for_three_jvms() -> bool {
-    std::thread::available_parallelism().is_ok_and(|cores| cores.get() >= 4)
+    machine::cpu_count() >= 4
 }
 
 /// Writes at most of the disk's rate for longer than the page cache can absorb.
