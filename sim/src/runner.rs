@@ -15,6 +15,7 @@ use crate::watchdog::Watchdog;
 #[derive(Clone, Copy, Debug)]
 pub struct Run<'a> {
     pub first_seed: u64,
+    /// The number of seeds, or `u64::MAX` if only `time_max` ends the run.
     pub seeds: u64,
     /// No new seed starts after this time.
     pub time_max: Option<Duration>,
@@ -157,7 +158,11 @@ fn record_outcome(
 }
 
 fn progress(done: u64, seeds: u64, start: Instant) {
-    let line = format!("{done} of {seeds} seeds, {:.0} s", start.elapsed().as_secs_f64());
+    let total = match seeds {
+        u64::MAX => String::new(),
+        _ => format!(" of {seeds}"),
+    };
+    let line = format!("{done}{total} seeds, {:.0} s", start.elapsed().as_secs_f64());
     if std::io::stderr().is_terminal() {
         eprint!("\r{line}");
         // Ignore a flush error, because a closed terminal must not stop the run.
