@@ -109,8 +109,8 @@ fn run_turn(node: &mut Node, implementation: Implementation, tokens: &mut Vec<To
     token.authenticate(node)?;
     tokens.push(token);
     node.stop()?;
-    // Apache Kafka 4.4.0 leaves the index files of the metadata log filled with zeros, which its own tool reports.
-    dump_log::check(&node.log_directory(), implementation == Klamm)
+    let indexes = dump_log::Indexes::after_clean_shutdown(implementation);
+    dump_log::check(&node.log_directory(), indexes)
 }
 
 struct Token {

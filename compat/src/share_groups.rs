@@ -54,7 +54,7 @@ pub(crate) fn swapped(context: &CaseContext<'_>) -> Result<()> {
     } else {
         scenario.check_with(context.implementation, run_step)?
     }
-    dump_log::check(&node.log_directory(), true)
+    dump_log::check(&node.log_directory(), dump_log::Indexes::All)
 }
 
 fn properties() -> Properties {

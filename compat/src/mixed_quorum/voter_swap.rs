@@ -24,13 +24,15 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
 /// Restarts the first voter on its directory with the implementation `to`.
 fn switch_implementation(cluster: &mut MixedCluster, to: Implementation, is_killed: bool) -> Result<()> {
     let voter = &mut cluster.voters[0];
-    if is_killed {
+    let indexes = if is_killed {
         voter.kill()?;
+        // The index files of a killed node end in zeros.
+        dump_log::Indexes::None
     } else {
         voter.stop()?;
-    }
-    // The index files of a killed node end in zeros, and so do those of the metadata log after Apache Kafka 4.4.0 has stopped.
-    dump_log::check(&voter.log_directory(), !is_killed && voter.implementation == Klamm)?;
+        dump_log::Indexes::after_clean_shutdown(voter.implementation)
+    };
+    dump_log::check(&voter.log_directory(), indexes)?;
     voter.switch_implementation(to);
     cluster.change()?;
     cluster.voters[0].start()?;

@@ -6,15 +6,43 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::external_tools::apache_kafka;
+use crate::node::Implementation;
 
 /// The strings on stdout by which `kafka-dump-log` reports a problem.
 const ERROR_MARKERS: &[&str] = &["isvalid: false", "invalid bytes", "Could not", "Exception", "Error"];
 const GAPS: &str = "Non-consecutive offsets in";
 const METADATA: &str = "__cluster_metadata-0";
 
-/// Runs `kafka-dump-log` on every segment, producer snapshot and metadata snapshot. If `indexes` is true, also checks every
-/// index.
-pub(crate) fn check(log_directory: &Path, indexes: bool) -> Result<()> {
+/// The index files to check.
+#[derive(Clone, Copy)]
+pub(crate) enum Indexes {
+    All,
+    DataPartitions,
+    None,
+}
+
+impl Indexes {
+    /// Returns the indexes that are valid after a clean shutdown. Apache Kafka 4.4.0 can leave the indexes of the metadata
+    /// log filled with zeros, which its own tool reports.
+    pub(crate) fn after_clean_shutdown(implementation: Implementation) -> Self {
+        if implementation == Implementation::Kafka && apache_kafka::is_newest() {
+            Self::DataPartitions
+        } else {
+            Self::All
+        }
+    }
+
+    fn includes(self, partition: &Path) -> bool {
+        match self {
+            Self::All => true,
+            Self::DataPartitions => !partition.ends_with(METADATA),
+            Self::None => false,
+        }
+    }
+}
+
+/// Runs `kafka-dump-log` on every segment, producer snapshot and metadata snapshot, and on the selected indexes.
+pub(crate) fn check(log_directory: &Path, indexes: Indexes) -> Result<()> {
     let mut files = Vec::new();
     for entry in fs::read_dir(log_directory)? {
         let path = entry?.path();
@@ -53,7 +81,7 @@ fn check_is_empty(stray: &Path) -> Result<()> {
     Ok(())
 }
 
-fn files_to_read(partition: &Path, indexes: bool) -> Result<Vec<PathBuf>> {
+fn files_to_read(partition: &Path, indexes: Indexes) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(partition)? {
         let path = entry?.path();
@@ -62,7 +90,7 @@ fn files_to_read(partition: &Path, indexes: bool) -> Result<Vec<PathBuf>> {
             Some("log" | "snapshot") => true,
             // The leader epoch checkpoint is a text file.
             Some("checkpoint") => name != "leader-epoch-checkpoint" && name.contains('-'),
-            Some("index" | "timeindex" | "txnindex") => indexes,
+            Some("index" | "timeindex" | "txnindex") => indexes.includes(partition),
             _ => false,
         };
         if is_included {

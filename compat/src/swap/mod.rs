@@ -55,7 +55,7 @@ fn swap(context: &CaseContext<'_>, stop_mode: StopMode) -> Result<()> {
     node.start()?;
     history.verify(node.broker_port)?;
     node.stop()?;
-    dump_log::check(&node.log_directory(), true)
+    dump_log::check(&node.log_directory(), dump_log::Indexes::All)
 }
 
 fn run_turn(
@@ -82,7 +82,11 @@ fn run_turn(
     }
     // Check the indexes only after a clean stop: a killed node's indexes end in zeros, and its last segments are not
     // flushed.
-    dump_log::check(&node.log_directory(), stop_mode == StopMode::Stopped)
+    let indexes = match stop_mode {
+        StopMode::Stopped => dump_log::Indexes::All,
+        StopMode::Killed => dump_log::Indexes::None,
+    };
+    dump_log::check(&node.log_directory(), indexes)
 }
 
 pub(crate) fn now_ms() -> Result<i64> {

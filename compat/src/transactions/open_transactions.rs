@@ -35,7 +35,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     }
     node.stop()?;
     // Skip the index check, because the index files of a killed node end in zeros.
-    dump_log::check(&node.log_directory(), false)
+    dump_log::check(&node.log_directory(), dump_log::Indexes::None)
 }
 
 #[derive(Clone, Copy, Debug)]
