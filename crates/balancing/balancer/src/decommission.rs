@@ -50,6 +50,9 @@ pub async fn cordon(cluster: &Cluster, broker: i32, directory: Option<&str>) -> 
     }
     let mut cordoned = list(&configs, CORDONED);
     let added = directory.map_or("*", |path| configured_path(&configs, path));
+    if directory.is_some() {
+        update_saved_cordon(cluster, broker, &configs, added, true).await?;
+    }
     if cordoned.contains(&"*") || cordoned.contains(&added) {
         return Ok(CordonOutcome::Cordoned);
     }
@@ -95,6 +98,8 @@ pub async fn cancel_decommission(
     directory: Option<&str>,
 ) -> Result<(), ClientError> {
     if let Some(path) = directory {
+        let configs = read_directories(cluster, broker).await?;
+        update_saved_cordon(cluster, broker, &configs, configured_path(&configs, path), false).await?;
         uncordon_directory(cluster, broker, path).await?;
     }
     let mut journal = Journal::read(cluster).await?;
@@ -104,6 +109,29 @@ pub async fn cancel_decommission(
     };
     journal.update(cluster, |entry| *entry == leaving, &[]).await?;
     lift_obsolete_cordons(cluster, snapshot, &mut journal).await
+}
+
+/// Adds or removes a path in the value of `cordoned.log.dirs` that is restored when the decommissioning of the whole broker
+/// ends. Does nothing unless the balancer has cordoned the whole broker.
+async fn update_saved_cordon(
+    cluster: &Cluster,
+    broker: i32,
+    configs: &BrokerConfigs,
+    path: &str,
+    is_cordoned: bool,
+) -> Result<(), ClientError> {
+    let mut journal = Journal::read(cluster).await?;
+    let is_record = |entry: &Entry| matches!(entry, Entry::Cordon { broker: id, .. } if *id == broker);
+    let Some(Entry::Cordon { previous, .. }) = journal.entries().find(|entry| is_record(entry)) else {
+        return Ok(());
+    };
+    let mut paths = split(previous.as_deref().or(configs.in_file(CORDONED)));
+    paths.retain(|known| *known != path);
+    paths.extend(is_cordoned.then_some(path));
+    let previous = (!paths.is_empty()).then(|| paths.join(","));
+    journal
+        .update(cluster, is_record, &[Entry::Cordon { broker, previous }])
+        .await
 }
 
 /// Lifts the cordon of one log directory.
@@ -199,7 +227,11 @@ async fn read_directories(cluster: &Cluster, broker: i32) -> Result<BrokerConfig
 }
 
 fn list<'a>(configs: &'a BrokerConfigs, key: &str) -> Vec<&'a str> {
-    let items = configs.effective(key).unwrap_or_default().split(',');
+    split(configs.effective(key))
+}
+
+fn split(value: Option<&str>) -> Vec<&str> {
+    let items = value.unwrap_or_default().split(',');
     items.map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 

@@ -224,6 +224,12 @@ impl Partition {
         replicas.any(|replica| replica.change != ReplicaChange::None)
     }
 
+    /// Returns whether the ongoing reassignment adds more or fewer replicas than it removes.
+    pub fn changes_replication_factor(&self) -> bool {
+        let count = |change: ReplicaChange| self.replicas.iter().filter(|replica| replica.change == change).count();
+        count(ReplicaChange::Adding) != count(ReplicaChange::Removing)
+    }
+
     /// Returns whether a replica is moving to another broker or to another log directory.
     pub fn is_moving(&self) -> bool {
         self.is_reassigning() || self.replicas.iter().any(|replica| replica.future.is_some())

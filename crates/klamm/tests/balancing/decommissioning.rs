@@ -1,6 +1,7 @@
 //! `klamm brokers decommission` for dead brokers, for log directories, and where it cannot succeed.
 
 use klamm_io::Disk;
+use klamm_types::NodeId;
 
 use super::cluster::{sleep, with_cluster};
 
@@ -234,5 +235,91 @@ fn the_cordon_of_a_removed_directory_is_reported_with_its_remedy() {
             (cluster.replicas("t"), cluster.balancing_configs()),
             (vec![1; 4], vec![])
         );
+    });
+}
+
+#[test]
+fn a_broker_that_returns_during_its_drain_is_cordoned() {
+    with_cluster("", async |cluster, tools| {
+        cluster.start(&[4]).await;
+        tools.fill("t", "1:4", 200).await;
+        cluster.kill(4);
+        sleep(15).await;
+        let drain = tools.check("brokers decommission 4 --throttle 4000", 0, &["Broker 4 is empty."]);
+        let restart = async {
+            cluster.wait_until(|cluster| cluster.is_moving("t")).await;
+            cluster.start(&[4]).await;
+        };
+        tokio::join!(drain, restart);
+        tools
+            .succeed("topics --create --topic new --partitions 12 --replication-factor 1")
+            .await;
+        sleep(1).await;
+        assert_eq!(cluster.replicas("new")[3], 0);
+    });
+}
+
+#[test]
+fn a_running_broker_without_the_listener_of_the_command_stays_registered() {
+    // The tools connect to port 9092, and node 4 has no listener with that port's name.
+    let shared = "listeners=CLIENT://:9092,PLAINTEXT://:9094,CONTROLLER://:9093\n\
+                  listener.security.protocol.map=CLIENT:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n";
+    with_cluster(shared, async |cluster, tools| {
+        cluster.properties = "";
+        cluster.start(&[4]).await;
+        tools.fill("t", "1:4", 10).await;
+        tools.check("brokers decommission 4", 1, &["lacks the listener"]).await;
+        sleep(1).await;
+        assert!(cluster.image().cluster.is_active(NodeId(4)));
+    });
+}
+
+#[test]
+fn a_topic_whose_name_is_too_long_for_a_directory_move_is_drained() {
+    with_cluster("log.dirs=/a,/b\n", async |cluster, tools| {
+        let topic = "x".repeat(240);
+        tools.fill(&topic, "1:3", 10).await;
+        tools.succeed("brokers decommission 3 --timeout 60").await;
+        assert_eq!(cluster.replicas(&topic), [1, 1, 0]);
+    });
+}
+
+#[test]
+fn unregistering_an_empty_broker_does_not_displace_another_run() {
+    with_cluster("", async |cluster, tools| {
+        cluster.start(&[4]).await;
+        tools.fill("t", "1:2", 300).await;
+        tools.succeed("brokers decommission 4").await;
+        cluster.kill(4);
+        sleep(15).await;
+        tools.write(
+            "/move.json",
+            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,3]}]}"#,
+        );
+        let apply = tools.succeed("balance apply --reassignment-json-file /move.json --throttle 4000");
+        let unregister = async {
+            cluster.wait_until(|cluster| cluster.is_moving("t")).await;
+            tools
+                .check("brokers decommission 4", 0, &["no longer registered"])
+                .await;
+            assert!(cluster.is_moving("t"), "the move keeps its low throttle");
+        };
+        tokio::join!(apply, unregister);
+    });
+}
+
+#[test]
+fn the_cordons_of_a_broker_and_of_its_directory_end_independently() {
+    with_cluster("log.dirs=/a,/b\n", async |cluster, tools| {
+        let (broker, directory) = ("brokers decommission 3", "brokers decommission 3 --log-dir /b");
+        let (cancel_broker, cancel_directory) = (format!("{broker} --cancel"), format!("{directory} --cancel"));
+        for line in [directory, broker, &cancel_directory, &cancel_broker] {
+            tools.succeed(line).await;
+        }
+        assert_eq!(cluster.balancing_configs(), [""; 0]);
+        for line in [broker, directory, &cancel_broker] {
+            tools.succeed(line).await;
+        }
+        assert_eq!(cluster.balancing_configs(), ["3:cordoned.log.dirs=/b"]);
     });
 }

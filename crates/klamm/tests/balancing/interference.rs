@@ -331,3 +331,28 @@ fn a_disk_that_fills_during_a_run_receives_no_further_replicas() {
         assert_eq!(cluster.replicas("t"), [48, 32, 16, 0]);
     });
 }
+
+#[test]
+fn a_move_that_another_client_turned_into_an_additional_replica_is_not_cancelled() {
+    with_cluster("", async |cluster, tools| {
+        tools.fill("t", "1:2", 300).await;
+        tools
+            .check(
+                "brokers decommission 2 --throttle 4000 --timeout 8",
+                2,
+                &["with 1 move"],
+            )
+            .await;
+        tools.succeed("brokers decommission 2 --cancel").await;
+        tools.write(
+            "/wider.json",
+            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}]}"#,
+        );
+        tools
+            .succeed("reassign-partitions --execute --additional --reassignment-json-file /wider.json")
+            .await;
+        tools.succeed("balance cancel").await;
+        cluster.wait_until(|cluster| !cluster.is_moving("t")).await;
+        assert_eq!(cluster.replicas("t"), [1, 1, 1]);
+    });
+}

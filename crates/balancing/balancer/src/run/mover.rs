@@ -209,6 +209,14 @@ impl Mover {
         for (broker, replicas) in directories {
             rejections.extend(requests::assign_directories(&self.cluster, broker, &replicas).await?);
         }
+        for planned in moves.iter().filter(|planned| planned.added_brokers().next().is_some()) {
+            // A broker rejects a directory for a topic whose name is too long for a future replica. It can still receive a
+            // new replica, and then chooses the directory itself.
+            let code = rejections.get(&planned.partition).and_then(ClientError::code);
+            if code == Some(ErrorCode::INVALID_TOPIC_EXCEPTION) {
+                rejections.remove(&planned.partition);
+            }
+        }
         let reassigned = moves
             .iter()
             .filter(|planned| planned.from != planned.to && !rejections.contains_key(&planned.partition));
@@ -306,7 +314,8 @@ fn is_in_progress(snapshot: &Snapshot, partition: &Partition, moving: &MovingRep
             .broker(*broker)
             .is_some_and(|broker| broker.state == BrokerState::Unreachable)
     };
-    let is_reassigning = !moving.added.is_empty() && ongoing.added == moving.added;
+    let is_reassigning =
+        !moving.added.is_empty() && ongoing.added == moving.added && !partition.changes_replication_factor();
     let is_moving_within_broker = moving
         .within_brokers
         .iter()

@@ -107,7 +107,8 @@ impl ThrottledReplicas {
             .iter()
             .any(|broker| has_marker(DIRECTORY_MOVE, broker));
         if partition.is_reassigning() {
-            owns_reassignment
+            // The balancer never changes a replication factor, so another client has replaced such a move.
+            owns_reassignment && !partition.changes_replication_factor()
         } else {
             owns_directory_move
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use klamm_balancer::{CordonOutcome, Observation};
-use klamm_planner::{Broker, Goal, Scope, Snapshot};
+use klamm_balancer::{CordonOutcome, Journal, Observation};
+use klamm_planner::{Broker, BrokerState, Goal, Partition, Scope, Snapshot};
 
 use super::{observe, pause};
 use crate::balance::{Session, counted, execute, print_completion, print_plan, printable, reject_impossible};
@@ -75,6 +75,8 @@ pub(super) async fn run(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     let snapshot = check(session, targets, session.is_verbose, terminal).await?.snapshot;
+    let mut uncordoned = targets.brokers - &brokers_in_state(&snapshot, BrokerState::Up);
+    let unreachable = brokers_in_state(&snapshot, BrokerState::Unreachable);
     for broker in snapshot
         .brokers
         .iter()
@@ -85,15 +87,8 @@ pub(super) async fn run(
             .map(|path| find_directory(&snapshot, broker.id, path))
             .transpose()?;
         klamm_balancer::mark_leaving(&session.cluster, broker.id, directory).await?;
-        if broker.is_up()
-            && let CordonOutcome::Unsupported(reason) =
-                klamm_balancer::cordon(&session.cluster, broker.id, directory).await?
-        {
-            let warning = format!(
-                "Warning: broker {} cannot be cordoned, so it can still receive new topics: {reason}",
-                broker.id
-            );
-            terminal.error_line(printable(&warning))?;
+        if broker.is_up() {
+            cordon(session, broker.id, directory, terminal).await?;
         }
     }
     let (mut running, unknown): (BTreeSet<i32>, BTreeSet<i32>) =
@@ -112,7 +107,15 @@ pub(super) async fn run(
     }
     let mut is_first = true;
     while !running.is_empty() {
-        let observation = drain(session, terminal).await?;
+        let observation = drain_brokers(session, &running, terminal).await?;
+        // A broker that was down at first has no cordon, and may receive a new topic until it has one.
+        let has_returned = |broker: &&Broker| broker.is_up() && broker.is_leaving && uncordoned.contains(&broker.id);
+        if let Some(returned) = observation.snapshot.brokers.iter().find(has_returned) {
+            cordon(session, returned.id, None, terminal).await?;
+            uncordoned.remove(&returned.id);
+            continue;
+        }
+        reject_unlisted(&observation.snapshot, &(&running & &unreachable))?;
         running = unregister_stopped(session, &observation, &running, terminal).await?;
         if is_first {
             report_running(session, &running, waits_for_stop, terminal).await?;
@@ -124,6 +127,53 @@ pub(super) async fn run(
         wait_for_any_stop(session, &running, terminal).await?;
     }
     Ok(())
+}
+
+fn brokers_in_state(snapshot: &Snapshot, state: BrokerState) -> BTreeSet<i32> {
+    let brokers = snapshot.brokers.iter().filter(|broker| broker.state == state);
+    brokers.map(|broker| broker.id).collect()
+}
+
+/// Cordons a running broker or one of its log directories, and warns if the cluster does not support that.
+async fn cordon(session: &Session, id: i32, directory: Option<&str>, terminal: &mut Terminal<'_>) -> Outcome {
+    if let CordonOutcome::Unsupported(reason) = klamm_balancer::cordon(&session.cluster, id, directory).await? {
+        let warning = format!("Warning: broker {id} cannot be cordoned, so it can still receive new topics: {reason}");
+        terminal.error_line(printable(&warning))?;
+    }
+    Ok(())
+}
+
+/// Fails if a broker that was running before the drain is missing afterwards. The cluster's description omits a broker
+/// without the client's listener, so only its replicas showed that it was running.
+fn reject_unlisted(snapshot: &Snapshot, brokers: &BTreeSet<i32>) -> Outcome {
+    match brokers.iter().find(|id| snapshot.broker(**id).is_none()) {
+        Some(id) => Err(Failure::message(format!(
+            "Broker {id} has no replicas, but cannot be cordoned or unregistered because it lacks the listener that this \
+             command uses. Repeat the command with a --bootstrap-server on a listener that all brokers have."
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Drains brokers unless they are empty and another run is active, which a drain would displace. Returns the state of the
+/// cluster afterwards.
+async fn drain_brokers(
+    session: &mut Session,
+    brokers: &BTreeSet<i32>,
+    terminal: &mut Terminal<'_>,
+) -> Result<Observation, Failure> {
+    let journal = Journal::read(&session.cluster).await?;
+    if journal.live_run(terminal.io.clock.wall().0).is_some() {
+        let observation = observe(session).await?;
+        let snapshot = &observation.snapshot;
+        // If nothing is moving, the run may be a killed command whose throttles the drain must remove.
+        if snapshot.partitions.iter().any(Partition::is_moving)
+            && brokers.iter().all(|id| snapshot.replicas_on(*id) == 0)
+        {
+            return Ok(observation);
+        }
+    }
+    drain(session, terminal).await
 }
 
 /// Runs the drain, and returns the state of the cluster afterwards.
