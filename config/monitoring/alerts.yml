@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} brokers are fenced."
-          action: Start the brokers, or remove decommissioned ones with klamm cluster unregister.
+          action: Start the brokers, or remove them permanently with klamm brokers decommission.
       - alert: LogDirectoryFailed
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: {severity: critical}

@@ -200,7 +200,7 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let id = broker.id;
     let state = match (broker.state, &broker.error) {
         (BrokerState::Fenced, _) => Some(format!(
-            "Broker {id} is fenced. Start it, or unregister it if it was removed permanently"
+            "Broker {id} is fenced. Start it, or decommission it if it was removed permanently"
         )),
         (BrokerState::Unreachable, Some(error)) => Some(format!("Broker {id} is unreachable: {error}")),
         (_, Some(error)) => Some(format!("Cannot describe the log directories of broker {id}: {error}")),
