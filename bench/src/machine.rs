@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{layout, program, report};
 
 /// The environment in which a run was measured. It is stored with the run's results.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub(crate) struct Environment {
     /// The day of the run in UTC, as `YYYY-MM-DD`.
     pub(crate) date: String,
@@ -24,10 +24,6 @@ pub(crate) struct Environment {
     /// The version of Go that built the load generator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) go: Option<String>,
-    /// An optional remark that is added by editing the results file. docs/performance.md shows the remark until the runs
-    /// are replaced.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) note: Option<String>,
 }
 
 impl Environment {
@@ -42,7 +38,6 @@ impl Environment {
             hardware: describe_hardware(),
             kafka: has_kafka.then(|| format!("{KAFKA_VERSION} on {}", first_output_line("java", &["--version"]))),
             go: Some(first_output_line("go", &["version"])),
-            note: None,
         }
     }
 }
@@ -76,6 +71,7 @@ fn describe_hardware() -> String {
     format!("{cpus} cores of {model}, {memory_gib:.0} GiB, Linux {}", kernel.trim())
 }
 
+/// Returns the commit of the measured binary, which can be older than the harness.
 fn describe_commit() -> String {
     // The benchmark's own output does not count as an uncommitted change.
     let excluded = [report::RESULTS, report::PAGE, report::README].map(|path| format!(":!{path}"));
@@ -83,7 +79,11 @@ fn describe_commit() -> String {
     status.extend(excluded.iter().map(String::as_str));
     let is_clean = first_output_line("git", &status).is_empty();
     let suffix = if is_clean { "" } else { " with changes" };
-    first_output_line("git", &["rev-parse", "--short=8", "HEAD"]) + suffix
+    let version = first_output_line(&layout::klamm().to_string_lossy(), &["--version"]);
+    let commit = version
+        .split_once("(commit ")
+        .map_or("unknown", |(_, rest)| rest.trim_end_matches(')'));
+    format!("{commit:.8}{suffix}")
 }
 
 /// Returns the first line of a program's output, or an empty string if the program fails.

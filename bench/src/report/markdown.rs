@@ -1,5 +1,7 @@
 //! Formats stored runs as Markdown tables, and inserts the tables between the markers of a document.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result};
 
 use super::stored::StoredRun;
@@ -42,7 +44,7 @@ impl<'a> Measurement<'a> {
 
     /// Returns whether `run` contributes a value to this table row.
     pub(super) fn includes(&self, run: &StoredRun) -> bool {
-        run.workload == self.row.workload && !run.values(self.row.metric).is_empty()
+        run.workload == self.row.workload && run.value(self.row.metric).is_some()
     }
 
     /// Returns Klamm's median divided by Kafka's.
@@ -105,22 +107,52 @@ impl<'a> Measurement<'a> {
     }
 }
 
-/// Formats a table, followed by its command and the environments of its runs.
+/// Formats a table, followed by its command, its steal time, and each environment that is not the main one.
 pub(super) fn format_table(table: &Table, measurements: &[Measurement<'_>], runs: &[StoredRun]) -> String {
     let mut text =
         "| workload | metric | Kafka | Klamm | Klamm ÷ Kafka | target |\n|---|---|---|---|---|---|\n".to_owned();
     text.extend(measurements.iter().map(Measurement::format_row));
     text += &format!("\n- Command: `cargo xtask bench --only {}`\n", table.selection);
-    let environments = group_by_environment(measurements, runs);
-    for (environment, titles) in &environments {
-        let scope = if environments.len() > 1 {
-            format!(" for “{}”", titles.join("”, “"))
-        } else {
-            String::new()
-        };
-        text += &format!("- Environment{scope}: {}\n", format_environment(environment));
+    text += &format_steal_time(measurements, runs);
+    let main = main_environment(runs);
+    for (environment, titles) in group_by_environment(measurements, runs) {
+        if Some(environment) != main {
+            let (titles, environment) = (titles.join("”, “"), format_environment(environment));
+            text += &format!("- Environment for “{titles}”: {environment}\n");
+        }
     }
     text
+}
+
+/// Formats the environment that applies to every table that names no other.
+pub(super) fn format_main_environment(runs: &[StoredRun]) -> String {
+    let line = main_environment(runs).map(|environment| format!("Environment: {}\n", format_environment(environment)));
+    line.unwrap_or_default()
+}
+
+/// Returns the environment with the most runs.
+fn main_environment(runs: &[StoredRun]) -> Option<&Environment> {
+    let mut counts: BTreeMap<&Environment, usize> = BTreeMap::new();
+    for run in runs {
+        *counts.entry(&run.environment).or_default() += 1;
+    }
+    let most_frequent = counts.into_iter().max_by_key(|(_, count)| *count);
+    most_frequent.map(|(environment, _)| environment)
+}
+
+/// Formats each server's highest steal time in the workloads of a table.
+fn format_steal_time(measurements: &[Measurement<'_>], runs: &[StoredRun]) -> String {
+    let is_shown = |run: &StoredRun| measurements.iter().any(|measurement| measurement.includes(run));
+    let shares = [(KAFKA, "Kafka"), (KLAMM, "Klamm")].map(|(server, name)| {
+        let runs = runs.iter().filter(|run| run.server == server && is_shown(run));
+        let percent = runs.filter_map(|run| run.value("steal_percent")).reduce(f64::max)?;
+        Some(format!("{percent:.1}% with {name}"))
+    });
+    let shares: Vec<String> = shares.into_iter().flatten().collect();
+    if shares.is_empty() {
+        return String::new();
+    }
+    format!("- Steal time: {}\n", shares.join(", "))
 }
 
 /// Formats the README's table of headline results, which shows the median of each metric.
@@ -168,15 +200,13 @@ fn group_by_environment<'a>(
 
 fn format_environment(environment: &Environment) -> String {
     let kafka = environment.kafka.as_ref().map(|version| format!("; Kafka {version}"));
-    let note = environment.note.as_ref().map(|note| format!(" {note}"));
     format!(
-        "{}; Klamm commit {}, build profile {}{}; {}.{}",
+        "{}; Klamm commit {}, build profile {}{}; {}.",
         environment.hardware,
         environment.commit,
         environment.profile,
         kafka.unwrap_or_default(),
         environment.date,
-        note.unwrap_or_default()
     )
 }
 
@@ -191,7 +221,7 @@ fn sorted_values(runs: &[StoredRun], server: &str, workload: &str, metric: &str)
     let runs = runs
         .iter()
         .filter(|run| run.server == server && run.workload == workload);
-    let mut values: Vec<f64> = runs.flat_map(|run| run.values(metric)).collect();
+    let mut values: Vec<f64> = runs.filter_map(|run| run.value(metric)).collect();
     values.sort_by(f64::total_cmp);
     values
 }

@@ -28,7 +28,7 @@ pub(crate) fn write_local_report(journal: &Journal, environment: &Environment) -
     let runs = journal.runs.iter().map(|run| StoredRun::new(run, environment));
     let runs: Vec<StoredRun> = runs.collect();
     write(&layout::scratch("results.jsonl"), &stored::format(&runs)?)?;
-    let mut text = "# Benchmark results\n".to_owned();
+    let mut text = format!("# Benchmark results\n\n{}", markdown::format_main_environment(&runs));
     for table in TABLES {
         let measurements = Measurement::collect(table, &runs);
         if !measurements.is_empty() {
@@ -60,7 +60,8 @@ fn load_runs() -> Result<Vec<StoredRun>> {
 
 fn save(runs: &[StoredRun]) -> Result<()> {
     let root = layout::project();
-    write(&root.join(RESULTS), &stored::format(&shown_runs(runs))?)?;
+    let runs = &shown_runs(runs);
+    write(&root.join(RESULTS), &stored::format(runs)?)?;
     write(&root.join(PAGE), &render_page(runs)?)?;
     write(&root.join(README), &render_readme(runs)?)
 }
@@ -79,7 +80,8 @@ fn shown_rows<'a>(table: &'a Table, runs: &[StoredRun]) -> Vec<Measurement<'a>> 
 }
 
 fn render_page(runs: &[StoredRun]) -> Result<String> {
-    let mut page = read(PAGE)?;
+    let environment = markdown::format_main_environment(runs);
+    let mut page = markdown::replace_block(&read(PAGE)?, "environment", &environment).context(PAGE)?;
     for table in TABLES {
         let block = markdown::format_table(table, &shown_rows(table, runs), runs);
         page = markdown::replace_block(&page, table.selection, &block).context(PAGE)?;
@@ -119,6 +121,18 @@ mod tests {
     fn the_page_shows_every_stored_run() {
         let runs = load_runs().unwrap();
         assert_eq!(shown_runs(&runs).len(), runs.len(), "{REMEDY}");
+    }
+
+    #[test]
+    fn a_table_names_an_environment_that_differs_from_the_main_one() {
+        let mut runs = load_runs().unwrap();
+        for run in runs.iter_mut().filter(|run| run.workload == "start") {
+            run.environment.commit = "another".to_owned();
+        }
+        let page = render_page(&runs).unwrap();
+        let lines: Vec<&str> = page.lines().filter(|line| line.contains("commit another")).collect();
+        assert_eq!(lines.len(), 1);
+        assert!(lines[0].starts_with("- Environment for “start a node"), "{lines:?}");
     }
 
     #[test]

@@ -15,8 +15,7 @@ pub(super) struct StoredRun {
     #[serde(rename = "work")]
     pub(super) workload: String,
     pub(super) command: String,
-    /// The metric values by name. An array value holds the minimum, median and maximum of several runs that were not stored
-    /// individually.
+    /// The metric values by name.
     pub(super) figures: Map<String, Value>,
     pub(super) environment: Environment,
 }
@@ -32,12 +31,9 @@ impl StoredRun {
         }
     }
 
-    /// Returns the values of a metric, or an empty list if the run lacks the metric.
-    pub(super) fn values(&self, metric: &str) -> Vec<f64> {
-        match self.figures.get(metric) {
-            Some(Value::Array(values)) => values.iter().filter_map(Value::as_f64).collect(),
-            value => value.and_then(Value::as_f64).into_iter().collect(),
-        }
+    /// Returns the value of a metric, or `None` if the run lacks the metric.
+    pub(super) fn value(&self, metric: &str) -> Option<f64> {
+        self.figures.get(metric).and_then(Value::as_f64)
     }
 }
 

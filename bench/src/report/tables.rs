@@ -220,8 +220,8 @@ pub(super) const TABLES: &[Table] = tables! {
             cpu_s_per_GB "CPU of all nodes, s/GB" RatioAtMost(1.0 / 8.0);
         }
         "replicated-e2e" "produce and consume 1,000 records/s, 3 replicas" {
-            p50_ms "p50 end-to-end latency, ms" None;
-            p99_ms "p99 end-to-end latency, ms" RatioAtMost(0.1);
+            p50_ms "p50 end-to-end latency, ms" None because "starved-jvms";
+            p99_ms "p99 end-to-end latency, ms" RatioAtMost(0.1) because "starved-jvms";
         }
         "broker-killed" "`kill -9` of one of 3 brokers" {
             gap_ms "longest time without an acknowledgement, ms" AtMost(500.0) because "broker-session-timeout";
@@ -320,7 +320,7 @@ pub(super) const TABLES: &[Table] = tables! {
         "controller-scale" "one controller, 100 topics of 1,000 partitions" {
             topic_ms "time to create one topic, ms" AtMost(100.0);
             created_s "time to create all topics, s" AtMost(10.0);
-            ready_s "time until ready after `kill -9`, s" AtMost(2.0);
+            ready_s "time until ready after `kill -9`, s" AtMost(2.0) because "jvm-startup";
             creator_bytes "memory per partition after creation, bytes" AtMost(600.0);
             restarted_bytes "memory per partition after a restart, bytes" AtMost(600.0);
         }
@@ -383,7 +383,7 @@ pub(super) const TABLES: &[Table] = tables! {
             load_ms "time from process start to the first correct OffsetFetch, ms" None;
         }
         "coordinator-load" "load 10 million offset commits of 100,000 keys, compacted" {
-            load_ms "time from process start to the first correct OffsetFetch, ms" AtMost(1000.0);
+            load_ms "time from process start to the first correct OffsetFetch, ms" AtMost(1000.0) because "jvm-startup";
         }
     }
     "transactions" {
@@ -415,7 +415,7 @@ pub(super) const TABLES: &[Table] = tables! {
             cpu_us_per_rec "CPU per record, µs" None;
         }
         "share-latency" "100 share consumers, 1,000 records/s" {
-            p99_ms "p99 latency from produce to delivery, ms" RatioAtMost(1.0 / 3.0);
+            p99_ms "p99 latency from produce to delivery, ms" RatioAtMost(1.0 / 3.0) because "cpu-saturation";
             cores "CPU, cores" None;
         }
         "share-waiting" "10,000 idle share consumers" {

@@ -12,7 +12,9 @@ use crate::node::Node;
 use crate::workloads::Bench;
 
 pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
-    let mut node = Node::format(implementation, "topics", &[])?;
+    // Klamm would otherwise create no directories for the last partitions, and have less to load than Kafka at a restart.
+    let keys = [("klamm.lazy.partition.threshold", "1000000")];
+    let mut node = Node::format(implementation, "topics", &keys)?;
     node.start_with_topic("first", 1)?;
     journal.progress.step(&format!("{implementation} topics"));
     let run = create(bench, &node, "measured", bench.plan.topics)?;
