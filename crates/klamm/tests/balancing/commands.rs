@@ -192,3 +192,25 @@ fn the_timeout_includes_connecting() {
             .await;
     });
 }
+
+#[test]
+fn ending_the_maintenance_of_an_unknown_broker_fails() {
+    with_cluster("", async |_, tools| {
+        tools
+            .check("brokers maintenance 55 --end", 1, &["Broker 55 is not registered."])
+            .await;
+    });
+}
+
+#[test]
+fn a_resumed_run_does_not_report_its_own_moves_as_blocked() {
+    with_cluster("", async |_, tools| {
+        tools.fill("t", "1:3", 300).await;
+        let drain = "brokers decommission 3 --throttle 4000 --timeout 8";
+        tools.check(drain, 2, &["with 1 move"]).await;
+        for (line, code) in [(drain, 2), ("balance apply", 0)] {
+            let output = tools.check(line, code, &["Continuing 1 move of an earlier run."]).await;
+            assert!(!output.contains("cannot move"), "{output}");
+        }
+    });
+}

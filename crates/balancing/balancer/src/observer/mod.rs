@@ -161,7 +161,7 @@ impl Observer {
 
 impl Observation {
     /// Returns whether the balancer started the partition's ongoing move.
-    pub(crate) fn owns(&self, partition: &Partition) -> bool {
+    pub fn owns(&self, partition: &Partition) -> bool {
         self.throttled
             .get(&partition.name.topic)
             .is_some_and(|lists| lists.owns(partition))

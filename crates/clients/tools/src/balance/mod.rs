@@ -22,7 +22,7 @@ use crate::terminal::Terminal;
 use crate::{json_file, json_output, text_file};
 
 pub(crate) use execution::{TIMED_OUT, execute, reject_impossible};
-pub(crate) use screen::{counted, print_completion, print_plan, printable};
+pub(crate) use screen::{counted, print_completion, print_plan, printable, report_adopted_moves};
 pub(crate) use session::{Action, Session, options as shared_options};
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -215,9 +215,13 @@ fn format_plan(observation: &Observation, plan: &Plan) -> String {
 }
 
 async fn apply(mut session: Session, terminal: &mut Terminal<'_>) -> Outcome {
-    let (_, plan) = make_plan(&mut session).await?;
+    let (observation, mut plan) = make_plan(&mut session).await?;
     reject_impossible(&plan, Scope::Cluster, &session, terminal)?;
-    print_plan(&plan, &session, session.is_verbose, terminal)?;
+    let has_adopted_moves = report_adopted_moves(&observation, &mut plan, terminal)?;
+    drop(observation);
+    if !has_adopted_moves || !plan.moves.is_empty() || !plan.blocked.is_empty() {
+        print_plan(&plan, &session, session.is_verbose, terminal)?;
+    }
     if let Some(broker) = session.request.settings.options.relieved_broker
         && plan.moves.is_empty()
         && plan.lacks_space()

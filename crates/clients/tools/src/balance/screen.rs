@@ -1,10 +1,12 @@
 //! Prints plans, the status and the results of runs as text.
 
-use klamm_balancer::{Journal, Mode, OngoingMove, Report, RunHolder, RunStatus};
+use std::collections::BTreeSet;
+
+use klamm_balancer::{Journal, Mode, Observation, OngoingMove, Report, RunHolder, RunStatus};
 use klamm_planner::{BlockedPartition, BrokerLoad, BrokerSummary, ByteSize, Plan, Space, TimeSpan};
 
 use super::session::Session;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::terminal::Terminal;
 
 /// Prints the brokers and their disks before and after a plan, its totals, and its moves if `lists_moves` is set.
@@ -33,6 +35,26 @@ pub(crate) fn print_plan(plan: &Plan, session: &Session, lists_moves: bool, term
     lines.extend(plan.notes.iter().map(ToString::to_string));
     lines.push(describe_totals(plan, session.request.settings.throttle));
     print(&lines, terminal)
+}
+
+/// Reports the moves of an earlier run that the next run continues, and removes them from the plan's blocked partitions.
+/// Returns whether there are any.
+pub(crate) fn report_adopted_moves(
+    observation: &Observation,
+    plan: &mut Plan,
+    terminal: &mut Terminal<'_>,
+) -> Result<bool, Failure> {
+    let partitions = observation.snapshot.partitions.iter();
+    let adopted = partitions.filter(|partition| partition.is_moving() && observation.owns(partition));
+    let adopted: BTreeSet<_> = adopted.map(|partition| &partition.name).collect();
+    plan.blocked.retain(|blocked| !adopted.contains(&blocked.partition));
+    if !adopted.is_empty() {
+        terminal.line(format!(
+            "Continuing {} of an earlier run.",
+            counted(adopted.len(), "move")
+        ))?;
+    }
+    Ok(!adopted.is_empty())
 }
 
 pub(super) fn print_status(report: &Report, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {

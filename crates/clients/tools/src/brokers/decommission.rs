@@ -7,7 +7,9 @@ use klamm_balancer::{CordonOutcome, Journal, Observation};
 use klamm_planner::{Broker, BrokerState, Goal, Partition, Scope, Snapshot};
 
 use super::{observe, pause};
-use crate::balance::{Session, counted, execute, print_completion, print_plan, printable, reject_impossible};
+use crate::balance::{
+    Session, counted, execute, print_completion, print_plan, printable, reject_impossible, report_adopted_moves,
+};
 use crate::failure::{Failure, Outcome};
 use crate::terminal::Terminal;
 
@@ -58,10 +60,14 @@ pub(super) async fn check(
             }
         }
     }
-    let plan = observation
+    let mut plan = observation
         .plan(&session.cluster, &session.request.settings.options)
         .await;
     reject_impossible(&plan, Scope::Drain, session, terminal)?;
+    // A detailed plan, such as that of a dry run, keeps listing the partitions that are already moving.
+    if !lists_moves {
+        report_adopted_moves(&observation, &mut plan, terminal)?;
+    }
     if lists_moves || plan.copies_count() > 0 {
         print_plan(&plan, session, lists_moves, terminal)?;
     }

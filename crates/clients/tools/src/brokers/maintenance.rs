@@ -52,6 +52,14 @@ pub(super) async fn start(session: &mut Session, brokers: &BTreeSet<i32>, termin
 pub(super) async fn end(session: &mut Session, brokers: &BTreeSet<i32>, terminal: &mut Terminal<'_>) -> Outcome {
     let options = &mut session.request.settings.options;
     (options.scope, options.goals) = (Scope::Leaders, vec![Goal::Leaders]);
+    let observation = session.observer.observe_partitions(&BTreeSet::new()).await?;
+    // A broker that was unregistered during its maintenance is still in the journal.
+    let is_known = |id: i32| {
+        observation.snapshot.broker(id).is_some() || observation.journal.in_maintenance().any(|known| known == id)
+    };
+    if let Some(unknown) = brokers.iter().find(|id| !is_known(**id)) {
+        return Err(Failure::message(format!("Broker {unknown} is not registered.")));
+    }
     for id in brokers {
         klamm_balancer::set_maintenance(&session.cluster, *id, false).await?;
     }
