@@ -222,6 +222,13 @@ pub async fn holds_metadata_log(cluster: &Cluster, broker: i32, directory: &str)
     Ok(paths.next().is_some_and(|path| is_same_directory(directory, path)))
 }
 
+/// Returns whether a running broker has an authorizer, which can hide topics from the balancer.
+pub async fn has_authorizer(cluster: &Cluster, broker: i32) -> Result<bool, ClientError> {
+    let key = keys::AUTHORIZER_CLASS_NAME.name();
+    let configs = BrokerConfigs::read(cluster, broker, &[key]).await?;
+    Ok(configs.effective(key).is_some_and(|name| !name.trim().is_empty()))
+}
+
 async fn read_directories(cluster: &Cluster, broker: i32) -> Result<BrokerConfigs, ClientError> {
     BrokerConfigs::read(cluster, broker, &[&DIRECTORY_KEYS[..], &[CORDONED]].concat()).await
 }

@@ -25,8 +25,8 @@ mod throttle;
 
 pub use cluster::Cluster;
 pub use decommission::{
-    CordonOutcome, cancel_decommission, cordon, forget, holds_metadata_log, lift_obsolete_cordons, mark_leaving,
-    set_maintenance, unregister,
+    CordonOutcome, cancel_decommission, cordon, forget, has_authorizer, holds_metadata_log, lift_obsolete_cordons,
+    mark_leaving, set_maintenance, unregister,
 };
 pub use journal::{Journal, RunHolder, RunKey};
 pub use monitor::{Monitor, OngoingMove, Report};

@@ -251,7 +251,9 @@ impl<'a> Placement<'a> {
     pub(crate) fn choose_directory(&self, partition: usize, broker: usize, percent: u8) -> Option<usize> {
         let current = self.slot(partition, broker).and_then(|slot| slot.directory);
         let original = self.original(partition, broker).and_then(|replica| replica.directory);
-        let candidates = 0..self.brokers[broker].directories.len();
+        let is_pinned = original.is_some() && !self.snapshot.partitions[partition].can_change_directory();
+        let candidates =
+            (0..self.brokers[broker].directories.len()).filter(|index| !is_pinned || Some(*index) == original);
         let candidates =
             candidates.filter(|index| Some(*index) != current && self.fits(partition, broker, *index, percent));
         let key = |index: &usize| (Some(*index) != original, self.directory_load(broker, *index));

@@ -224,6 +224,14 @@ impl Partition {
         replicas.any(|replica| replica.change != ReplicaChange::None)
     }
 
+    /// Returns whether a broker can move its replica to another log directory, which requires that the name of the future
+    /// replica's directory, `<topic>-<partition>.<32 hex digits>-future`, is a valid file name.
+    pub(crate) fn can_change_directory(&self) -> bool {
+        const SUFFIX_LENGTH: usize = 40;
+        const FILE_NAME_LENGTH_MAX: usize = 255;
+        self.name.to_string().len() + SUFFIX_LENGTH <= FILE_NAME_LENGTH_MAX
+    }
+
     /// Returns whether the ongoing reassignment adds more or fewer replicas than it removes.
     pub fn changes_replication_factor(&self) -> bool {
         let count = |change: ReplicaChange| self.replicas.iter().filter(|replica| replica.change == change).count();

@@ -138,3 +138,19 @@ fn the_balancer_ends_when_the_metadata_log_of_the_active_controller_fails() {
         assert!((1..=3).any(|id| cluster.host(id).disk.faults() == 0));
     });
 }
+
+#[test]
+fn a_partition_in_one_rack_is_spread_over_two() {
+    with_cluster(
+        "broker.rack=a\nklamm.balancer.check.interval.ms=2000\n",
+        async |cluster, tools| {
+            cluster.properties = "broker.rack=b\n";
+            cluster.start(&[4]).await;
+            tools.fill("t", "1:2,2:3,3:1", 10).await;
+            tools
+                .succeed("configs --alter --broker-defaults --add-config klamm.balancer.mode=auto")
+                .await;
+            wait_for(cluster, &[1, 1, 1, 3]).await;
+        },
+    );
+}

@@ -323,3 +323,35 @@ fn the_cordons_of_a_broker_and_of_its_directory_end_independently() {
         assert_eq!(cluster.balancing_configs(), ["3:cordoned.log.dirs=/b"]);
     });
 }
+
+#[test]
+fn a_topic_whose_name_is_too_long_for_a_directory_move_leaves_a_disk_for_another_broker() {
+    with_cluster("log.dirs=/a,/b\n", async |cluster, tools| {
+        let topic = "x".repeat(240);
+        tools.fill(&topic, "1,1", 10).await;
+        tools.succeed("brokers decommission 1 --log-dir /b --timeout 60").await;
+        assert_eq!(cluster.replicas(&topic)[0], 1);
+    });
+}
+
+#[test]
+fn a_hidden_topic_blocks_the_drain_of_a_running_broker_and_causes_a_warning_for_a_dead_one() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                      allow.everyone.if.no.acl.found=true\n";
+    with_cluster(authorizer, async |cluster, tools| {
+        cluster.start(&[4]).await;
+        tools.fill("t", "4", 10).await;
+        tools
+            .succeed("acls --add --allow-principal User:app --operation All --topic t")
+            .await;
+        sleep(1).await;
+        tools
+            .check("brokers decommission 4", 1, &["TOPIC_AUTHORIZATION_FAILED"])
+            .await;
+        cluster.kill(4);
+        sleep(15).await;
+        tools
+            .check("brokers decommission 4", 0, &["only the topics that you may describe"])
+            .await;
+    });
+}

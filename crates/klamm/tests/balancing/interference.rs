@@ -238,6 +238,7 @@ fn the_status_is_blocked_while_a_new_broker_has_no_space() {
         disk.set_capacity(Some((space.total - space.usable) * 100 / 83));
         let expected = ["State:           blocked", "Broker 4 has too few replicas"];
         tools.check("balance status", 0, &expected).await;
+        tools.check("balance apply", 1, &["cannot be balanced"]).await;
         disk.set_capacity(None);
         assert_eq!(tools.status().await["state"], "unbalanced");
     });

@@ -174,3 +174,17 @@ fn a_lost_leader_epoch_checkpoint_is_restored_from_remote_storage() {
         assert_eq!(cluster.read("t").await, records);
     });
 }
+
+#[test]
+fn the_balancer_counts_only_the_local_bytes_of_a_partition() {
+    sim::run(1, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.tier(&[1]).await;
+        cluster.create("local", &[1], &[]).await;
+        cluster.produce("local", 40).await;
+        let mut observer = klamm_balancer::Observer::new(klamm_balancer::Cluster::for_client(cluster.client.clone()));
+        let snapshot = observer.observe_placement().await.unwrap().snapshot;
+        let bytes = |topic| snapshot.partition(&TopicPartition::new(topic, 0)).unwrap().copy_bytes();
+        assert!(bytes("t") * 3 < bytes("local"), "{snapshot:?}");
+    });
+}

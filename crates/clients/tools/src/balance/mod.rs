@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use klamm_balancer::{Mode, Monitor, Observation};
 use klamm_client::Replica;
-use klamm_planner::{Assignment, Plan, Scope};
+use klamm_planner::{Assignment, Note, Plan, Scope};
 
 use crate::failure::{Failure, Outcome};
 use crate::options::{Opt, flag, integer, text};
@@ -230,6 +230,13 @@ async fn apply(mut session: Session, terminal: &mut Terminal<'_>) -> Outcome {
         return Err(Failure::message(format!(
             "The disks of broker {broker} cannot be relieved. Add disk space, shorten the retention, or raise --disk-limit."
         )));
+    }
+    let is_stuck = plan.moves.is_empty() && !has_adopted_moves;
+    if is_stuck && plan.notes.iter().any(|note| matches!(note, Note::NoSpace { .. })) {
+        terminal.out.flush()?;
+        return Err(Failure::message(
+            "The cluster cannot be balanced, because a broker with too few replicas has no space for more.",
+        ));
     }
     drop(plan);
     print_completion(&execute(&mut session, false, terminal).await?, terminal)

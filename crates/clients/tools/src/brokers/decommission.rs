@@ -216,6 +216,7 @@ async fn unregister_stopped(
         klamm_balancer::unregister(&session.cluster, id).await?;
         terminal.line(format!("Broker {id} has no replicas and is no longer registered."))?;
         warn_if_voter(session, id, "It still counts as a voter until you remove it", terminal).await?;
+        warn_about_hidden_topics(session, &observation.snapshot, id, terminal).await?;
     }
     Ok(running)
 }
@@ -236,6 +237,26 @@ async fn report_running(
         warn_if_voter(session, *id, "Before you stop it for good, remove it", terminal).await?;
     }
     Ok(())
+}
+
+/// Warns that a stopped broker may hold a topic that ACLs hide, which only a running broker would reveal. Prints nothing if
+/// the cluster is known to have no authorizer.
+async fn warn_about_hidden_topics(
+    session: &Session,
+    snapshot: &Snapshot,
+    id: i32,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    if let Some(running) = snapshot.brokers.iter().find(|broker| broker.is_up())
+        && let Ok(false) = klamm_balancer::has_authorizer(&session.cluster, running.id).await
+    {
+        return Ok(());
+    }
+    terminal.out.flush()?;
+    Ok(terminal.error_line(format!(
+        "Warning: only the topics that you may describe were checked. Before you delete the data of broker {id}, check that \
+         the controller reports no offline partitions."
+    ))?)
 }
 
 /// Warns if a node is in the quorum. Prints nothing if the quorum cannot be described.
