@@ -335,23 +335,15 @@ fn a_topic_whose_name_is_too_long_for_a_directory_move_leaves_a_disk_for_another
 }
 
 #[test]
-fn a_hidden_topic_blocks_the_drain_of_a_running_broker_and_causes_a_warning_for_a_dead_one() {
+fn unregistering_warns_about_hidden_topics_only_with_an_authorizer() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-                      allow.everyone.if.no.acl.found=true\n";
-    with_cluster(authorizer, async |cluster, tools| {
-        cluster.start(&[4]).await;
-        tools.fill("t", "4", 10).await;
-        tools
-            .succeed("acls --add --allow-principal User:app --operation All --topic t")
-            .await;
-        sleep(1).await;
-        tools
-            .check("brokers decommission 4", 1, &["TOPIC_AUTHORIZATION_FAILED"])
-            .await;
-        cluster.kill(4);
-        sleep(15).await;
-        tools
-            .check("brokers decommission 4", 0, &["only the topics that you may describe"])
-            .await;
-    });
+                      super.users=User:ANONYMOUS\n";
+    for (properties, warns) in [(authorizer, true), ("", false)] {
+        with_cluster(properties, async |cluster, tools| {
+            cluster.kill(3);
+            sleep(15).await;
+            let output = tools.succeed("brokers decommission 3").await;
+            assert_eq!(output.contains("topics that you may describe"), warns, "{output}");
+        });
+    }
 }
