@@ -10,10 +10,8 @@ use std::path::Path;
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use rustix::fs::FallocateFlags;
 
 const BUFFER_BYTES: usize = 1 << 20;
-const PREALLOCATION_BYTES: u64 = 8 << 20;
 const LENGTH_BYTES: usize = 4;
 
 /// Serves connections until the process is killed. `ports` is the own port, followed by the ports of any followers.
@@ -36,7 +34,7 @@ fn relay(mut stream: TcpStream, follower_ports: &[u16], path: &Path) -> Result<(
         followers.push(follower);
     }
     let mut file = File::options().read(true).write(true).create_new(true).open(path)?;
-    let (mut buffer, mut filled, mut position, mut allocated) = (vec![0; BUFFER_BYTES], 0, 0, 0);
+    let (mut buffer, mut filled, mut position) = (vec![0; BUFFER_BYTES], 0, 0);
     loop {
         match stream.read(&mut buffer[filled..])? {
             0 => return Ok(()),
@@ -51,11 +49,6 @@ fn relay(mut stream: TcpStream, follower_ports: &[u16], path: &Path) -> Result<(
             continue;
         }
         let end = position + bytes as u64;
-        if end > allocated {
-            // Like a broker, preallocate, because ext4 otherwise reserves space for every block separately.
-            rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, allocated, PREALLOCATION_BYTES)?;
-            allocated += PREALLOCATION_BYTES;
-        }
         file.write_all(&buffer[..bytes])?;
         for follower in &followers {
             let mut sent = position;

@@ -80,6 +80,8 @@ pub(super) fn produce_and_fetch(
             journal
                 .progress
                 .step(&format!("{implementation} {fetch}: run {number}"));
+            // Writeback of the produced data would compete with the fetches, and count as their CPU time.
+            rustix::fs::sync();
             journal.add(bench.kload.run(node, fetch, &["-m", "fetch", "-c", "4"])?);
         }
     }

@@ -15,7 +15,6 @@ use crate::lazy_box::initial_value;
 use crate::log_config::LogConfig;
 use crate::offset_index::{OffsetIndex, OffsetPosition};
 use crate::partition_dir::PartitionDir;
-use crate::preallocation::Preallocation;
 use crate::recent_batches::RecentBatches;
 use crate::segment::{BatchLocation, Indexes, ListedFiles, Segment, SegmentOptions};
 use crate::time_index::{TimeIndex, TimestampOffset};
@@ -26,8 +25,8 @@ pub(crate) struct ActiveSegment {
     segment: Segment,
     /// Whether the segment has no files yet. The files of a partition's first segment are created by the first append.
     is_deferred: bool,
-    /// Disk space that is preallocated past the end of the segment.
-    preallocation: Preallocation,
+    /// Whether the `preallocate` setting has extended the file beyond the end of the segment's data.
+    is_file_extended: bool,
     /// When this process activated the segment. The age of a segment without timestamps is measured from this time.
     created: Timestamp,
     bytes_since_index_entry: u32,
@@ -69,7 +68,7 @@ impl ActiveSegment {
             recent: RecentBatches::default(),
             segment,
             is_deferred: false,
-            preallocation: Preallocation::default(),
+            is_file_extended: false,
             created: options.now,
             bytes_since_index_entry: 0,
             roll_jitter_ms: options.roll_jitter_ms,
@@ -136,7 +135,7 @@ impl ActiveSegment {
         if options.preallocate_bytes > 0 {
             let resized = file.set_len(u64::from(options.preallocate_bytes));
             resized.disk("preallocate", &dir.file(log))?;
-            self.preallocation.mark_file_extended();
+            self.is_file_extended = true;
         }
         let offsets = OffsetIndex::create(dir, name(FileKind::OffsetIndex), base_offset, options.index_bytes)?;
         let times = TimeIndex::create(dir, name(FileKind::TimeIndex), base_offset, options.index_bytes)?;
@@ -169,7 +168,6 @@ impl ActiveSegment {
         let log_name = self.log_name();
         let bytes: usize = buffers.iter().map(|buffer| buffer.len()).sum();
         let file = self.file(dir)?;
-        self.preallocation.extend_for_append(file.as_ref(), position, bytes);
         let written = match buffers {
             [buffer] => file.write_all_at(buffer, u64::from(position)),
             _ => file.write_all_pieces_at(buffers, u64::from(position)),
@@ -178,7 +176,7 @@ impl ActiveSegment {
             // Truncate the partially written batch now instead of leaving that to recovery, so that the next append does
             // not overwrite only a part of the batch.
             let _ = file.set_len(u64::from(position));
-            self.preallocation.take_excess_space();
+            self.is_file_extended = false;
             return Err(e).disk("append to", &dir.file(log_name));
         }
         self.segment.size += bytes as u32;
@@ -298,7 +296,7 @@ impl ActiveSegment {
             // were written later.
             let truncated = file.set_len(u64::from(found.position)).and_then(|()| file.sync_data());
             truncated.disk("truncate", &dir.file(self.log_name()))?;
-            self.preallocation.take_excess_space();
+            self.is_file_extended = false;
             self.segment.size = found.position;
             self.writeback_position = self.writeback_position.min(found.position);
         }
@@ -323,7 +321,7 @@ impl ActiveSegment {
         indexes.times.maybe_append(dir, max)?;
         let mut is_changed = indexes.offsets.trim(dir)?;
         is_changed |= indexes.times.trim(dir)?;
-        if self.preallocation.take_excess_space() {
+        if std::mem::take(&mut self.is_file_extended) {
             let trimmed = self.file(dir)?.set_len(u64::from(self.size));
             trimmed.disk("trim", &dir.file(self.log_name()))?;
             is_changed = true;

@@ -30,7 +30,6 @@ mod open_files;
 mod partition_dir;
 mod partition_log;
 pub mod partition_metadata;
-mod preallocation;
 mod producer_append;
 mod producer_snapshot;
 mod producer_state;
