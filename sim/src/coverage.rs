@@ -107,6 +107,7 @@ coverage! {
     SeveralSegments "logs of several segments";
     Reassigned "reassignments started";
     ReassignmentCancelled "reassignments cancelled";
+    FollowersThrottled "follower throttles set";
     FetchedFromFollower "fetches that a follower served records to";
     UncleanElection "unclean leader elections";
     VoterRemoved "voters removed";

@@ -20,6 +20,8 @@ pub struct Operations {
     pub share_resets: bool,
     /// The active controller balances the cluster, and an operator decommissions brokers.
     pub balancer: bool,
+    /// An operator throttles the followers of most topics.
+    pub throttles: bool,
     /// Most topics use tiered storage, on a bucket that fails.
     pub tiering: bool,
 }
@@ -38,9 +40,12 @@ impl Operations {
             share_resets: random.one_in(2),
             tiering: !damage && random.fork("tiering").one_in(4),
             balancer: false,
+            throttles: false,
         };
+        let balancer = has_replicas && !operations.may_shrink_synced_logs() && random.one_in(2);
         Self {
-            balancer: has_replicas && !operations.may_shrink_synced_logs() && random.one_in(2),
+            balancer,
+            throttles: has_replicas && !balancer && random.fork("throttles").one_in(3),
             ..operations
         }
     }
@@ -93,6 +98,10 @@ impl Operations {
                 "replica.selector.class",
                 "org.apache.kafka.common.replica.RackAwareReplicaSelector",
             );
+        }
+        if self.throttles {
+            // The logs are small, so only small fetches let faults interrupt a copy.
+            set("replica.fetch.response.max.bytes", "16000");
         }
         if self.balancer {
             set("klamm.balancer.mode", "auto");

@@ -25,6 +25,7 @@ pub mod read_committed;
 pub mod reassigner;
 pub mod rolling_member;
 pub mod share_consumer;
+pub mod throttler;
 pub mod transactional_producer;
 pub mod voter_changer;
 
@@ -115,6 +116,11 @@ fn start_operations(world: &World, host: &mut impl FnMut(String) -> (Link, SimRa
         let (_, random, io) = host("operator".to_owned());
         io.tasks
             .spawn(TaskKind::Workload, balancer::run(world.clone(), io.clone(), random));
+    }
+    if operations.throttles {
+        let (link, random, io) = host("throttler".to_owned());
+        io.tasks
+            .spawn(TaskKind::Workload, throttler::run(world.clone(), link, random));
     }
     if operations.voter_changes {
         let (link, random, io) = host("voter-changer".to_owned());

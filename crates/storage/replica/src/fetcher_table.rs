@@ -8,13 +8,14 @@ use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::partition::Partition;
+use crate::partition::{FetcherKind, Partition};
 
-/// Identifies a fetcher by its leader and its index among that leader's fetchers.
+/// Identifies a fetcher by its leader, its index among that leader's fetchers, and its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FetcherId {
     pub(crate) leader: NodeId,
     pub(crate) number: usize,
+    pub(crate) kind: FetcherKind,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +53,11 @@ impl FetcherTable {
     /// partition must leave the fetch session, because a leader counts each request in a session as a fetch of all the
     /// session's partitions, including idle partitions.
     pub(crate) fn remove_partition(&self, partition: &Arc<Partition>, leader: NodeId) {
-        let fetcher_id = |number| FetcherId { leader, number };
+        let fetcher_id = |number| FetcherId {
+            leader,
+            number,
+            kind: FetcherKind::Regular,
+        };
         let running = self.running.lock();
         // Notify all of the leader's fetchers: `num.replica.fetchers` can change, so any of them may have the partition.
         for inbox in running

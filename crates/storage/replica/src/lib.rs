@@ -12,6 +12,7 @@ mod closing;
 mod cluster;
 mod context;
 mod copies;
+mod copy_budget;
 mod corrupt_segments;
 mod directory;
 mod disk_guard;

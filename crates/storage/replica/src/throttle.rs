@@ -6,6 +6,7 @@
 //! is a replica that is about to join the ISR, because the high watermark already waits for it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, ResourceType}
 use klamm_types::{NodeId, PartitionId, TopicName, TopicPartition};
 use parking_lot::Mutex;
 
+use crate::copy_budget::CopyBudget;
+
 /// The throttles for outbound replication, inbound replication and moves between log directories.
 #[derive(Debug)]
 pub(crate) struct Throttles {
@@ -26,6 +29,8 @@ pub(crate) struct Throttles {
     pub(crate) follower: Throttle,
     /// Limits bytes copied between log directories.
     pub(crate) moves: Throttle,
+    /// Paces the catch-up fetchers at the rate of `follower`.
+    pub(crate) copy_budget: Arc<Mutex<CopyBudget>>,
 }
 
 /// The throttle for one kind of replication traffic.
@@ -65,7 +70,10 @@ impl Throttles {
             config.get(keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM),
             config.get(keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS),
         ];
+        let period_seconds = replication_windows.map(|value| u64::from(value.unsigned_abs()));
+        let period = Duration::from_secs(period_seconds.iter().product());
         Self {
+            copy_budget: Arc::new(Mutex::new(CopyBudget::new(period))),
             leader: Throttle::new(LEADER, replication_windows),
             follower: Throttle::new(FOLLOWER, replication_windows),
             moves: Throttle::new(MOVES, move_windows),
@@ -85,6 +93,7 @@ impl Throttles {
                 }
             }
         }
+        self.copy_budget.lock().set_rate(self.follower.limit());
     }
 }
 
@@ -106,6 +115,12 @@ impl Throttle {
         let rate = |resource: &&ConfigResource| image.configs.get(resource, self.keys.rate)?.trim().parse().ok();
         let limit = resources.iter().find_map(rate);
         self.limit.store(limit.unwrap_or(i64::MAX), Ordering::Relaxed);
+    }
+
+    /// Returns the rate limit in bytes per second, if there is one.
+    fn limit(&self) -> Option<u64> {
+        let limit = self.limit.load(Ordering::Relaxed);
+        (limit < i64::MAX).then(|| limit.try_into().unwrap_or(0))
     }
 
     fn set_replicas(&self, topic: &str, listed: &str, node: NodeId) {

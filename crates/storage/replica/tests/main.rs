@@ -16,5 +16,6 @@ mod reading;
 mod replication;
 mod requested_directories;
 mod restart;
+mod throttled_copies;
 mod writeback;
 mod wrong_leader;

@@ -1,5 +1,5 @@
 //! Follower replication, as in Kafka's `ReplicaFetcherThread`. Each leader has up to `num.replica.fetchers` tasks that
-//! fetch its partitions.
+//! fetch its partitions, and as many catch-up tasks for throttled replicas that lag (decision 23).
 //!
 //! A task is notified when a partition starts following its leader, changes leader epoch, or stops following. It exits
 //! when it has no partitions.
@@ -8,6 +8,7 @@ mod failure;
 mod leader_check;
 mod leader_offsets;
 mod max_wait;
+mod pacer;
 mod session;
 mod task;
 
@@ -22,7 +23,7 @@ use crate::context::BrokerContext;
 use crate::failures::FailureHandler;
 use crate::fetcher_table::{FetcherId, FetcherTable};
 use crate::maintenance::{Checkpointer, Flusher};
-use crate::partition::Partition;
+use crate::partition::{FetcherKind, Partition};
 use crate::throttle::Throttles;
 use task::Fetcher;
 
@@ -76,11 +77,13 @@ impl Fetchers {
 
     /// Assigns the partition to a fetcher if it follows a leader.
     pub(crate) fn fetch(self: &Arc<Self>, partition: &Arc<Partition>) {
-        let Some(leader) = partition.followed() else { return };
+        let Some((leader, kind)) = partition.fetcher() else {
+            return;
+        };
         let Some(threads) = self.threads.get().and_then(Weak::upgrade) else {
             return;
         };
-        let id = self.fetcher_of(partition, leader);
+        let id = self.fetcher_of(partition, leader, kind);
         if let Some(inbox) = self.fetcher_table.assign(id, partition) {
             let fetchers = self.clone();
             threads.spawn(id.number, TaskKind::ReplicaFetcher, |scope| {
@@ -90,21 +93,30 @@ impl Fetchers {
     }
 
     /// Returns the fetcher responsible for the partition under the current `num.replica.fetchers`.
-    fn fetcher_of(&self, partition: &Partition, leader: NodeId) -> FetcherId {
+    fn fetcher_of(&self, partition: &Partition, leader: NodeId, kind: FetcherKind) -> FetcherId {
         let count = usize::try_from(self.context.config().get(keys::NUM_REPLICA_FETCHERS)).unwrap_or(1);
         let index = partition.name().partition.0.unsigned_abs() as usize;
         FetcherId {
             leader,
             // Include the topic ID, so that topics with few partitions are spread across the fetchers.
             number: (usize::from(partition.topic_id().0[15]) + index) % count.max(1),
+            kind,
         }
     }
 
-    /// Returns whether an out-of-sync follower must wait because the replication throttle is exceeded.
-    fn is_throttled(&self, partition: &Partition) -> bool {
-        let throttle = &self.throttles.follower;
-        throttle.is_throttled(partition.name())
-            && partition.lacks_records()
-            && throttle.is_exceeded(self.context.io.clock.monotonic())
+    /// Returns whether a regular fetcher must pause a throttled replica, which has fallen behind after it caught up.
+    fn exceeds_throttle(&self, partition: &Partition) -> bool {
+        partition.lacks_records() && self.throttles.follower.is_exceeded(self.context.io.clock.monotonic())
+    }
+
+    /// Counts fetched bytes against the throttle. A catch-up fetcher has already reserved its bytes in the copy budget.
+    fn count_fetched(&self, partition: &Partition, kind: FetcherKind, bytes: u64) {
+        if self.throttles.follower.is_throttled(partition.name()) {
+            let now = self.context.io.clock.monotonic();
+            self.throttles.follower.count(partition.name(), bytes, || now);
+            if kind == FetcherKind::Regular {
+                self.throttles.copy_budget.lock().charge(bytes, now);
+            }
+        }
     }
 }

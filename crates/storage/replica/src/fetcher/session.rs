@@ -24,6 +24,10 @@ pub(super) struct FetcherSession {
     /// The last partition that received records. It is tracked for fairness: a leader that has no free session slot fills
     /// each response in request order, so a partition that is always last in the request could starve.
     served: Option<Replica>,
+    /// Whether the current response contained records for any partition.
+    has_served: bool,
+    /// Whether every request is a full fetch that opens no session.
+    is_sessionless: bool,
 }
 
 /// The part of a request that concerns sessions.
@@ -36,6 +40,13 @@ pub(super) struct SessionRequest {
 }
 
 impl FetcherSession {
+    pub(super) fn new(is_sessionless: bool) -> Self {
+        Self {
+            is_sessionless,
+            ..Self::default()
+        }
+    }
+
     /// Sets the fetch position of a partition. `None` removes it from the session.
     pub(super) fn set(&mut self, replica: Replica, position: Option<FetchPosition>) {
         if self.sent.get(&replica) == position.as_ref() {
@@ -52,7 +63,11 @@ impl FetcherSession {
 
     /// Records that the last response contained records for `replica`.
     pub(super) fn mark_served(&mut self, replica: Replica) {
-        self.served = Some(replica);
+        // A small sessionless fetch leaves only a remainder for the partitions after the first, so they keep their turn.
+        if !self.is_sessionless || !self.has_served {
+            self.served = Some(replica);
+        }
+        self.has_served = true;
     }
 
     /// Whether there is nothing to fetch.
@@ -92,7 +107,11 @@ impl FetcherSession {
         }
         SessionRequest {
             id: self.id,
-            epoch: self.epoch,
+            epoch: if self.is_sessionless {
+                SESSIONLESS_EPOCH
+            } else {
+                self.epoch
+            },
             topics,
             forgotten,
         }
@@ -106,6 +125,7 @@ impl FetcherSession {
             _ => 0,
         };
         self.id = id;
+        self.has_served = false;
     }
 
     /// Resets the session after a lost or failed response. The next request opens a new session and closes the old one.
@@ -133,6 +153,8 @@ fn add(topics: &mut Vec<FetchTopic>, (topic_id, partition): Replica, position: F
         }),
     }
 }
+
+const SESSIONLESS_EPOCH: i32 = -1;
 
 #[cfg(test)]
 mod tests {
@@ -201,6 +223,20 @@ mod tests {
             let named = next(&mut session).2.into_iter().map(|(partition, _)| partition);
             assert_eq!(named.collect::<Vec<_>>(), expected);
             session.handle_response(0);
+        }
+    }
+
+    #[test]
+    fn each_partition_of_a_sessionless_fetcher_is_listed_first_in_turn() {
+        let mut session = FetcherSession::new(true);
+        (0..3).for_each(|partition| session.set(replica(partition), Some(at(0))));
+        for first in [0, 1, 2, 0] {
+            let (id, epoch, named, _) = next(&mut session);
+            assert_eq!((id, epoch, named.len(), named[0].0), (0, -1, 3, first));
+            session.handle_response(0);
+            named
+                .iter()
+                .for_each(|(partition, _)| session.mark_served(replica(*partition)));
         }
     }
 

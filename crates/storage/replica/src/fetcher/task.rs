@@ -17,10 +17,11 @@ use super::Fetchers;
 use super::failure::FetchFailure;
 use super::leader_check::LeaderCheck;
 use super::leader_offsets::LeaderOffsets;
+use super::pacer::{FetchPacer, Received, Turn};
 use super::session::{FetcherSession, Replica, ReplicaMap};
 use crate::context::BrokerContext;
 use crate::fetcher_table::{FetcherId, Inbox};
-use crate::partition::{FetchPosition, FetchedRecords, FollowerStep, Partition, PartitionError};
+use crate::partition::{FetchPosition, FetchedRecords, FetcherKind, FollowerStep, Partition, PartitionError};
 
 pub(super) struct Fetcher {
     context: Arc<BrokerContext>,
@@ -32,6 +33,8 @@ pub(super) struct Fetcher {
     /// the partition's `paused_until`.
     paused: BTreeSet<(Monotonic, Replica)>,
     session: FetcherSession,
+    /// Present only in a catch-up fetcher.
+    pacer: Option<FetchPacer>,
     connection: Option<Connection>,
     leader_check: LeaderCheck,
     /// Partitions to sync before a fetch acknowledges their records to the leader.
@@ -66,14 +69,16 @@ enum Outcome {
 
 impl Fetcher {
     pub(super) fn new(fetchers: Arc<Fetchers>, id: FetcherId, inbox: Arc<Inbox>) -> Self {
+        let is_catch_up = id.kind == FetcherKind::CatchUp;
         Self {
+            pacer: is_catch_up.then(|| FetchPacer::new(fetchers.throttles.copy_budget.clone())),
             context: fetchers.context.clone(),
             fetchers,
             id,
             inbox,
             partitions: ReplicaMap::default(),
             paused: BTreeSet::new(),
-            session: FetcherSession::default(),
+            session: FetcherSession::new(is_catch_up),
             connection: None,
             leader_check: LeaderCheck::default(),
             unsynced: Vec::new(),
@@ -132,16 +137,19 @@ impl Fetcher {
         if self.session.is_empty() {
             return Ok(());
         }
+        let Some(max_bytes) = self.take_turn().await else {
+            return Ok(());
+        };
         // The leader responds to a connection's first fetch immediately, so new partitions interrupt that fetch only after
         // a grace period. Otherwise, if responses take longer than the interruption interval, a stream of new partitions
         // could prevent all fetching. The first fetch must still be interruptible, because the leader may have moved and
         // its old address may no longer respond.
         let is_first = self.connection.as_ref().is_none_or(Connection::is_closed);
         let interruption = self.interruption(if is_first { self.connect_grace } else { Duration::ZERO });
-        let may_interrupt = is_first || self.partitions.len() <= INTERRUPTED_PARTITIONS_MAX;
+        let may_interrupt = is_first || (self.pacer.is_none() && self.partitions.len() <= INTERRUPTED_PARTITIONS_MAX);
         let response = tokio::select! {
             biased;
-            response = self.fetch(is_first) => response,
+            response = self.fetch(is_first, max_bytes) => response,
             () = interruption, if may_interrupt => {
                 self.interrupted_at = Some(self.context.io.clock.monotonic());
                 if is_first {
@@ -151,6 +159,9 @@ impl Fetcher {
                 return Ok(());
             }
         };
+        if let Some(pacer) = &mut self.pacer {
+            pacer.finish(response.as_ref().map(Received::of).unwrap_or_default());
+        }
         match response {
             Ok(response) => {
                 self.has_failed = false;
@@ -172,6 +183,24 @@ impl Fetcher {
                 Err(())
             }
         }
+    }
+
+    /// Returns the size limit of a fetch that may be sent now. Otherwise, waits a short time for the throttle.
+    async fn take_turn(&mut self) -> Option<i32> {
+        let max_bytes = self.context.config().get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES);
+        let Some(pacer) = &mut self.pacer else {
+            return Some(max_bytes);
+        };
+        match pacer.turn(self.partitions.len(), max_bytes, self.context.io.clock.monotonic()) {
+            Turn::Fetch { max_bytes } => return Some(max_bytes),
+            Turn::Wait(wait) if wait < THROTTLE_BACKOFF => time::sleep(wait).await,
+            Turn::Wait(_) => {
+                time::sleep(THROTTLE_BACKOFF).await;
+                // Hand over the replicas that are no longer throttled.
+                self.refresh_all();
+            }
+        }
+        None
     }
 
     /// Returns a future that completes when newly added partitions should interrupt the fetch in flight, because writes to
@@ -224,15 +253,20 @@ impl Fetcher {
         let Some(state) = self.partitions.get_mut(&replica) else {
             return;
         };
-        let position = state.partition.fetch_position(self.id.leader);
-        if position.is_some() && self.fetchers.fetcher_of(&state.partition, self.id.leader) != self.id {
+        let is_throttled = self.fetchers.throttles.follower.is_throttled(state.partition.name());
+        let (position, owner) = state
+            .partition
+            .next_fetch(self.id.leader, self.id.kind, is_throttled)
+            .unzip();
+        if owner.is_some_and(|kind| self.fetchers.fetcher_of(&state.partition, self.id.leader, kind) != self.id) {
             // Hand the partition over to its new fetcher, or both fetchers would fetch it.
             let partition = state.partition.clone();
             self.partitions.swap_remove(&replica);
             self.session.set(replica, None);
             return self.fetchers.fetch(&partition);
         }
-        if position.is_some() && state.paused_until.is_none() && self.fetchers.is_throttled(&state.partition) {
+        let may_pause = is_throttled && owner == Some(FetcherKind::Regular) && state.paused_until.is_none();
+        if may_pause && self.fetchers.exceeds_throttle(&state.partition) {
             state.paused_until = Some(self.context.io.clock.monotonic().plus(THROTTLE_BACKOFF));
         }
         let is_paused = state.paused_until.is_some();
@@ -260,6 +294,10 @@ impl Fetcher {
     /// Closes the connection and refreshes all fetch positions for the next connection.
     fn reset_connection(&mut self) {
         self.disconnect();
+        self.refresh_all();
+    }
+
+    fn refresh_all(&mut self) {
         let all: Vec<Replica> = self.partitions.keys().copied().collect();
         all.into_iter().for_each(|replica| self.refresh(replica));
     }
@@ -292,7 +330,7 @@ impl Fetcher {
     }
 
     fn report(&self, failure: &FetchFailure) {
-        let FetcherId { leader, number } = self.id;
+        let FetcherId { leader, number, .. } = self.id;
         let Some(reason) = failure.message(leader) else { return };
         tracing::warn!(
             target: "kafka.server.ReplicaFetcherThread",
@@ -324,7 +362,7 @@ impl Fetcher {
         Ok(connection)
     }
 
-    async fn fetch(&mut self, is_first: bool) -> Result<FetchResponse, FetchFailure> {
+    async fn fetch(&mut self, is_first: bool, max_bytes: i32) -> Result<FetchResponse, FetchFailure> {
         let epoch = self.fetchers.cluster.own_epoch().ok_or(FetchFailure::NotRegistered)?;
         let connection = self.connect().await?;
         let version = connection
@@ -334,11 +372,13 @@ impl Fetcher {
         let next = self.session.next_request(config.get(keys::REPLICA_FETCH_MAX_BYTES));
         let now = || self.context.io.clock.monotonic();
         let resumes_in = self.paused.first().map(|(until, _)| until.since(now()));
+        // A catch-up fetch waits only while the leader's throttle is exceeded.
+        let resumes_in = self.pacer.as_ref().map_or(resumes_in, |_| Some(THROTTLE_BACKOFF));
         let max_wait_ms = super::max_wait::choose(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS), resumes_in);
         let mut request = FetchRequest {
             max_wait_ms: if is_first { 0 } else { max_wait_ms },
-            min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES),
-            max_bytes: config.get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
+            min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES).min(max_bytes),
+            max_bytes,
             session_id: next.id,
             session_epoch: next.epoch,
             topics: next.topics,
@@ -450,9 +490,8 @@ impl Fetcher {
             log_start: Offset(data.log_start_offset),
             records: data.records.as_ref().map_or(&[], Records::bytes),
         };
-        let now = || self.context.io.clock.monotonic();
-        let bytes = fetched.records.len() as u64;
-        self.fetchers.throttles.follower.count(partition.name(), bytes, now);
+        self.fetchers
+            .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
         match partition.append_fetched(&fetched) {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::AppendAroundStart) => {

@@ -7,7 +7,9 @@ use klamm_log::{EpochEndOffset, PartitionLog, RemoteState};
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
-use super::{FetchResult, Follower, FollowerStep, Partition, PartitionError, Role, State, check_not_stalled};
+use super::{
+    FetchResult, FetcherKind, Follower, FollowerStep, Partition, PartitionError, Role, State, check_not_stalled,
+};
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Events};
 
@@ -36,10 +38,7 @@ pub(crate) struct FetchedRecords<'a> {
 impl Partition {
     /// The leader that this replica follows, if it follows one.
     pub(crate) fn followed(&self) -> Option<NodeId> {
-        match &self.state.lock().role {
-            Role::Follower(follower) => follower.leader(),
-            Role::Leader(_) | Role::None => None,
-        }
+        self.fetcher().map(|(leader, _)| leader)
     }
 
     /// Returns whether this follower lacks, or may lack, committed records.
@@ -62,24 +61,30 @@ impl Partition {
 
     /// Returns the position to fetch from, or `None` unless this replica follows `leader` and has a log.
     pub(crate) fn fetch_position(&self, leader: NodeId) -> Option<FetchPosition> {
-        let state = self.state.lock();
-        let log = state.log.as_ref()?;
-        // If recovery suspects data loss, fetch from the first suspect offset. Otherwise the leader would count the suspect
-        // records as replicated and add this replica to the ISR before they are fetched again.
-        let (offset, last_epoch) = match log.suspect_offset() {
-            Some(suspect) => (suspect, log.epoch_for_offset(suspect - 1)),
-            None => (log.log_end_offset(), log.latest_epoch()),
-        };
-        match &state.role {
-            Role::Follower(follower) if follower.leader() == Some(leader) => Some(FetchPosition {
-                leader_epoch: follower.epoch(),
-                offset,
-                last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
-                // Report only a checkpointed log start offset, so that deleted records cannot reappear after a crash.
-                log_start: log.log_start_offset().min(state.checkpointed_start),
-            }),
-            Role::Follower(_) | Role::Leader(_) | Role::None => None,
+        fetch_position(&self.state.lock(), leader)
+    }
+
+    /// Returns the leader that this replica follows, and the kind of fetcher that owns the replica.
+    pub(crate) fn fetcher(&self) -> Option<(NodeId, FetcherKind)> {
+        match &self.state.lock().role {
+            Role::Follower(follower) => Some((follower.leader()?, follower.fetcher())),
+            Role::Leader(_) | Role::None => None,
         }
+    }
+
+    /// Returns the results of [`Self::fetch_position`] and [`Follower::choose_fetcher`] for the same leader epoch.
+    pub(crate) fn next_fetch(
+        &self,
+        leader: NodeId,
+        caller: FetcherKind,
+        is_throttled: bool,
+    ) -> Option<(FetchPosition, FetcherKind)> {
+        let mut state = self.state.lock();
+        let position = fetch_position(&state, leader)?;
+        let Role::Follower(follower) = &mut state.role else {
+            return None;
+        };
+        Some((position, follower.choose_fetcher(caller, is_throttled, position.offset)))
     }
 
     /// Records that the log start offset `offset` is checkpointed. Returns `true` if it must be reported to a leader.
@@ -260,6 +265,26 @@ impl Partition {
         self.waiting
             .wake(Events::of(&[Event::End, Event::HighWatermark, Event::Start]));
         Ok(durable < durable_before || start < start_before)
+    }
+}
+
+fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
+    let log = state.log.as_ref()?;
+    // If recovery suspects data loss, fetch from the first suspect offset. Otherwise the leader would count the suspect
+    // records as replicated and add this replica to the ISR before they are fetched again.
+    let (offset, last_epoch) = match log.suspect_offset() {
+        Some(suspect) => (suspect, log.epoch_for_offset(suspect - 1)),
+        None => (log.log_end_offset(), log.latest_epoch()),
+    };
+    match &state.role {
+        Role::Follower(follower) if follower.leader() == Some(leader) => Some(FetchPosition {
+            leader_epoch: follower.epoch(),
+            offset,
+            last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
+            // Report only a checkpointed log start offset, so that deleted records cannot reappear after a crash.
+            log_start: log.log_start_offset().min(state.checkpointed_start),
+        }),
+        Role::Follower(_) | Role::Leader(_) | Role::None => None,
     }
 }
 

@@ -19,6 +19,17 @@ pub struct Follower {
     high_watermark: Option<Offset>,
     /// Whether this replica is in the ISR of the latest registration.
     is_in_isr: bool,
+    /// Whether the log has reached the high watermark in this leader epoch, and since it last left the ISR.
+    has_caught_up: bool,
+    /// The kind of fetcher that owns this replica.
+    fetcher: FetcherKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FetcherKind {
+    Regular,
+    /// Copies throttled replicas that lag, on its own connection, so that they do not delay the in-sync replicas.
+    CatchUp,
 }
 
 /// A successful fetch response.
@@ -56,11 +67,35 @@ impl Follower {
             must_truncate: true,
             high_watermark: None,
             is_in_isr: false,
+            has_caught_up: false,
+            fetcher: FetcherKind::Regular,
         }
     }
 
     pub fn set_in_isr(&mut self, is_in_isr: bool) {
+        if self.is_in_isr && !is_in_isr {
+            self.has_caught_up = false;
+        }
         self.is_in_isr = is_in_isr;
+    }
+
+    pub(crate) fn fetcher(&self) -> FetcherKind {
+        self.fetcher
+    }
+
+    /// Returns the kind of fetcher that owns this replica from now on. Only the owner can hand the replica over, so two
+    /// fetchers never change its log in the same leader epoch. A replica that has caught up stays with the regular fetcher,
+    /// because under heavy writes it falls behind during each handover.
+    pub(crate) fn choose_fetcher(&mut self, caller: FetcherKind, is_throttled: bool, own_end: Offset) -> FetcherKind {
+        if caller == self.fetcher {
+            self.has_caught_up |= self.is_in_isr || !self.lacks_records(own_end);
+            self.fetcher = if is_throttled && !self.has_caught_up {
+                FetcherKind::CatchUp
+            } else {
+                FetcherKind::Regular
+            };
+        }
+        self.fetcher
     }
 
     pub fn leader(&self) -> Option<NodeId> {
@@ -238,5 +273,22 @@ mod tests {
         assert!(follower.lacks_records(Offset(5)));
         follower.set_in_isr(true);
         assert!(!follower.lacks_records(Offset(5)));
+    }
+
+    #[test]
+    fn only_the_owner_hands_a_replica_over_and_a_caught_up_replica_stays() {
+        use FetcherKind::{CatchUp, Regular};
+        let mut follower = Follower::new(NodeId(2), LeaderEpoch(9));
+        follower.high_watermark = Some(Offset(7));
+        assert_eq!(follower.choose_fetcher(Regular, false, Offset(0)), Regular);
+        assert_eq!(follower.choose_fetcher(CatchUp, true, Offset(0)), Regular);
+        assert_eq!(follower.choose_fetcher(Regular, true, Offset(0)), CatchUp);
+        assert_eq!(follower.choose_fetcher(Regular, true, Offset(7)), CatchUp);
+        assert_eq!(follower.choose_fetcher(CatchUp, true, Offset(7)), Regular);
+        follower.high_watermark = Some(Offset(90));
+        assert_eq!(follower.choose_fetcher(Regular, true, Offset(7)), Regular);
+        follower.set_in_isr(true);
+        follower.set_in_isr(false);
+        assert_eq!(follower.choose_fetcher(Regular, true, Offset(7)), CatchUp);
     }
 }

@@ -40,6 +40,7 @@ pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::FlushQueue;
 pub(crate) use follow::{FetchPosition, FetchedRecords};
+pub(crate) use follower::FetcherKind;
 pub use follower::{FetchResult, Follower, FollowerStep};
 pub use in_sync::IsrChange;
 pub(crate) use in_sync::{ActiveBrokers, SyncRules};
