@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use klamm_io::sim::SimRandom;
-use klamm_io::{Random, time};
+use klamm_io::time;
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };

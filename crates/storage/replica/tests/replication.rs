@@ -144,6 +144,40 @@ fn isr_changes_do_not_stall_followers() {
 }
 
 #[test]
+fn a_follower_starts_to_fetch_each_of_a_series_of_new_partitions_promptly() {
+    sim::run(15, |simulation| async move {
+        let latency = Duration::from_millis(1);
+        simulation.net.set_behavior(NetBehavior {
+            latency: latency..=latency,
+            ..NetBehavior::default()
+        });
+        let mut cluster = Cluster::new(&simulation, 2, "").await;
+        cluster.append_and_commit(1, &["a"]).await;
+        let append = Append {
+            needs_in_sync_min: true,
+            origin: AppendOrigin::Client,
+            transaction_version: 0,
+        };
+        for number in 1..10 {
+            cluster
+                .apply(&[partition_record(topic_id(1), number, &[1, 2], 1)])
+                .await;
+            let replica = |node| {
+                cluster.brokers[&node]
+                    .manager
+                    .partition_by_name("orders", PartitionId(number))
+                    .unwrap()
+            };
+            replica(1)
+                .append(&mut build_batch(Default::default(), &["b"]), append)
+                .unwrap();
+            time::sleep(Duration::from_millis(20)).await;
+            assert_eq!(replica(2).log_end_offset(), Some(Offset(1)), "partition {number}");
+        }
+    });
+}
+
+#[test]
 fn no_partition_is_fetched_twice_once_there_are_more_fetchers() {
     sim::run(13, |simulation| async move {
         let mut cluster = Cluster::new(&simulation, 2, "").await;

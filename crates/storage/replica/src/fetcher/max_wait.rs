@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Returns the `max_wait_ms` of a fetch. `resumes_in` is the time until the next paused partition can be fetched again.
+/// Returns the `max_wait_ms` of a fetch. `resumes_in` is the time until the fetcher may have another partition to fetch.
 ///
 /// A paused partition is not part of the fetch, so its writes with acks=all are blocked until the response arrives. After
 /// an election, a follower often pauses a partition briefly because the new leader has not seen the election yet.

@@ -362,6 +362,23 @@ impl Fetcher {
         Ok(connection)
     }
 
+    /// Returns the time after which another request may be needed, even if the leader has no records to send.
+    fn next_request_in(&self) -> Option<Duration> {
+        let now = || self.context.io.clock.monotonic();
+        if self.pacer.is_some() {
+            // The leader's throttle may have ended by then.
+            Some(THROTTLE_BACKOFF)
+        } else if self
+            .interrupted_at
+            .is_some_and(|at| now().since(at) < INTERRUPTION_INTERVAL)
+        {
+            // Leader changes often come in a series, and this fetch cannot be interrupted for the next one yet.
+            Some(Duration::ZERO)
+        } else {
+            self.paused.first().map(|(until, _)| until.since(now()))
+        }
+    }
+
     async fn fetch(&mut self, is_first: bool, max_bytes: i32) -> Result<FetchResponse, FetchFailure> {
         let epoch = self.fetchers.cluster.own_epoch().ok_or(FetchFailure::NotRegistered)?;
         let connection = self.connect().await?;
@@ -370,11 +387,7 @@ impl Fetcher {
             .map_err(FetchFailure::Failed)?;
         let config = self.context.config();
         let next = self.session.next_request(config.get(keys::REPLICA_FETCH_MAX_BYTES));
-        let now = || self.context.io.clock.monotonic();
-        let resumes_in = self.paused.first().map(|(until, _)| until.since(now()));
-        // A catch-up fetch waits only while the leader's throttle is exceeded.
-        let resumes_in = self.pacer.as_ref().map_or(resumes_in, |_| Some(THROTTLE_BACKOFF));
-        let max_wait_ms = super::max_wait::choose(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS), resumes_in);
+        let max_wait_ms = super::max_wait::choose(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS), self.next_request_in());
         let mut request = FetchRequest {
             max_wait_ms: if is_first { 0 } else { max_wait_ms },
             min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES).min(max_bytes),
