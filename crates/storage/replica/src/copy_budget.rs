@@ -1,7 +1,7 @@
 //! A token bucket that spreads a broker's throttled fetches evenly over time.
 //!
-//! A fetcher reserves its bytes before it fetches, and waits until the rate has covered all earlier reservations. The
-//! fetchers therefore take turns, and a change of the rate applies to those that are already waiting.
+//! A fetcher takes a ticket, waits until the rate has covered all bytes that were charged before it, and is charged for the
+//! response. The fetchers therefore take turns, and a leader that sends nothing holds up no other fetcher.
 
 use std::time::Duration;
 
@@ -11,20 +11,23 @@ use klamm_io::Monotonic;
 pub(crate) struct CopyBudget {
     /// The limit in bytes per second.
     rate: u64,
-    /// The longest wait of a reservation. Like Kafka's throttle, the budget forgets traffic after one quota period.
+    /// The longest wait of a ticket, after which the traffic before it is forgotten.
     wait_max: Duration,
-    /// The total of the bytes that were reserved or transferred.
+    /// The total of the bytes that were transferred.
     charged: f64,
     /// The total of the bytes that the rate has allowed.
     allowed: f64,
+    /// The total of the bytes that the rate would have allowed, but that were not used in time.
+    unused: f64,
     updated_at: Monotonic,
 }
 
 #[derive(Debug)]
-pub(crate) struct Reservation {
-    pub(crate) bytes: u64,
-    /// The total that was charged before this reservation.
+pub(crate) struct Ticket {
+    /// The total that was charged before this ticket.
     preceding: f64,
+    /// The total of the unused bytes when the fetch started.
+    unused: f64,
     deadline: Monotonic,
 }
 
@@ -35,15 +38,20 @@ impl CopyBudget {
             wait_max,
             charged: 0.0,
             allowed: 0.0,
+            unused: 0.0,
             updated_at: Monotonic::default(),
         }
     }
 
     /// Sets the rate in bytes per second. `None` removes the limit.
     pub(crate) fn set_rate(&mut self, rate: Option<u64>) {
-        self.rate = rate.unwrap_or(u64::MAX);
+        let previous = std::mem::replace(&mut self.rate, rate.unwrap_or(u64::MAX));
         if rate.is_none() {
             self.allowed = self.charged;
+        }
+        if self.rate != previous {
+            // The total at a very high rate would leave no precision for a low rate.
+            self.unused = 0.0;
         }
     }
 
@@ -52,44 +60,48 @@ impl CopyBudget {
         self.rate as f64 * time.as_secs_f64()
     }
 
-    /// Counts bytes that have no reservation.
+    /// Counts bytes that were fetched without a ticket.
     pub(crate) fn charge(&mut self, bytes: u64, now: Monotonic) {
         self.update(now);
         self.charged += bytes as f64;
     }
 
-    pub(crate) fn reserve(&mut self, bytes: u64, now: Monotonic) -> Reservation {
-        let preceding = self.charged;
-        self.charge(bytes, now);
-        Reservation {
-            bytes,
-            preceding,
+    pub(crate) fn ticket(&self, now: Monotonic) -> Ticket {
+        Ticket {
+            preceding: self.charged,
+            unused: self.unused,
             deadline: now.plus(self.wait_max),
         }
     }
 
-    /// Returns how long the reservation must still wait at the current rate, or `None` if it may be used.
-    pub(crate) fn wait_time(&mut self, reservation: &Reservation, now: Monotonic) -> Option<Duration> {
+    /// Returns how long the ticket must still wait at the current rate, or `None` if its fetch starts now.
+    pub(crate) fn wait_time(&mut self, ticket: &mut Ticket, now: Monotonic) -> Option<Duration> {
         self.update(now);
-        if now >= reservation.deadline {
-            self.allowed = self.allowed.max(reservation.preceding);
+        ticket.unused = self.unused;
+        if now >= ticket.deadline {
+            self.allowed = self.allowed.max(ticket.preceding);
         }
-        let missing = reservation.preceding - self.allowed;
+        let missing = ticket.preceding - self.allowed;
         (missing >= 1.0).then(|| {
             let time = Duration::try_from_secs_f64(missing / self.rate as f64).unwrap_or(Duration::MAX);
-            time.min(reservation.deadline.since(now))
+            time.min(ticket.deadline.since(now))
         })
     }
 
-    /// Replaces the reserved bytes with the bytes that were transferred.
-    pub(crate) fn settle(&mut self, reservation: &Reservation, bytes: u64) {
-        self.charged += bytes.saturating_sub(reservation.bytes) as f64;
-        self.allowed += reservation.bytes.saturating_sub(bytes) as f64;
+    /// Counts the response to a ticket's fetch. The bytes that were unused during the fetch cover it first, so that a long
+    /// round trip does not lower the rate.
+    pub(crate) fn settle(&mut self, ticket: &Ticket, bytes: u64, now: Monotonic) {
+        self.charge(bytes, now);
+        let covered = (self.unused - ticket.unused).clamp(0.0, bytes as f64);
+        self.unused -= covered;
+        self.allowed += covered;
     }
 
     fn update(&mut self, now: Monotonic) {
-        let allowed = self.allowed + self.bytes_in(now.since(self.updated_at));
-        self.allowed = allowed.min(self.charged + self.bytes_in(BURST));
+        let allowed_max = self.charged + self.bytes_in(BURST);
+        let allowed = self.allowed.min(allowed_max) + self.bytes_in(now.since(self.updated_at));
+        self.allowed = allowed.min(allowed_max);
+        self.unused += allowed - self.allowed;
         self.updated_at = self.updated_at.max(now);
     }
 }
@@ -112,37 +124,41 @@ mod tests {
         budget
     }
 
-    fn wait_ms(budget: &mut CopyBudget, reservation: &Reservation, ms: u64) -> Option<u128> {
-        budget.wait_time(reservation, at(ms)).map(|time| time.as_millis())
+    fn wait_ms(budget: &mut CopyBudget, ticket: &mut Ticket, ms: u64) -> Option<u128> {
+        budget.wait_time(ticket, at(ms)).map(|time| time.as_millis())
+    }
+
+    fn new_wait_ms(budget: &mut CopyBudget, ms: u64) -> Option<u128> {
+        let mut ticket = budget.ticket(at(ms));
+        wait_ms(budget, &mut ticket, ms)
     }
 
     #[test]
-    fn reservations_take_turns_and_an_idle_time_allows_no_burst() {
+    fn an_idle_time_allows_no_burst() {
         let mut budget = budget();
-        let reservations = [(); 3].map(|()| budget.reserve(500, at(60_000)));
-        let waits = reservations.map(|reservation| wait_ms(&mut budget, &reservation, 60_000));
-        assert_eq!(waits, [None, Some(496), Some(996)]);
+        let mut ticket = budget.ticket(at(60_000));
+        assert_eq!(wait_ms(&mut budget, &mut ticket, 60_000), None);
+        budget.settle(&ticket, 504, at(60_000));
+        assert_eq!(new_wait_ms(&mut budget, 60_000), Some(500));
     }
 
     #[test]
-    fn the_transferred_bytes_replace_the_reserved_bytes() {
-        for (bytes, expected) in [(0, None), (250, Some(250)), (2000, Some(2000))] {
-            let mut budget = budget();
-            let first = budget.reserve(500, at(0));
-            budget.settle(&first, bytes);
-            let second = budget.reserve(500, at(0));
-            assert_eq!(wait_ms(&mut budget, &second, 0), expected);
+    fn the_time_of_concurrent_fetches_counts_once() {
+        let mut budget = budget();
+        for ticket in [budget.ticket(at(0)), budget.ticket(at(0))] {
+            budget.settle(&ticket, 750, at(1000));
         }
+        assert_eq!(new_wait_ms(&mut budget, 1000), Some(500));
     }
 
     #[test]
-    fn a_new_rate_applies_to_a_waiting_reservation() {
+    fn a_new_rate_applies_to_a_waiting_ticket() {
         let mut budget = budget();
         budget.charge(8000, at(0));
-        let reservation = budget.reserve(500, at(0));
+        let mut ticket = budget.ticket(at(0));
         for (rate, expected) in [(Some(4000), Some(2000)), (Some(0), Some(11_000)), (None, None)] {
             budget.set_rate(rate);
-            assert_eq!(wait_ms(&mut budget, &reservation, 0), expected);
+            assert_eq!(wait_ms(&mut budget, &mut ticket, 0), expected);
         }
     }
 
@@ -150,10 +166,10 @@ mod tests {
     fn excess_traffic_is_forgotten_after_the_quota_period() {
         let mut budget = budget();
         budget.charge(1 << 40, at(0));
-        let first = budget.reserve(500, at(0));
-        assert_eq!(wait_ms(&mut budget, &first, 10_000), Some(1000));
-        assert_eq!(wait_ms(&mut budget, &first, 11_000), None);
-        let second = budget.reserve(500, at(11_000));
-        assert_eq!(wait_ms(&mut budget, &second, 11_000), Some(500));
+        let mut ticket = budget.ticket(at(0));
+        assert_eq!(wait_ms(&mut budget, &mut ticket, 10_000), Some(1000));
+        assert_eq!(wait_ms(&mut budget, &mut ticket, 11_000), None);
+        budget.settle(&ticket, 500, at(11_000));
+        assert_eq!(new_wait_ms(&mut budget, 11_000), Some(500));
     }
 }

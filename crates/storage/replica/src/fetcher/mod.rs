@@ -5,6 +5,7 @@
 //! when it has no partitions.
 
 mod failure;
+mod fetch_size;
 mod leader_check;
 mod leader_offsets;
 mod max_wait;
@@ -17,6 +18,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use klamm_config::keys;
 use klamm_io::{NetworkThreads, TaskKind};
 use klamm_types::NodeId;
+use parking_lot::Mutex;
 
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
@@ -25,6 +27,7 @@ use crate::fetcher_table::{FetcherId, FetcherTable};
 use crate::maintenance::{Checkpointer, Flusher};
 use crate::partition::{FetcherKind, Partition};
 use crate::throttle::Throttles;
+use fetch_size::FetchSize;
 use task::Fetcher;
 
 /// Assigns follower partitions to fetcher tasks, and starts the tasks.
@@ -34,6 +37,7 @@ pub(crate) struct Fetchers {
     cluster: Arc<ClusterView>,
     fetcher_table: Arc<FetcherTable>,
     throttles: Arc<Throttles>,
+    catch_up_size: Arc<Mutex<FetchSize>>,
     flusher: Arc<Flusher>,
     checkpointer: Arc<Checkpointer>,
     failures: Arc<FailureHandler>,
@@ -57,6 +61,7 @@ impl Fetchers {
             cluster: cluster.clone(),
             fetcher_table: fetcher_table.clone(),
             throttles: throttles.clone(),
+            catch_up_size: Arc::default(),
             flusher: flusher.clone(),
             checkpointer: checkpointer.clone(),
             failures: failures.clone(),
@@ -109,7 +114,7 @@ impl Fetchers {
         partition.lacks_records() && self.throttles.follower.is_exceeded(self.context.io.clock.monotonic())
     }
 
-    /// Counts fetched bytes against the throttle. A catch-up fetcher has already reserved its bytes in the copy budget.
+    /// Counts fetched bytes against the throttle. A catch-up fetcher charges the copy budget itself.
     fn count_fetched(&self, partition: &Partition, kind: FetcherKind, bytes: u64) {
         if self.throttles.follower.is_throttled(partition.name()) {
             let now = self.context.io.clock.monotonic();

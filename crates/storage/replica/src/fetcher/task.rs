@@ -15,9 +15,10 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId};
 
 use super::Fetchers;
 use super::failure::FetchFailure;
+use super::fetch_size::Received;
 use super::leader_check::LeaderCheck;
 use super::leader_offsets::LeaderOffsets;
-use super::pacer::{FetchPacer, Received, Turn};
+use super::pacer::{FetchPacer, Turn};
 use super::session::{FetcherSession, Replica, ReplicaMap};
 use crate::context::BrokerContext;
 use crate::fetcher_table::{FetcherId, Inbox};
@@ -71,7 +72,7 @@ impl Fetcher {
     pub(super) fn new(fetchers: Arc<Fetchers>, id: FetcherId, inbox: Arc<Inbox>) -> Self {
         let is_catch_up = id.kind == FetcherKind::CatchUp;
         Self {
-            pacer: is_catch_up.then(|| FetchPacer::new(fetchers.throttles.copy_budget.clone())),
+            pacer: is_catch_up.then(|| FetchPacer::new(&fetchers.throttles.copy_budget, &fetchers.catch_up_size)),
             context: fetchers.context.clone(),
             fetchers,
             id,
@@ -160,7 +161,8 @@ impl Fetcher {
             }
         };
         if let Some(pacer) = &mut self.pacer {
-            pacer.finish(response.as_ref().map(Received::of).unwrap_or_default());
+            let received = response.as_ref().map(Received::of).unwrap_or_default();
+            pacer.finish(received, self.context.io.clock.monotonic());
         }
         match response {
             Ok(response) => {
@@ -610,10 +612,12 @@ impl Fetcher {
     }
 
     fn handle_error(&self, partition: &Partition, error: &PartitionError) -> Outcome {
-        if let PartitionError::DiskFull | PartitionError::Stalled | PartitionError::Log(LogError::OutOfSpace { .. }) =
-            error
+        if let PartitionError::Offline
+        | PartitionError::DiskFull
+        | PartitionError::Stalled
+        | PartitionError::Log(LogError::OutOfSpace { .. }) = error
         {
-            // Back off without logging an error, because other components already log full and slow disks.
+            // Back off without logging an error, because other components already log deletions and disk problems.
             return Outcome::Pause;
         }
         tracing::error!(
