@@ -82,7 +82,10 @@ pub(super) fn produce_and_fetch(
                 .step(&format!("{implementation} {fetch}: run {number}"));
             // Writeback of the produced data would compete with the fetches, and count as their CPU time.
             rustix::fs::sync();
-            journal.add(bench.kload.run(node, fetch, &["-m", "fetch", "-c", "4"])?);
+            let arguments = ["-m", "fetch", "-c", "4"];
+            // The first pass is not measured, because some hosts evict clean pages although memory is free.
+            bench.kload.run(node, "warm", &arguments)?;
+            journal.add(bench.kload.run(node, fetch, &arguments)?);
         }
     }
     Ok(())
