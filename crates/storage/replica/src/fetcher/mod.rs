@@ -8,6 +8,7 @@ mod failure;
 mod fetch_size;
 mod leader_check;
 mod leader_offsets;
+mod log_updater;
 mod max_wait;
 mod pacer;
 mod session;
