@@ -1,7 +1,7 @@
 //! A token bucket that spreads a broker's throttled fetches evenly over time.
 //!
 //! A fetcher takes a ticket, waits until the rate has covered all bytes that were charged before it, and is charged for the
-//! response. The fetchers therefore take turns, and a leader that sends nothing holds up no other fetcher.
+//! response. The fetchers therefore take turns, and a leader that sends nothing does not delay other fetchers.
 
 use std::time::Duration;
 

@@ -72,7 +72,7 @@ impl FetchSize {
 const BYTES_MIN: u64 = 64 << 10;
 /// The minimum size per partition, because the cost of a request grows with its partitions.
 const PARTITION_BYTES_MIN: u64 = 4 << 10;
-/// A fetch is as large as the bytes that the rate allows in a time between these two.
+/// The bounds of the preferred fetch size, expressed as transfer times at the throttle rate.
 const INTERVAL_MIN: Duration = Duration::from_millis(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The size grows while more than this fraction of a response is wasted.

@@ -83,8 +83,8 @@ impl Follower {
         self.fetcher
     }
 
-    /// Returns the kind of fetcher that owns this replica from now on. Only the owner can hand the replica over, so two
-    /// fetchers never change its log in the same leader epoch. A replica that has caught up stays with the regular fetcher,
+    /// Returns the kind of fetcher that owns this replica from now on. Only the owner can hand the replica over, so the
+    /// two kinds never fetch it concurrently in one leader epoch. A replica that has caught up stays with the regular fetcher,
     /// because under heavy writes it falls behind during each handover.
     pub(crate) fn choose_fetcher(&mut self, caller: FetcherKind, is_throttled: bool, own_end: Offset) -> FetcherKind {
         if caller == self.fetcher {
