@@ -227,7 +227,7 @@ pub(super) const TABLES: &[Table] = tables! {
             gap_ms "longest time without an acknowledgement, ms" AtMost(500.0) because "broker-session-timeout";
         }
         "broker-stopped" "controlled shutdown of one of 3 brokers" {
-            gap_ms "longest time without an acknowledgement, ms" AtMost(50.0);
+            gap_ms "longest time without an acknowledgement, ms" AtMost(50.0) because "starved-jvms";
         }
     }
     "follower-cost,takeover" {
