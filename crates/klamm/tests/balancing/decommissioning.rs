@@ -229,6 +229,10 @@ fn the_cordon_of_a_removed_directory_is_reported_with_its_remedy() {
         cluster.start(&[4]).await;
         let remedy = "configs --alter --broker 4 --delete-config cordoned.log.dirs";
         tools.check("balance apply", 1, &[remedy]).await;
+        sleep(1).await;
+        let mut left = cluster.balancing_configs();
+        left.retain(|config| config.contains("replication.throttled") || config.contains("heartbeat"));
+        assert_eq!(left, [""; 0], "the failed run removes its rates and ends its lease");
         tools.succeed(remedy).await;
         tools.succeed("balance apply").await;
         assert_eq!(

@@ -118,8 +118,11 @@ impl<'o> Run<'o> {
             self.mover.adopt(&observation);
             self.status.active_moves = self.mover.active.len();
             if self.mover.active.is_empty() && lease.state(&observation.journal) == LeaseState::Held {
-                self.mover.remove_throttles(&mut observation).await?;
-                return lease.release(&cluster, &mut observation.journal).await;
+                let removal = self.mover.remove_throttles(&mut observation).await;
+                return match removal {
+                    Ok(_) => lease.release(&cluster, &mut observation.journal).await,
+                    Err(error) => lease.expire(&cluster, &mut observation.journal).await.and(Err(error)),
+                };
             }
         }
         lease.expire(&cluster, &mut Journal::read(&cluster).await?).await

@@ -8,7 +8,7 @@ use klamm_planner::{BrokerState, Move, Obstacle, Partition, Snapshot, safety};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::requests::{self, Rejections};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, is_transient};
 use crate::decommission;
 use crate::observer::{Observation, list_reassignments};
 use crate::progress::ProgressTracker;
@@ -175,7 +175,14 @@ impl Mover {
             self.active
                 .insert(planned.partition.clone(), MovingReplicas::of_planned(planned));
         }
-        self.throttle(observation).await?;
+        if let Err(error) = self.throttle(observation).await {
+            // After a transient error, the next step finds that the moves have not started. Any other error ends the run.
+            if !is_transient(&error) {
+                self.active
+                    .retain(|name, _| moves.iter().all(|planned| planned.partition != *name));
+            }
+            return Err(error);
+        }
         self.submit(&observation.snapshot, moves).await
     }
 
@@ -263,10 +270,10 @@ impl Mover {
         observation: &mut Observation,
     ) -> Result<BTreeSet<i32>, ClientError> {
         assert!(self.active.is_empty(), "an active move needs its throttle");
-        self.update_lists(observation).await?;
-        self.rates
-            .restore(&self.cluster, &observation.snapshot, &mut observation.journal)
-            .await
+        // Restore the rates even if a topic rejects its change, because they also limit other clients' reassignments.
+        let lists = self.update_lists(observation).await;
+        let (snapshot, journal) = (&observation.snapshot, &mut observation.journal);
+        lists.and(self.rates.restore(&self.cluster, snapshot, journal).await)
     }
 
     /// Returns the pace plus the writes to the moving partitions. A throttle below the write rate would never let a new

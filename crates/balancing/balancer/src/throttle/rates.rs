@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use klamm_client::ClientError;
 use klamm_config::keys::quota;
 use klamm_io::Monotonic;
@@ -216,7 +216,8 @@ async fn write(cluster: &Cluster, journal: &mut Journal, wanted: &[(RateKey, Opt
         .into_iter()
         .map(|(broker, changes)| configs::alter_broker(cluster, broker, changes))
         .collect();
-    try_join_all(writes).await?;
+    // One broker's rejection must not interrupt the writes to the others.
+    join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
     journal
         .update(
             cluster,
