@@ -23,6 +23,10 @@ pub enum Obstacle {
     TooFewBrokers {
         replicas: usize,
     },
+    /// The replica must leave its log directory, but can neither stay on this broker nor move to another one.
+    NoOtherDirectory {
+        broker: i32,
+    },
     TooFewRacks {
         racks: usize,
     },
@@ -98,6 +102,7 @@ impl Obstacle {
         matches!(
             self,
             Self::TooFewBrokers { .. }
+                | Self::NoOtherDirectory { .. }
                 | Self::TooFewRacks { .. }
                 | Self::NoSpace { .. }
                 | Self::MinIsrAboveReplicas { .. }
@@ -112,6 +117,9 @@ impl Obstacle {
     fn cause(&self) -> String {
         match self {
             Self::TooFewBrokers { replicas } => format!("too few brokers accept its {replicas} replicas"),
+            Self::NoOtherDirectory { broker } => {
+                format!("no other log directory of broker {broker} and no other broker accepts its replica")
+            }
             Self::TooFewRacks { racks } => format!("its replicas would no longer be in {racks} racks"),
             Self::NoSpace {
                 bytes: 0,
@@ -172,6 +180,7 @@ impl Obstacle {
     fn remedy(&self) -> Option<Cow<'static, str>> {
         let remedy = match self {
             Self::TooFewBrokers { .. } => "add a broker or lower the replication factor",
+            Self::NoOtherDirectory { .. } => "uncordon or add a log directory, raise --disk-limit, or add a broker",
             Self::TooFewRacks { .. } => "add a broker to the rack or use --allow-fewer-racks",
             Self::NoSpace { .. } => "add disk space or raise --disk-limit",
             Self::NoLeader => "start a broker that has an in-sync replica",

@@ -351,3 +351,37 @@ fn unregistering_warns_about_hidden_topics_only_with_an_authorizer() {
         });
     }
 }
+
+#[test]
+fn unregistering_an_empty_broker_keeps_the_throttle_of_a_run_that_timed_out() {
+    with_cluster("", async |cluster, tools| {
+        cluster.start(&[4]).await;
+        tools.fill("t", "1:2", 300).await;
+        tools.succeed("brokers decommission 4").await;
+        cluster.kill(4);
+        sleep(15).await;
+        tools.write(
+            "/move.json",
+            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,3]}]}"#,
+        );
+        let apply = "balance apply --reassignment-json-file /move.json --throttle 4000 --timeout 8";
+        tools.check(apply, 2, &["with 1 move in progress"]).await;
+        tools
+            .check("brokers decommission 4", 0, &["no longer registered"])
+            .await;
+        assert!(cluster.is_moving("t"), "the move keeps its low throttle");
+    });
+}
+
+#[test]
+fn draining_the_last_open_directory_names_the_directories_as_the_cause() {
+    with_cluster("log.dirs=/a,/b\n", async |_, tools| {
+        tools.fill("t", "1:2:3", 10).await;
+        tools.succeed("brokers decommission 1 --log-dir /a").await;
+        let drain = "brokers decommission 1 --log-dir /b";
+        let expected = ["nothing was changed", "no other log directory of broker 1", "uncordon"];
+        tools.check(drain, 1, &expected).await;
+        tools.succeed("brokers decommission 1 --log-dir /a --cancel").await;
+        tools.check(drain, 0, &["/b of broker 1 is empty."]).await;
+    });
+}

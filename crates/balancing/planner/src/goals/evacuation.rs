@@ -142,6 +142,19 @@ fn leave_directories(placement: &mut Placement<'_>, partition: usize) -> Vec<(us
     leaving
 }
 
+/// Returns the obstacle for a replica on `source` that no other broker accepts.
+fn explain_missing_target(placement: &Placement<'_>, partition: usize, source: usize) -> Obstacle {
+    let broker = &placement.snapshot.brokers[source];
+    let directory = placement.slot(partition, source).and_then(|slot| slot.directory);
+    let could_stay = !broker.is_leaving && placement.snapshot.partitions[partition].can_change_directory();
+    if could_stay && directory.is_some_and(|index| broker.directories[index].is_leaving) {
+        return Obstacle::NoOtherDirectory { broker: broker.id };
+    }
+    Obstacle::TooFewBrokers {
+        replicas: placement.partitions[partition].slots.len(),
+    }
+}
+
 /// Moves a replica to the broker that is best for rack diversity, and then for the replica counts. The replicas in
 /// `leaving` do not occupy their racks, because they move next.
 fn move_to_other_broker(
@@ -166,9 +179,7 @@ fn move_to_other_broker(
     };
     let candidates = || placement.open_brokers.iter().copied().filter(is_new);
     let Some(neighbors_min) = candidates().map(neighbors).min() else {
-        return Err(Obstacle::TooFewBrokers {
-            replicas: placed.slots.len(),
-        });
+        return Err(explain_missing_target(placement, partition, source));
     };
     // Replacing a dead replica is more urgent than rack diversity, which is repaired later.
     let may_share_rack = placement.options.allows_fewer_racks || reason == Reason::DeadBroker;

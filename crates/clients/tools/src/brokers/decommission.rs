@@ -161,21 +161,22 @@ fn reject_unlisted(snapshot: &Snapshot, brokers: &BTreeSet<i32>) -> Outcome {
     }
 }
 
-/// Drains brokers unless they are empty and another run is active, which a drain would displace. Returns the state of the
-/// cluster afterwards.
+/// Drains brokers unless they are empty and another run has moves in progress, which a drain would take over with its own
+/// throttle. Returns the state of the cluster afterwards.
 async fn drain_brokers(
     session: &mut Session,
     brokers: &BTreeSet<i32>,
     terminal: &mut Terminal<'_>,
 ) -> Result<Observation, Failure> {
     let journal = Journal::read(&session.cluster).await?;
-    if journal.live_run(terminal.io.clock.wall().0).is_some() {
+    if journal.run().is_some() {
+        let is_live = journal.live_run(terminal.io.clock.wall().0).is_some();
         let observation = observe(session).await?;
         let snapshot = &observation.snapshot;
+        // A live run may be waiting for another client's move.
+        let is_awaited = |partition: &Partition| partition.is_moving() && (is_live || observation.owns(partition));
         // If nothing is moving, the run may be a killed command whose throttles the drain must remove.
-        if snapshot.partitions.iter().any(Partition::is_moving)
-            && brokers.iter().all(|id| snapshot.replicas_on(*id) == 0)
-        {
+        if snapshot.partitions.iter().any(is_awaited) && brokers.iter().all(|id| snapshot.replicas_on(*id) == 0) {
             return Ok(observation);
         }
     }
