@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_balancer::{Monitor, RunHolder, Settings};
+use klamm_balancer::{Monitor, Report, RunHolder, Settings};
 use klamm_client::ClientError;
 use klamm_io::{Io, time};
 use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration};
@@ -59,25 +59,37 @@ fn check_transition(
 
 /// Withdraws the operator's requests, and waits until the cluster is balanced and the balancer has left nothing behind.
 pub async fn check_convergence(world: &World, cluster: &Cluster, io: Io) {
-    let mut operator = Operator::new(world, io);
+    let mut operator = Operator::new(world, io.clone());
     let mut reason = "the first report".to_owned();
     world.phase.freeze_topics(true);
-    let converged = time::timeout(CONVERGENCE_LIMIT, async {
-        loop {
+    let started_at = io.clock.monotonic();
+    let elapsed = || io.clock.monotonic().since(started_at);
+    let mut deadline = ConvergenceDeadline::new();
+    let has_converged = loop {
+        let poll = async {
             time::sleep(PAUSE).await;
-            match Box::pin(find_unfinished_work(&mut operator)).await {
-                Ok(work) => match work.or_else(|| find_leftover(cluster)) {
-                    Some(work) => reason = work,
-                    None => return,
-                },
-                Err(error) => reason = error.to_string(),
+            Box::pin(find_unfinished_work(&mut operator)).await
+        };
+        match time::timeout(deadline.limit.saturating_sub(elapsed()), poll).await {
+            Ok(Ok(Some(report))) => {
+                deadline.update(
+                    elapsed(),
+                    report.moves.iter().map(|ongoing| ongoing.remaining_bytes).sum(),
+                );
+                reason = format!("{report:?}");
             }
+            Ok(Ok(None)) => match find_leftover(cluster) {
+                Some(leftover) => reason = leftover,
+                None => break true,
+            },
+            Ok(Err(error)) => reason = error.to_string(),
+            Err(_) => break false,
         }
-    });
-    if converged.await.is_ok() {
+    };
+    if has_converged {
         world.counters.hit(Coverage::BalancerConverged);
     } else {
-        let seconds = CONVERGENCE_LIMIT.as_secs();
+        let seconds = elapsed().as_secs();
         world.verdict.report(
             "balancer",
             format!("{seconds} s after the faults stopped, not converged: {reason}"),
@@ -86,7 +98,30 @@ pub async fn check_convergence(world: &World, cluster: &Cluster, io: Io) {
     world.phase.freeze_topics(false);
 }
 
-async fn find_unfinished_work(operator: &mut Operator) -> Result<Option<String>, ClientError> {
+/// The time within which the balancer must converge. Progress extends it, because at the lowest adaptive rate a copy gains
+/// only a few kilobytes per second on the producers.
+struct ConvergenceDeadline {
+    limit: Duration,
+    remaining_bytes: u64,
+}
+
+impl ConvergenceDeadline {
+    fn new() -> Self {
+        Self {
+            limit: CONVERGENCE_LIMIT,
+            remaining_bytes: 0,
+        }
+    }
+
+    fn update(&mut self, elapsed: Duration, remaining_bytes: u64) {
+        if remaining_bytes < self.remaining_bytes {
+            self.limit = (elapsed + EXTENSION).clamp(CONVERGENCE_LIMIT, EXTENDED_LIMIT_MAX);
+        }
+        self.remaining_bytes = remaining_bytes;
+    }
+}
+
+async fn find_unfinished_work(operator: &mut Operator) -> Result<Option<Report>, ClientError> {
     let journal = operator.withdraw_requests().await?;
     let settings = Settings::of_cluster(&operator.cluster).await?;
     let report = Monitor::new(operator.cluster.clone()).report(&settings).await?;
@@ -95,7 +130,7 @@ async fn find_unfinished_work(operator: &mut Operator) -> Result<Option<String>,
         operator.execute(false).await?;
     }
     let is_done = report.state() == "balanced" && report.moves.is_empty();
-    Ok((!is_done).then(|| format!("{report:?}")))
+    Ok((!is_done).then_some(report))
 }
 
 /// Describes a reassignment, a throttle, a cordon or a record of the balancer in the newest metadata.
@@ -130,4 +165,22 @@ fn find_leftover(cluster: &Cluster) -> Option<String> {
 }
 
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(180);
+const EXTENSION: Duration = Duration::from_secs(30);
+const EXTENDED_LIMIT_MAX: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_progress_extends_the_deadline() {
+        let mut deadline = ConvergenceDeadline::new();
+        let polls = [(10, 900), (20, 800), (160, 800), (170, 850), (175, 700), (590, 600)];
+        let limits = polls.map(|(seconds, remaining_bytes)| {
+            deadline.update(Duration::from_secs(seconds), remaining_bytes);
+            deadline.limit.as_secs()
+        });
+        assert_eq!(limits, [180, 180, 180, 180, 205, 600]);
+    }
+}
