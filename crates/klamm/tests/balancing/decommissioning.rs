@@ -3,7 +3,20 @@
 use klamm_io::Disk;
 use klamm_types::NodeId;
 
-use super::cluster::{sleep, with_cluster};
+use super::cluster::{TestCluster, Tools, sleep, with_cluster};
+
+/// Leaves broker 4 empty and stopped, and writes a reassignment of topic `t` between other brokers to `/move.json`.
+async fn prepare_unregistration_and_move(cluster: &mut TestCluster, tools: &Tools) {
+    cluster.start(&[4]).await;
+    tools.fill("t", "1:2", 300).await;
+    tools.succeed("brokers decommission 4").await;
+    cluster.kill(4);
+    sleep(15).await;
+    tools.write(
+        "/move.json",
+        r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,3]}]}"#,
+    );
+}
 
 #[test]
 fn the_replicas_of_an_unregistered_broker_are_reported_and_replaced() {
@@ -291,15 +304,7 @@ fn a_topic_whose_name_is_too_long_for_a_directory_move_is_drained() {
 #[test]
 fn unregistering_an_empty_broker_does_not_displace_another_run() {
     with_cluster("", async |cluster, tools| {
-        cluster.start(&[4]).await;
-        tools.fill("t", "1:2", 300).await;
-        tools.succeed("brokers decommission 4").await;
-        cluster.kill(4);
-        sleep(15).await;
-        tools.write(
-            "/move.json",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,3]}]}"#,
-        );
+        prepare_unregistration_and_move(cluster, &tools).await;
         let apply = tools.succeed("balance apply --reassignment-json-file /move.json --throttle 4000");
         let unregister = async {
             cluster.wait_until(|cluster| cluster.is_moving("t")).await;
@@ -355,15 +360,7 @@ fn unregistering_warns_about_hidden_topics_only_with_an_authorizer() {
 #[test]
 fn unregistering_an_empty_broker_keeps_the_throttle_of_a_run_that_timed_out() {
     with_cluster("", async |cluster, tools| {
-        cluster.start(&[4]).await;
-        tools.fill("t", "1:2", 300).await;
-        tools.succeed("brokers decommission 4").await;
-        cluster.kill(4);
-        sleep(15).await;
-        tools.write(
-            "/move.json",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,3]}]}"#,
-        );
+        prepare_unregistration_and_move(cluster, &tools).await;
         let apply = "balance apply --reassignment-json-file /move.json --throttle 4000 --timeout 8";
         tools.check(apply, 2, &["with 1 move in progress"]).await;
         tools
