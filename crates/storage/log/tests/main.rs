@@ -12,6 +12,7 @@ mod kafka_fixture;
 mod kafka_logs;
 mod list_offsets;
 mod log_fixture;
+mod old_formats;
 mod page_cache;
 mod partition;
 mod producers;

@@ -55,6 +55,17 @@ impl<'a> Batch<'a> {
         self.bytes.get(at..).unwrap_or_default()
     }
 
+    /// Returns the first offset that the batch covers. This is the base offset, except for a compressed v0 or v1 message,
+    /// whose header has only its last offset. Such a message is decompressed, and covers only that offset if it is unreadable.
+    pub fn first_offset(&self) -> Offset {
+        if self.header.magic() >= 2 {
+            return self.header.base_offset();
+        }
+        let first = self.find(&DecompressionLimits::default(), |_, _| true).ok().flatten();
+        let last = self.header.last_offset();
+        first.map_or(last, |(_, offset)| offset.max(Offset::ZERO).min(last))
+    }
+
     /// Verifies the stored checksum.
     pub fn verify_crc(&self) -> Result<(), BatchError> {
         let (stored, computed) = (self.header.crc(), self.compute_crc());

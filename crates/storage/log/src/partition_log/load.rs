@@ -3,7 +3,8 @@
 //!
 //! The target is to open ten thousand partitions in one second. After a clean shutdown, opening therefore lists the
 //! directory once and reads only the end of the active segment's indexes, that segment's last batches, the leader epochs
-//! and, if the log has producers, one producer snapshot.
+//! and, if the log has producers, one producer snapshot. A log that has rolled also needs the batch headers that
+//! [`misnamed_segments`] reads.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -13,10 +14,10 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use klamm_io::DirEntry;
 use klamm_types::{Offset, TopicPartition, Uuid};
 
-use super::PartitionLog;
 use super::flush_state::FlushState;
 use super::producer_snapshots::ProducerSnapshots;
 use super::topic_id::TopicIdFile;
+use super::{PartitionLog, misnamed_segments};
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirName, FileKind, FileName, FileState};
@@ -99,7 +100,7 @@ impl PartitionLog {
         env: Arc<LogEnv>,
         dir: &Path,
         config: Arc<LogConfig>,
-        state: OpenState,
+        mut state: OpenState,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Self> {
         let topic_partition = topic_partition_of(dir)?;
@@ -110,7 +111,14 @@ impl PartitionLog {
         if is_new && !is_deferred {
             dir.env.disk.create_dir_all(&dir.path).disk("create", &dir.path)?;
         }
-        let listing = complete_interrupted_operations(&dir, found.unwrap_or_default())?;
+        let mut listing = complete_interrupted_operations(&dir, found.unwrap_or_default())?;
+        let was_compacted = config.is_compact || state.cleaned_to.is_some();
+        if let Some(first_offset) = misnamed_segments::rename_all(&dir, &listing, was_compacted)? {
+            listing = list(&dir)?.unwrap_or_default();
+            if config.tiering.is_none() {
+                state.log_start_offset = state.log_start_offset.max(first_offset);
+            }
+        }
         let mut log = Self {
             flush_state: FlushState::new(state.recovery_point, dir.env.clock.monotonic()),
             deletions: LazyBox::default(),

@@ -25,6 +25,7 @@ mod indexer;
 mod invariants;
 mod list_offsets;
 mod load;
+mod misnamed_segments;
 mod pending_deletions;
 mod producer_checks;
 mod producer_snapshots;

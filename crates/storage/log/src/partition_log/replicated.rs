@@ -25,7 +25,7 @@ impl PartitionLog {
     pub fn ends_inside_first_batch(&self, bytes: &[u8], leader_start: Offset) -> bool {
         let first = || Batches::new(bytes).next().and_then(std::result::Result::ok);
         let is_within =
-            |batch: Batch<'_>| batch.base_offset() < self.log_end_offset && batch.last_offset() >= self.log_end_offset;
+            |batch: Batch<'_>| batch.first_offset() < self.log_end_offset && batch.last_offset() >= self.log_end_offset;
         leader_start.max(self.log_start_offset) >= self.log_end_offset && first().is_some_and(is_within)
     }
 
@@ -34,7 +34,7 @@ impl PartitionLog {
     pub fn append_across_log_start(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch) -> Result<AppendInfo> {
         let start = self.log_end_offset;
         let first = Batches::new(bytes).next().transpose().map_err(corrupt)?;
-        let base = first.map_or(start, |batch| batch.base_offset());
+        let base = first.map_or(start, |batch| batch.first_offset());
         self.truncate_fully_and_start_at(base)?;
         let info = self.append_as_follower(bytes, leader_epoch)?;
         // The leader has deleted the records before `start`, so they were committed and the high watermark can advance.
@@ -99,7 +99,7 @@ impl PartitionLog {
                     start = end - batch.size_bytes();
                     parts.push(PreparedAppend {
                         bytes: Cow::Borrowed(batch.bytes()),
-                        first_offset: batch.base_offset(),
+                        first_offset: batch.first_offset().max(next_offset),
                         last_offset: batch.last_offset(),
                         max_timestamp: batch.max_timestamp(),
                         origin,

@@ -292,7 +292,7 @@ fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
 /// response to a fetch at that offset.
 fn resolve_suspect_range(log: &mut PartitionLog, suspect: Range<Offset>, fetched: &FetchedRecords<'_>) -> FollowerStep {
     let first = Batches::new(fetched.records).next().and_then(Result::ok);
-    match first.map(|batch| batch.base_offset()) {
+    match first.map(|batch| batch.first_offset()) {
         _ if fetched.diverging.is_some() => FollowerStep::Truncate(suspect.start),
         // Compaction left the same gap on the leader.
         Some(next) if next >= suspect.end => {
