@@ -47,6 +47,8 @@ struct StartupState {
     clean: Option<CleanShutdown>,
     /// The checkpointed end offsets of the logs that have disappeared since a clean shutdown.
     missing: Offsets,
+    /// Like `missing`, after an unclean shutdown. The controller already distrusts all replicas of the broker then.
+    missing_after_crash: Offsets,
     /// Whether the recovery point checkpoint has disappeared since a clean shutdown, so that `missing` may be incomplete.
     is_unverifiable: bool,
     /// The checkpoint files that list partitions without a directory.
@@ -148,6 +150,16 @@ impl Directory {
         self.found.lock().clean
     }
 
+    /// The offset that an unopened log had reached when the broker crashed, if the log has disappeared since. Otherwise zero.
+    pub(crate) fn end_of_log_missing_after_crash(&self, partition: &TopicPartition) -> Offset {
+        let found = self.found.lock();
+        found
+            .missing_after_crash
+            .get(partition)
+            .copied()
+            .unwrap_or(Offset::ZERO)
+    }
+
     /// The checkpointed end offset of an unopened log, or zero after an unclean shutdown.
     pub(crate) fn end_at_clean_shutdown(&self, partition: &TopicPartition) -> Offset {
         let found = self.found.lock();
@@ -172,6 +184,7 @@ impl Directory {
     /// Clears the list of logs that have disappeared since the clean shutdown. Call this once all assigned logs are open.
     /// Blocks on disk I/O.
     pub(crate) fn end_verification(&self) -> Result<(), LogError> {
+        self.found.lock().missing_after_crash.clear();
         if !self.found.lock().has_evidence_of_loss() {
             return Ok(());
         }
@@ -436,11 +449,17 @@ impl StartupState {
         self.is_unverifiable || !self.missing.is_empty()
     }
 
-    /// Finds the logs that have disappeared since a clean shutdown.
+    /// Finds the logs that have disappeared since the shutdown.
     fn find_missing_logs(&mut self, log_dir: &LogDir) {
+        let listed = self.recovery_points.keys().chain(self.high_watermarks.keys());
+        let missing = listed.filter(|partition| !self.has_copy(partition));
+        let ends = missing.map(|partition| (partition.clone(), self.checkpointed_end(partition)));
+        let missing = ends.filter(|(_, end)| *end > Offset::ZERO).collect();
         if self.clean.is_none() {
+            self.missing_after_crash = missing;
             return;
         }
+        self.missing = missing;
         // Both Kafka and Klamm write this checkpoint in every clean shutdown, even if it is empty.
         let checkpoint = OffsetCheckpoint::RecoveryPoint;
         self.is_unverifiable = self.recovery_points.is_empty() && !log_dir.has_checkpoint(checkpoint);
@@ -452,10 +471,6 @@ impl StartupState {
                 log_dir.path().join(checkpoint.file_name()).display()
             );
         }
-        let listed = self.recovery_points.keys().chain(self.high_watermarks.keys());
-        let missing = listed.filter(|partition| !self.has_copy(partition));
-        let ends = missing.map(|partition| (partition.clone(), self.checkpointed_end(partition)));
-        self.missing = ends.filter(|(_, end)| *end > Offset::ZERO).collect();
     }
 
     /// Forgets the checkpoint entries of partitions that have no directory.

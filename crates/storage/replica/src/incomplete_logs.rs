@@ -74,8 +74,8 @@ impl IncompleteLogs {
         registration.elr.contains(&node) && (registration.has_leader() || registration.elr.iter().any(is_candidate))
     }
 
-    /// Returns whether a log has lost records since the shutdown, and logs a message if so. The log was just opened in the
-    /// directory `own` and ends at `end`.
+    /// Returns whether a log has lost records since a clean shutdown. The loss is logged, as is a log that disappeared after
+    /// a crash. The log was just opened in the directory `own` and ends at `end`.
     pub(crate) fn has_lost_records(&self, own: &Directory, name: &TopicPartition, end: Offset) -> bool {
         // The log may have been moved by hand from the directory that has its checkpoints.
         let elsewhere = self
@@ -83,7 +83,10 @@ impl IncompleteLogs {
             .all()
             .iter()
             .map(|other| other.end_of_missing_log(name));
-        let expected = elsewhere.fold(own.end_at_clean_shutdown(name), Offset::max);
+        let at_clean_shutdown = elsewhere.fold(own.end_at_clean_shutdown(name), Offset::max);
+        let directories = self.directories.all().iter();
+        let at_crash = directories.map(|other| other.end_of_log_missing_after_crash(name));
+        let expected = at_crash.fold(at_clean_shutdown, Offset::max);
         if end >= expected {
             return false;
         }
@@ -93,7 +96,7 @@ impl IncompleteLogs {
              Replicas that have the records are preferred in leader elections",
             own.log_dir().partition_dir(name).display()
         );
-        true
+        end < at_clean_shutdown
     }
 
     /// Returns whether a log that ends at `end` may have been removed while the broker was down: it is empty, and nothing
