@@ -3,7 +3,7 @@
 //! | file | offset | written |
 //! |---|---|---|
 //! | `recovery-point-offset-checkpoint` | recovery point; recovery starts in its segment | every minute, on close |
-//! | `log-start-offset-checkpoint` | log start offset, if above the first base offset | every minute, on close |
+//! | `log-start-offset-checkpoint` | log start offset, if above 0 or the log is tiered | every minute, on close |
 //! | `replication-offset-checkpoint` | high watermark | every five seconds, on close |
 //! | `cleaner-offset-checkpoint` | first dirty offset | after each cleaning |
 //!

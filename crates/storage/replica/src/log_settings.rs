@@ -9,6 +9,7 @@ use crate::partition::PartitionConfig;
 
 /// Builds the log configuration from the topic and broker configurations.
 pub(crate) fn log_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> LogConfig {
+    let policy = CleanupPolicy::of(name, topic);
     LogConfig {
         segment_bytes: size(topic.segment_bytes()),
         segment_ms: topic.get(keys::topic::SEGMENT_MS),
@@ -22,13 +23,13 @@ pub(crate) fn log_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> 
         retention_bytes: topic.get(keys::topic::RETENTION_BYTES),
         retention_ms: topic.get(keys::topic::RETENTION_MS),
         file_delete_delay_ms: topic.get(keys::topic::FILE_DELETE_DELAY_MS),
-        is_delete: topic.has_delete_policy(),
-        is_compact: topic.is_compacted(),
+        is_delete: policy.is_delete,
+        is_compact: policy.is_compact,
         min_compaction_lag_ms: topic.get(keys::topic::MIN_COMPACTION_LAG_MS),
         max_compaction_lag_ms: topic.get(keys::topic::MAX_COMPACTION_LAG_MS),
         min_dirty_ratio: topic.get(keys::topic::MIN_CLEANABLE_DIRTY_RATIO),
         delete_retention_ms: topic.get(keys::topic::DELETE_RETENTION_MS),
-        rules: append_rules(topic),
+        rules: append_rules(topic, policy),
         producer_id_expiration_ms: i64::from(node.get(keys::PRODUCER_ID_EXPIRATION_MS)),
         is_transaction_verification_enabled: node.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE),
         tiering: tiering_config(name, topic, node),
@@ -36,16 +37,41 @@ pub(crate) fn log_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> 
     }
 }
 
-/// Returns the settings of a tiered topic. The log of such a topic keeps its remote part even on a broker that has tiered
-/// storage disabled, but that broker uploads nothing.
+/// The effective `cleanup.policy`.
+#[derive(Clone, Copy)]
+struct CleanupPolicy {
+    is_delete: bool,
+    is_compact: bool,
+}
+
+impl CleanupPolicy {
+    /// Retention never applies to the topics that hold the cluster's state, whatever they have stored or inherit.
+    fn of(name: &str, topic: &TopicConfig) -> Self {
+        if STATE_TOPICS.contains(&name) {
+            Self {
+                is_delete: false,
+                is_compact: COMPACTED_STATE_TOPICS.contains(&name),
+            }
+        } else {
+            Self {
+                is_delete: topic.has_delete_policy(),
+                is_compact: topic.is_compacted(),
+            }
+        }
+    }
+}
+
+/// Returns `None` only if the topic itself does not enable tiered storage, because such a log drops its remote part. A
+/// broker that has tiered storage disabled, or whose default makes the topic compacted, only stops the uploads.
 fn tiering_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> Option<TieringConfig> {
-    if !topic.get(keys::topic::REMOTE_STORAGE_ENABLE) || topic.is_compacted() || NEVER_TIERED.contains(&name) {
+    if !topic.get(keys::topic::REMOTE_STORAGE_ENABLE) || STATE_TOPICS.contains(&name) {
         return None;
     }
     let (local_retention_ms, local_retention_bytes) = (topic.local_retention_ms(), topic.local_retention_bytes());
     let lag = |configured: i64, local_retention: i64| if configured < 0 { local_retention } else { configured };
     Some(TieringConfig {
         is_copy_enabled: node.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
+            && !topic.is_compacted()
             && !topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE),
         local_retention_ms,
         local_retention_bytes,
@@ -61,7 +87,7 @@ pub(crate) fn partition_config(topic: &TopicConfig) -> PartitionConfig {
     }
 }
 
-fn append_rules(topic: &TopicConfig) -> AppendRules {
+fn append_rules(topic: &TopicConfig, policy: CleanupPolicy) -> AppendRules {
     AppendRules {
         batch_bytes_max: usize::try_from(topic.get(keys::topic::MAX_MESSAGE_BYTES)).unwrap_or(0),
         compression: compression(topic),
@@ -71,7 +97,7 @@ fn append_rules(topic: &TopicConfig) -> AppendRules {
         },
         timestamp_before_max_ms: topic.get(keys::topic::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
         timestamp_after_max_ms: topic.get(keys::topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
-        is_compacted: topic.is_compacted(),
+        is_compacted: policy.is_compact && topic.is_compacted(),
         limits: DecompressionLimits {
             record_bytes_max: size(topic.get(keys::topic::MAX_DECOMPRESSED_MESSAGE_BYTES)),
             ..DecompressionLimits::default()
@@ -102,9 +128,11 @@ fn size(bytes: i32) -> u32 {
 }
 
 /// The topics that brokers read from their own disks at startup or on an election.
-const NEVER_TIERED: [&str; 4] = [
+const STATE_TOPICS: [&str; 4] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",
     "__remote_log_metadata",
 ];
+/// The share coordinator needs several records with the same key, and the records about remote segments have no key.
+const COMPACTED_STATE_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];

@@ -48,7 +48,9 @@ impl PartitionLog {
     /// Returns the cleanable range, or `None` if the topic is not compacted or the log has failed. May read indexes to
     /// check the compaction lag.
     pub fn cleanable_range(&self) -> Result<Option<CleanableRange>> {
-        if !self.config.is_compact || self.failed.is_some() {
+        // Compaction cannot reach remote segments, which may have the records that a local tombstone deletes.
+        let has_remote_part = self.log_start_offset < self.local_start_offset();
+        if !self.config.is_compact || has_remote_part || self.failed.is_some() {
             return Ok(None);
         }
         let expected = self

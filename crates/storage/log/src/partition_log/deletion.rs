@@ -7,7 +7,7 @@ use std::sync::Arc;
 use klamm_io::Monotonic;
 use klamm_types::{Offset, Uuid};
 
-use super::pending_deletions::{DueFiles, PendingDeletions, RetentionPlan};
+use super::pending_deletions::{DueFiles, RetentionPlan};
 use super::{Failure, PartitionLog};
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirKind, marked_dir_name};
@@ -131,8 +131,11 @@ impl PartitionLog {
         let now = self.dir.env.clock.wall();
         let mut count = 0;
         for segment in self.segments() {
-            let largest = segment.largest_timestamp(&self.dir)?;
-            if now < largest {
+            let mut largest = segment.largest_timestamp(&self.dir)?;
+            if now < largest && local.is_some() {
+                // The records stay in remote storage, so their timestamps need not keep them on the disk (KAFKA-20609).
+                largest = segment.modified();
+            } else if now < largest {
                 tracing::warn!(
                     target: "LogFutureTimestampLogger",
                     "[UnifiedLog partition={}, dir={}] LogSegment(baseOffset={}, size={}, lastModifiedTime={}, \
@@ -193,16 +196,10 @@ impl PartitionLog {
         Ok(count)
     }
 
-    /// Returns whether the log start offset must be checkpointed because it cannot be derived from the segment file
-    /// names.
+    /// Returns whether the log start offset must be checkpointed. The segment file names are not enough, because the topic
+    /// may be tiered by the next startup, and its log would then start at 0.
     pub fn has_explicit_log_start(&self) -> bool {
-        // Until the files of deleted segments are renamed, a crash would bring the segments back, so pending renames also
-        // require a checkpoint.
-        let has_pending_renames = self
-            .deletions
-            .allocated()
-            .is_some_and(PendingDeletions::has_pending_renames);
-        self.log_start_offset > self.first_offset() || has_pending_renames || self.config.tiering.is_some()
+        self.log_start_offset > Offset::ZERO || self.config.tiering.is_some()
     }
 
     /// Returns the next deadline for [`Self::remove_due_files`].

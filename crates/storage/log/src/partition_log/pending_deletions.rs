@@ -97,7 +97,7 @@ impl PendingDeletions {
     }
 
     /// Returns whether renames may be pending. Never blocks on I/O.
-    pub(super) fn has_pending_renames(&self) -> bool {
+    fn has_pending_renames(&self) -> bool {
         self.renames.has_pending()
     }
 

@@ -209,7 +209,7 @@ struct LogEntries<'a> {
     directory: Uuid,
     high_watermark: Offset,
     recovery_point: Offset,
-    /// The log start offset, if it cannot be derived from the segment file names.
+    /// The log start offset, unless the checkpoint omits it.
     log_start: Option<Offset>,
     cleaned_to: Option<Offset>,
 }
