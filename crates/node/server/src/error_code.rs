@@ -196,7 +196,9 @@ pub(crate) fn map_log_error(error: &LogError) -> Failure {
         LogError::Invalid(error) => error.into(),
         LogError::CorruptRecord(_) => ErrorCode::CORRUPT_MESSAGE.into(),
         LogError::RecordBatchTooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE.into(),
-        LogError::UnexpectedAppendOffset { .. } | LogError::OffsetsOutOfOrder => ErrorCode::UNKNOWN_SERVER_ERROR.into(),
+        LogError::UnexpectedAppendOffset { .. } | LogError::OffsetsOutOfOrder | LogError::Unjustified(_) => {
+            ErrorCode::UNKNOWN_SERVER_ERROR.into()
+        }
         LogError::OutOfOrderSequence(_) => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER.into(),
         LogError::InvalidProducerEpoch(_) => ErrorCode::INVALID_PRODUCER_EPOCH.into(),
         LogError::InvalidTxnState(_) => ErrorCode::INVALID_TXN_STATE.into(),

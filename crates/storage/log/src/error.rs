@@ -34,6 +34,9 @@ pub enum LogError {
     /// as they are.
     #[error("invariant violated: {0}")]
     InvariantViolated(String),
+    /// The evidence for a destructive step does not match the log, which is unchanged.
+    #[error("refusing to {0}")]
+    Unjustified(String),
     /// A file is corrupt and cannot be rebuilt from other files.
     #[error("{path} is corrupt: {reason}")]
     Corrupt { path: PathBuf, reason: String },

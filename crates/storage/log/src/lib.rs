@@ -36,6 +36,7 @@ mod producer_state;
 mod read_ahead;
 mod recent_batches;
 mod region;
+mod removal;
 mod reserve;
 mod scrubbing;
 mod segment;
@@ -64,6 +65,7 @@ pub use partition_log::{
 };
 pub use producer_state::VerificationGuard;
 pub use region::{FileRegion, SegmentExtent};
+pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason};
 pub use scrubbing::{Corruption, Repair, Scrub, ScrubStep};
 pub use segment_indexes::SegmentIndexes;
 pub use transaction_index::{AbortedTxn, collect as collect_aborted_txns};

@@ -19,7 +19,7 @@ use klamm_types::{BrokerEpoch, Timestamp, TopicPartition};
 
 use crate::clean_shutdown::{self, CleanShutdown};
 use crate::error::{DiskContext, LogError, Result};
-use crate::file_name::{DirKind, DirName};
+use crate::file_name::DirName;
 use crate::meta_properties::MetaProperties;
 use crate::offset_checkpoint::{OffsetCheckpoint, OffsetEntries, Offsets};
 use crate::reserve::Reserve;
@@ -197,19 +197,6 @@ impl LogDir {
     /// Returns the path of a replica's directory, whether or not it exists.
     pub fn partition_dir(&self, topic_partition: &klamm_types::TopicPartition) -> PathBuf {
         self.path.join(topic_partition.to_string())
-    }
-
-    /// Removes the `-delete` directories that remained when the node stopped, and returns their number.
-    pub fn remove_deleted(&self) -> Result<usize> {
-        let entries = self.entries()?;
-        let deleted: Vec<_> = entries.iter().filter(|e| e.name.kind == DirKind::Delete).collect();
-        for entry in &deleted {
-            match self.disk.remove_dir_all(&entry.path) {
-                Err(e) if e.kind() == ErrorKind::NotFound => {}
-                result => result.disk("remove", &entry.path)?,
-            }
-        }
-        Ok(deleted.len())
     }
 }
 

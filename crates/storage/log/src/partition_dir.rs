@@ -8,6 +8,7 @@ use klamm_io::{Clock, Disk, FileHandle, OpenMode, Random};
 use crate::error::{DiskContext, Result};
 use crate::file_name::{FileName, FileState};
 use crate::open_files::OpenFiles;
+use crate::removal::RemovalCounts;
 
 /// The external dependencies of a log.
 #[derive(Clone, Debug)]
@@ -17,6 +18,7 @@ pub struct LogEnv {
     pub random: Arc<dyn Random>,
     /// The open file cache, shared by all logs.
     pub files: Arc<OpenFiles>,
+    pub removals: Arc<RemovalCounts>,
 }
 
 /// A handle to a partition directory. Clones are cheap and keep the old path after a rename.

@@ -10,6 +10,8 @@ use std::time::Duration;
 use crate::simulated::{env, leader};
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
+use klamm_log::LogStartReason::DeleteRecords;
+use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{
     AppendOrigin, CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog,
 };
@@ -428,7 +430,10 @@ fn a_compacted_log_deletes_segments_below_the_log_start_offset() {
     fixture.put(&["b=1"]);
     fixture.log.roll().unwrap();
     fixture.put(&["c=1"]);
-    fixture.log.increment_log_start_offset(Offset(1)).unwrap();
+    fixture
+        .log
+        .increment_log_start_offset(Offset(1), DeleteRecords)
+        .unwrap();
     assert_eq!(fixture.log.delete_old_segments().unwrap(), 1);
     fixture.clean();
     assert_eq!(fixture.records(), ["1 b=1", "2 c=1"]);
@@ -595,7 +600,7 @@ fn a_truncation_aborts_the_round() {
             CleaningStep::Finished(_) => panic!("nothing was cleaned"),
         }
     };
-    fixture.log.truncate_to(Offset(2)).unwrap();
+    fixture.log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
     assert!(!fixture.log.replace_segments(segment).unwrap());
     assert_eq!(fixture.records(), ["0 a=1", "1 a=2"]);
     let entries = fixture.disk.list(Path::new(DIR)).unwrap();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::simulated::{env, leader};
 use klamm_io::sim::{Fault, SimClock, SimDisk, SimRandom};
 use klamm_io::{Clock, Disk, Random};
+use klamm_log::TruncationReason::SuspectRange;
 use klamm_log::{AppendOrigin, CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Result};
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
@@ -189,7 +190,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) {
     let mut log = open(disk, &clock, state).unwrap_or_else(|e| panic!("{context}: {e}"));
     if let Some(suspect) = log.suspect_offset() {
         // Truncate the suspect records, as a follower does once it reaches its leader.
-        log.truncate_to(suspect).unwrap();
+        log.truncate_to(suspect, SuspectRange).unwrap();
     }
     let end = log.log_end_offset();
     assert!(

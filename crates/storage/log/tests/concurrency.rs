@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::simulated::{env, leader, new_log};
 use klamm_io::Disk;
 use klamm_io::sim::SimClock;
+use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog, ReadInfo, ReadStart};
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
@@ -136,7 +137,8 @@ fn pending_renames_spare_the_files_of_a_fully_truncated_log() {
     assert!(plan.segments_count > 1);
     assert!(log.has_explicit_log_start(), "the deleted segments may reappear");
     // The new segment reuses the name of a segment with a pending rename.
-    log.truncate_fully_and_start_at(Offset(0)).unwrap();
+    log.truncate_fully_and_start_at(Offset(0), CheckpointedStart(Offset(0)))
+        .unwrap();
     append(&mut log, 0);
     log.finish_retention(plan.run()).unwrap();
     assert!(!log.has_explicit_log_start());
@@ -151,7 +153,7 @@ fn pending_renames_spare_the_files_of_a_fully_truncated_log() {
 fn a_truncation_during_a_read_is_not_a_disk_failure() {
     let (mut log, _) = log_with_batches(1);
     let region = log.read(Offset(0), 1000, FetchIsolation::LogEnd, true).unwrap().region;
-    log.truncate_to(Offset(0)).unwrap();
+    log.truncate_to(Offset(0), LeaderEnd(Offset(0))).unwrap();
     let read = region.unwrap().read(log.dir());
     assert!(read.as_ref().is_err_and(|error| !error.is_disk_failure()), "{read:?}");
 }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use crate::simulated::{env, leader};
 use klamm_io::sim::{Fault, FaultKind, SimClock, SimDisk};
 use klamm_io::{Disk, FileHandle, OpenMode};
+use klamm_log::LogStartReason::DeleteRecords;
+use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd, SuspectRange};
 use klamm_log::{
     AppendOrigin, FetchIsolation, FlushPlan, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog, Result,
 };
@@ -127,14 +129,14 @@ fn run_workload(disk: &SimDisk, model: &mut Model) -> Result<()> {
                 let (first, _, _) = model.batches[model.batches.len() - 3];
                 model.is_truncating = true;
                 model.recovery_point = model.recovery_point.min(first);
-                log.truncate_to(first)?;
+                log.truncate_to(first, LeaderEnd(first))?;
                 model.is_truncating = false;
                 let index = model.batches.partition_point(|(offset, _, _)| *offset < first);
                 model.batches.truncate(index);
             }
             9 => {
                 model.log_start = Offset(10);
-                log.increment_log_start_offset(Offset(10))?;
+                log.increment_log_start_offset(Offset(10), DeleteRecords)?;
                 log.delete_old_segments()?;
             }
             _ => {}
@@ -160,7 +162,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) -> PartitionLog {
     let mut log = open(disk, state).unwrap_or_else(|e| panic!("{context}: {e}"));
     if let Some(suspect) = log.suspect_offset() {
         // Truncate the suspect records, as a follower does once it reaches its leader.
-        log.truncate_to(suspect).unwrap();
+        log.truncate_to(suspect, SuspectRange).unwrap();
     }
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     assert!(
@@ -284,7 +286,10 @@ fn a_superseded_epoch_without_records_does_not_reappear() {
         if is_truncated {
             // The next leader has more records of epoch 4 than this log, so truncating to match that leader removes no
             // records.
-            assert!(!log.truncate_to(log.log_end_offset()).unwrap());
+            assert!(
+                !log.truncate_to(log.log_end_offset(), LeaderEnd(log.log_end_offset()))
+                    .unwrap()
+            );
         }
         append_in(&mut log, &mut data(1, 3, false), 4).unwrap();
         let (epochs, recovery_point) = (log.epoch_entries().to_vec(), log.recovery_point());
@@ -433,7 +438,9 @@ fn a_full_truncation_drops_open_transactions() {
         let mut log = open(&disk, state(true)).unwrap();
         assert_eq!(log.first_undecided_offset(), Some(Offset(0)));
         disk.inject(Fault::power_off_after(step));
-        let has_completed = log.truncate_fully_and_start_at(Offset(10)).is_ok();
+        let has_completed = log
+            .truncate_fully_and_start_at(Offset(10), CheckpointedStart(Offset(10)))
+            .is_ok();
         disk.restart();
         disk.clear_faults();
         let log = open(&disk, state(false)).unwrap();
@@ -457,7 +464,7 @@ fn epochs_deleted_by_retention_do_not_reappear() {
     }
     log.flush().unwrap();
     log.set_high_watermark(log.log_end_offset());
-    log.increment_log_start_offset(Offset(6)).unwrap();
+    log.increment_log_start_offset(Offset(6), DeleteRecords).unwrap();
     log.delete_old_segments().unwrap();
     let (earliest, recovery_point) = (log.earliest_offset(), log.recovery_point());
     disk.restart();

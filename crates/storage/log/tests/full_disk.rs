@@ -8,6 +8,8 @@ use std::time::Duration;
 use crate::simulated::{env, leader, new_log};
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, Random};
+use klamm_log::LogStartReason::DeleteRecords;
+use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{
     AppendInfo, AppendOrigin, FetchIsolation, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog, Result,
 };
@@ -139,7 +141,7 @@ impl LogPair {
         let (start, end) = (self.logs[1].recovery_point().0.max(0), self.logs[1].log_end_offset().0);
         let offset = Offset(self.random.between(start as u64, end as u64) as i64);
         for log in &mut self.logs {
-            log.truncate_to(offset).unwrap();
+            log.truncate_to(offset, LeaderEnd(offset)).unwrap();
         }
         self.resume();
     }
@@ -151,9 +153,9 @@ impl LogPair {
         let is_full_truncation = self.random.one_in(2);
         let truncate = |log: &mut PartitionLog| {
             if is_full_truncation {
-                log.truncate_fully_and_start_at(offset)
+                log.truncate_fully_and_start_at(offset, CheckpointedStart(offset))
             } else {
-                log.truncate_to(offset).map(drop)
+                log.truncate_to(offset, LeaderEnd(offset)).map(drop)
             }
         };
         let (op, kind) = [
@@ -381,7 +383,7 @@ fn a_truncation_closes_idle_files_to_free_a_descriptor() {
         ..Fault::once(DiskOp::Read, FaultKind::OutOfDescriptors)
     });
     // Running out of file descriptors here must not fail the log, which would take the whole log directory offline.
-    log.truncate_to(Offset(4)).unwrap();
+    log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
     assert_eq!(log.failure(), None);
 }
 
@@ -465,7 +467,7 @@ fn log_with_pending_renames(disk: &SimDisk, clock: &SimClock) -> PartitionLog {
             .unwrap();
     }
     log.set_high_watermark(Offset(4));
-    log.increment_log_start_offset(Offset(4)).unwrap();
+    log.increment_log_start_offset(Offset(4), DeleteRecords).unwrap();
     assert_eq!(log.start_retention().unwrap().segments_count, 1);
     log
 }
@@ -479,13 +481,13 @@ fn a_retried_truncation_during_retention_leaves_no_stale_segment() {
         times: 2,
         ..Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
     });
-    let rejected = log.truncate_to(Offset(5));
+    let rejected = log.truncate_to(Offset(5), LeaderEnd(Offset(5)));
     assert!(
         matches!(rejected, Err(LogError::OutOfDescriptors { .. })),
         "{rejected:?}"
     );
     disk.clear_faults();
-    log.truncate_to(Offset(5)).unwrap();
+    log.truncate_to(Offset(5), LeaderEnd(Offset(5))).unwrap();
     disk.restart();
     assert_eq!(open(&disk, &clock).log_end_offset(), Offset(5));
 }
@@ -500,7 +502,7 @@ fn retention_removes_files_that_it_has_no_space_to_rename() {
             .unwrap();
     }
     log.set_high_watermark(log.log_end_offset());
-    log.increment_log_start_offset(Offset(7)).unwrap();
+    log.increment_log_start_offset(Offset(7), DeleteRecords).unwrap();
     disk.inject(Fault {
         times: u64::MAX,
         ..Fault::once(DiskOp::Rename, FaultKind::NoSpace)
@@ -521,7 +523,7 @@ fn a_truncation_within_the_active_segment_does_not_wait_for_retention() {
         times: u64::MAX,
         ..Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
     });
-    log.truncate_to(Offset(11)).unwrap();
+    log.truncate_to(Offset(11), LeaderEnd(Offset(11))).unwrap();
     assert_eq!(log.log_end_offset(), Offset(11));
 }
 
@@ -543,12 +545,13 @@ fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
                 path_contains: file.to_owned(),
                 ..Fault::once(DiskOp::Open, FaultKind::NoSpace)
             });
-            let rejected = log.truncate_fully_and_start_at(offset);
+            let rejected = log.truncate_fully_and_start_at(offset, CheckpointedStart(offset));
             assert!(matches!(rejected, Err(LogError::OutOfSpace { .. })), "{rejected:?}");
             assert_eq!((disk.faults(), log.failure()), (0, None));
             assert!(read_everything(&log) == before && log.segments_count() == segments);
         }
-        log.truncate_fully_and_start_at(offset).unwrap();
+        log.truncate_fully_and_start_at(offset, CheckpointedStart(offset))
+            .unwrap();
         log.flush().unwrap();
         disk.restart();
         log = open(&disk, &clock);

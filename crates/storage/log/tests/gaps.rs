@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use klamm_io::sim::{SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
+use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, Result};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
@@ -105,7 +106,7 @@ fn the_checkpoint_stays_below_a_suspect_gap_until_it_is_resolved() {
         log.flush().unwrap();
         assert_eq!(log.verified_recovery_point(), Offset(11));
         if truncates {
-            log.truncate_to(Offset(11)).unwrap();
+            log.truncate_to(Offset(11), LeaderEnd(Offset(11))).unwrap();
         } else {
             log.accept_suspect_records();
         }
@@ -158,13 +159,13 @@ fn the_end_of_a_closed_log_does_not_depend_on_its_index() {
 fn a_violated_invariant_stops_the_log_and_changes_nothing() {
     let violations: [fn(&mut PartitionLog); 2] = [
         |log| log.set_high_watermark(Offset(22)),
-        |log| assert!(log.truncate_to(Offset(-1)).is_err()),
+        |log| assert!(log.truncate_to(Offset(-1), LeaderEnd(Offset(-1))).is_err()),
     ];
     for violate in violations {
         let mut log = open(&disk_with(&WITH_GAPS), unclean(21)).unwrap();
         violate(&mut log);
         assert!(matches!(
-            log.truncate_to(Offset(9)),
+            log.truncate_to(Offset(9), LeaderEnd(Offset(9))),
             Err(LogError::InvariantViolated(_))
         ));
         assert!(matches!(log.delete_old_segments(), Err(LogError::InvariantViolated(_))));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::kafka_fixture::{KafkaDir, fixture_clock};
 use klamm_io::{OsRandom, RealDisk};
+use klamm_log::LogStartReason::DeleteRecords;
 use klamm_log::{DirKind, LogConfig, LogDir, LogEnv, OffsetCheckpoint, OpenState, PartitionLog, partition_metadata};
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, Offset};
@@ -51,7 +52,7 @@ fn the_files_of_a_closed_log_match_kafkas() {
         }
         log.set_high_watermark(log.log_end_offset());
         if let Some(start) = log_starts.get(&partition) {
-            log.increment_log_start_offset(*start).unwrap();
+            log.increment_log_start_offset(*start, DeleteRecords).unwrap();
         }
         log.close().unwrap();
         if log.log_end_offset() == Offset::ZERO {
@@ -121,5 +122,6 @@ fn env() -> LogEnv {
         clock: Arc::new(fixture_clock()),
         random: Arc::new(OsRandom),
         files: Arc::default(),
+        removals: Arc::default(),
     }
 }

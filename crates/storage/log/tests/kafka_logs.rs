@@ -126,6 +126,7 @@ fn open_all(dir: &KafkaDir, is_clean: bool, clock: SimClock) -> BTreeMap<TopicPa
         clock: Arc::new(clock),
         random: Arc::new(OsRandom),
         files: Arc::default(),
+        removals: Arc::default(),
     };
     let config = Arc::new(LogConfig::default());
     let mut logs = BTreeMap::new();

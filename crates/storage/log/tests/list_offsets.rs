@@ -33,7 +33,10 @@ fn for_each_log_start(check: impl Fn(&Fixture, &[(Offset, Timestamp)])) {
         }
         assert_eq!(fixture.names().iter().filter(|name| name.ends_with(".log")).count(), 4);
         fixture.log.set_high_watermark(fixture.log.log_end_offset());
-        fixture.log.increment_log_start_offset(Offset(start as i64)).unwrap();
+        fixture
+            .log
+            .increment_log_start_offset(Offset(start as i64), DeleteRecords)
+            .unwrap();
         check(&fixture, &records[start..]);
         fixture.log.delete_old_segments().unwrap();
         check(&fixture, &records[start..]);

@@ -11,6 +11,8 @@ use crate::log_fixture::{DIR, Fixture, NOW, batch, config};
 use crate::simulated::{env, leader};
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimDisk};
 use klamm_io::{Disk, OpenMode};
+use klamm_log::LogStartReason::DeleteRecords;
+use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{
     AppendInfo, AppendOrigin, DirKind, DirName, FetchIsolation, LeaderAppend, LogConfig, LogError, OpenState,
     PartitionLog, Result,
@@ -146,7 +148,7 @@ fn truncated_batches_that_reappear_after_newer_ones_are_suspect() {
         let mut fixture = Fixture::new(config());
         fill(&mut fixture, 1);
         let old = fixture.disk.read(&log_file).unwrap();
-        fixture.log.truncate_to(Offset(2)).unwrap();
+        fixture.log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
         fill(&mut fixture, 3);
         let mut bytes = fixture.disk.read(&log_file).unwrap();
         let length = bytes.len() / 4 * (1 + reached);
@@ -241,7 +243,7 @@ fn indexes_before_the_recovery_point_are_durable() {
         for kind in ["index", "timeindex"] {
             let path = Path::new(DIR).join(format!("00000000000000000000.{kind}"));
             fixture.fill(i32::from(kind == "index"));
-            fixture.log.truncate_to(Offset(0)).unwrap();
+            fixture.log.truncate_to(Offset(0), LeaderEnd(Offset(0))).unwrap();
             fixture.disk.remove_file(&path).unwrap();
         }
         fixture.reopen(OpenState::default());
@@ -593,9 +595,24 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
 fn records_are_deleted_up_to_an_offset() {
     let mut fixture = Fixture::small();
     fixture.fill(9);
-    assert!(fixture.log.increment_log_start_offset(Offset(7)).unwrap());
-    assert!(!fixture.log.increment_log_start_offset(Offset(5)).unwrap());
-    assert!(fixture.log.increment_log_start_offset(Offset(19)).is_err());
+    assert!(
+        fixture
+            .log
+            .increment_log_start_offset(Offset(7), DeleteRecords)
+            .unwrap()
+    );
+    assert!(
+        !fixture
+            .log
+            .increment_log_start_offset(Offset(5), DeleteRecords)
+            .unwrap()
+    );
+    assert!(
+        fixture
+            .log
+            .increment_log_start_offset(Offset(19), DeleteRecords)
+            .is_err()
+    );
     fixture.log.delete_old_segments().unwrap();
     let deleted = fixture.log.read(Offset(6), 1, FetchIsolation::LogEnd, true);
     assert!(matches!(deleted, Err(LogError::OffsetOutOfRange { .. })));
@@ -633,7 +650,7 @@ fn truncation_also_truncates_epochs_and_producer_state() {
                 fixture.log.append_as_leader(&mut batch, append).unwrap();
             }
         }
-        let changed = fixture.log.truncate_to(Offset(to)).unwrap();
+        let changed = fixture.log.truncate_to(Offset(to), LeaderEnd(Offset(to))).unwrap();
         assert_eq!(changed, to < 18, "{to}");
         // Truncation never splits a batch. That is sufficient, because the truncation offsets that a leader returns are
         // batch boundaries.
@@ -654,7 +671,10 @@ fn truncation_also_truncates_epochs_and_producer_state() {
 fn a_full_truncation_restarts_the_log_at_the_new_offset() {
     let mut fixture = Fixture::small();
     fixture.fill(5);
-    fixture.log.truncate_fully_and_start_at(Offset(100)).unwrap();
+    fixture
+        .log
+        .truncate_fully_and_start_at(Offset(100), CheckpointedStart(Offset(100)))
+        .unwrap();
     assert_eq!(fixture.log.log_start_offset(), Offset(100));
     assert_eq!(fixture.log.log_end_offset(), Offset(100));
     fixture.fill(1);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::log_fixture::{Fixture, NOW, batch, config};
 use crate::simulated::leader;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
+use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{AppendOrigin, LeaderAppend, LogConfig, LogError, OpenState};
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
@@ -137,7 +138,7 @@ fn a_truncation_does_not_expire_a_producer_with_old_timestamps() {
     let old = || batch(1, 0, 0, NOW.plus_ms(-2 * 24 * 3600 * 1000), false);
     fixture.append(&mut old()).unwrap();
     fixture.append(&mut batch(2, 0, 0, NOW, false)).unwrap();
-    fixture.log.truncate_to(Offset(2)).unwrap();
+    fixture.log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
     fixture.log.remove_expired_producers();
     assert!(fixture.append(&mut old()).unwrap().is_duplicate);
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use klamm_io::Disk;
 use klamm_io::sim::Fault;
+use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{
     EpochEntry, LogConfig, LogError, LogView, OpenState, RemoteState, Result, SegmentExport, SegmentIndexes,
     TieringConfig,
@@ -89,7 +90,7 @@ fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start_offset
 fn an_upload_that_precedes_a_truncation_does_not_allow_a_deletion() {
     let mut fixture = filled();
     let outdated = LogView::of(&fixture.log);
-    fixture.log.truncate_to(Offset(2)).unwrap();
+    fixture.log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
     fixture.fill(6);
     fixture.log.flush().unwrap();
     outdated.set_uploaded_end(&mut fixture.log, Offset(12));
@@ -101,7 +102,7 @@ fn an_upload_that_precedes_a_truncation_does_not_allow_a_deletion() {
 fn a_truncation_into_the_remote_part_restarts_the_log_at_its_start_offset() {
     let mut fixture = filled();
     delete_uploaded(&mut fixture, 12);
-    fixture.log.truncate_to(Offset(6)).unwrap();
+    fixture.log.truncate_to(Offset(6), LeaderEnd(Offset(6))).unwrap();
     assert_eq!((starts(&fixture), fixture.log.log_end_offset()), ((0, 0), Offset(0)));
 }
 

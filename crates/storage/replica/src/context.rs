@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use klamm_config::{NodeConfig, Overrides, TopicConfig};
 use klamm_io::Io;
-use klamm_log::{LogConfig, LogEnv, OpenFiles};
+use klamm_log::{LogConfig, LogEnv, OpenFiles, RemovalCounts};
 use klamm_metadata::{ConfigResource, MetadataImage};
 use klamm_types::NodeId;
 
@@ -37,6 +37,7 @@ impl BrokerContext {
                 clock: io.clock.clone(),
                 random: io.random.clone(),
                 files: open_files.clone(),
+                removals: Arc::default(),
             }),
             open_files,
             work: Arc::default(),
@@ -73,6 +74,10 @@ impl BrokerContext {
             Arc::new(log_settings::log_config(topic, &resolved, &node)),
             log_settings::partition_config(&resolved),
         )
+    }
+
+    pub(crate) fn removals(&self) -> &RemovalCounts {
+        &self.log_env.removals
     }
 
     pub(crate) fn log_env(&self) -> Arc<LogEnv> {

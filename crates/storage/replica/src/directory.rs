@@ -397,6 +397,15 @@ impl Directory {
         std::mem::take(&mut self.found.lock().deleted)
     }
 
+    /// Renames one of the partition directories in this log directory.
+    pub(crate) fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), LogError> {
+        disk.rename(from, to).map_err(|source| LogError::Disk {
+            action: "rename",
+            path: from.to_owned(),
+            source,
+        })
+    }
+
     pub(crate) fn add_stray(&self, path: PathBuf) {
         self.found.lock().strays.push(path);
     }

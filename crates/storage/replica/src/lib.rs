@@ -15,6 +15,7 @@ mod copies;
 mod copy_budget;
 mod corrupt_segments;
 mod directory;
+mod directory_removal;
 mod disk_guard;
 mod epoch_query;
 mod failures;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::context::{BrokerContext, TopicSettings};
 use crate::copies::{self, PartitionCopy};
 use crate::directory::Directory;
+use crate::directory_removal::StrayReason;
 use crate::failures::FailureHandler;
 use crate::incomplete_logs::IncompleteLogs;
 use crate::loading::{LoadProgress, LoadingStatus, OpenOutcome};
@@ -354,12 +355,9 @@ impl LogOpener {
             if !self.metadata.lock().is_complete() {
                 return Err(OpenError::Blocked);
             }
-            tracing::warn!(
-                target: "kafka.log.LogManager",
-                "The directory of {name} does not have the topic ID {}, so its records may belong to a deleted topic. \
-                 Renaming the directory and creating an empty replica", opening.topic_id
-            );
-            self.strays.rename_to_stray(directory, name);
+            let expected = opening.topic_id;
+            self.strays
+                .rename_to_stray(directory, name, StrayReason::OtherTopic { expected });
             opened = self.open_log(opening, progress);
         }
         let parent = directory.log_dir().path();

@@ -1,18 +1,20 @@
 //! Stray partition directories, which belong to no replica of this broker.
 //!
 //! Strays are renamed, so that they neither fill a disk unnoticed nor become replicas again, and are kept for an
-//! operator to inspect. A directory that may hold the only copy of some records keeps its name and is logged at each
-//! start.
+//! operator to inspect unless the leader has their records. A duplicate that may hold the only copy of some records keeps
+//! its name and is logged at each start.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
-use klamm_log::{DirKind, marked_dir_name};
+use klamm_log::{DirKind, LogError, marked_dir_name};
 use klamm_types::{TopicPartition, Uuid};
 
 use crate::context::BrokerContext;
 use crate::copies::PartitionCopy;
 use crate::directory::{Directory, METADATA_TOPIC};
+use crate::directory_removal::StrayReason;
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
 use crate::maintenance::Checkpointer;
@@ -69,12 +71,13 @@ impl StrayDirectories {
         let mut changed: BTreeMap<Uuid, Arc<Directory>> = BTreeMap::new();
         for (directory, name) in found {
             let path = directory.log_dir().partition_dir(&name);
-            match PartitionCopy::read(&*self.context.io.disk, directory.id(), &path) {
-                Ok(copy) if self.is_stray(&name, &copy) => {
-                    self.rename_stray(&directory, &name);
+            let copy = PartitionCopy::read(&*self.context.io.disk, directory.id(), &path);
+            match copy.map(|copy| self.stray_reason(&name, &copy)) {
+                Ok(Some(reason)) => {
+                    self.rename_stray(&directory, &name, reason);
                     changed.insert(directory.id(), directory);
                 }
-                Ok(_) => {}
+                Ok(None) => {}
                 Err(e) => {
                     tracing::error!(dir = %path.display(), error = %e, "cannot read an unused partition directory")
                 }
@@ -90,18 +93,22 @@ impl StrayDirectories {
         free
     }
 
-    /// Returns whether a directory is a stray: it belongs to another topic, the partition is not assigned to this
+    /// Returns why a directory is a stray: it belongs to another topic, the partition is not assigned to this
     /// broker, or it is a duplicate that never held a record.
-    fn is_stray(&self, name: &TopicPartition, copy: &PartitionCopy) -> bool {
+    fn stray_reason(&self, name: &TopicPartition, copy: &PartitionCopy) -> Option<StrayReason> {
         let hosted = self.table.named(&name.topic, name.partition);
         let is_assigned = self
             .metadata
             .lock()
             .is_assigned(name, copy.topic_id, self.context.node_id);
-        if !is_assigned || hosted.is_some() && !copy.was_written {
-            return true;
+        if !is_assigned {
+            return Some(StrayReason::NotAssigned);
         }
         if let Some(hosted) = hosted {
+            if !copy.was_written {
+                let current = hosted.directory_id();
+                return Some(StrayReason::Duplicate { current });
+            }
             let path = |id| {
                 let directory = self.directories.get(id);
                 directory.map(|directory| directory.log_dir().partition_dir(name).display().to_string())
@@ -112,26 +119,40 @@ impl StrayDirectories {
                  unchanged. To use that copy instead, stop this node and move {used} out of its log directory; \
                  otherwise remove {other}");
         }
-        false
+        None
     }
 
     /// Renames the partition's directory to a stray name and makes that durable.
-    pub(crate) fn rename_to_stray(&self, directory: &Directory, name: &TopicPartition) {
-        self.rename_stray(directory, name);
+    pub(crate) fn rename_to_stray(&self, directory: &Directory, name: &TopicPartition, reason: StrayReason) {
+        self.rename_stray(directory, name, reason);
         self.failures.sync_renames(directory);
         self.checkpointer.checkpoint_removals();
     }
 
-    fn rename_stray(&self, directory: &Directory, name: &TopicPartition) {
-        let from = directory.log_dir().partition_dir(name);
-        let to = marked_dir_name(name, DirKind::Stray, self.context.io.random.uuid());
-        tracing::warn!(target: "kafka.log.LogManager", "Found stray log dir {}; renaming it to {to}", from.display());
-        let to = directory.log_dir().path().join(to);
-        if let Err(e) = self.context.io.disk.rename(&from, &to) {
-            self.failures
-                .fail_directory(directory.id(), &format!("cannot rename a stray log directory: {e}"));
+    fn rename_stray(&self, directory: &Directory, name: &TopicPartition, reason: StrayReason) {
+        if let Err(error) = self.rename(directory, name, &directory.log_dir().partition_dir(name), reason) {
+            self.failures.fail_directory(directory.id(), &error.to_string());
         }
-        directory.add_stray(to);
         directory.clear_startup_state(name);
+    }
+
+    /// Gives the current or future log at `from` a stray name. The caller must sync the log directory.
+    pub(crate) fn rename(
+        &self,
+        directory: &Directory,
+        name: &TopicPartition,
+        from: &Path,
+        reason: StrayReason,
+    ) -> Result<(), LogError> {
+        let to = marked_dir_name(name, DirKind::Stray, self.context.io.random.uuid());
+        tracing::warn!(
+            target: "kafka.log.LogManager",
+            "Found stray log dir {}; renaming it to {to} because {reason}", from.display()
+        );
+        self.context.removals().record(&reason);
+        let to = from.with_file_name(to);
+        Directory::rename(&*self.context.io.disk, from, &to)?;
+        directory.add_stray(to);
+        Ok(())
     }
 }

@@ -11,15 +11,16 @@ use super::pending_deletions::{DueFiles, RetentionPlan};
 use super::{Failure, PartitionLog};
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirKind, marked_dir_name};
+use crate::removal::{LogStartReason, SegmentReason};
 use crate::segment::Segment;
 
 impl PartitionLog {
-    /// Advances the log start offset, for DeleteRecords or to follow the leader. Returns `true` if it changed. The next
+    /// Advances the log start offset. Returns `true` if it changed. The next
     /// [`Self::delete_old_segments`] deletes the segments entirely below it.
     ///
     /// # Errors
     /// `OffsetOutOfRange` if `offset` is above the high watermark, because unreplicated records cannot be deleted.
-    pub fn increment_log_start_offset(&mut self, offset: Offset) -> Result<bool> {
+    pub fn increment_log_start_offset(&mut self, offset: Offset, reason: LogStartReason) -> Result<bool> {
         self.check_not_failed()?;
         if offset > self.high_watermark {
             return Err(LogError::OffsetOutOfRange {
@@ -32,8 +33,7 @@ impl PartitionLog {
             return Ok(false);
         }
         self.assert_invariants("before advancing the log start offset")?;
-        self.log_start_offset = offset;
-        self.epochs.truncate_from_start(offset);
+        self.set_log_start(offset, reason)?;
         self.producers.remove_completed_txns_before(offset);
         if self.producers.end_offset() < offset {
             self.producers.set_end_offset(offset);
@@ -42,6 +42,19 @@ impl PartitionLog {
         // to be flushed.
         self.assert_invariants("after advancing the log start offset")?;
         Ok(true)
+    }
+
+    pub(super) fn set_log_start(&mut self, offset: Offset, reason: LogStartReason) -> Result<()> {
+        if offset > self.log_start_offset {
+            let step = format_args!(
+                "Advancing the log start offset from {} to {offset}",
+                self.log_start_offset
+            );
+            self.announce_removal(step, &reason, reason.justifies(self, offset))?;
+            self.log_start_offset = offset;
+            self.epochs.truncate_from_start(offset);
+        }
+        Ok(())
     }
 
     /// Deletes the segments that are past retention and returns their number.
@@ -56,13 +69,13 @@ impl PartitionLog {
     pub fn start_retention(&mut self) -> Result<RetentionPlan> {
         self.check_not_failed()?;
         self.assert_invariants("before a deletion")?;
-        let mut deleted = self.delete_first_segments("the log start offset", Self::count_before_log_start)?;
+        let mut deleted = self.delete_first_segments(SegmentReason::BelowLogStart(self.log_start_offset))?;
         // Time and size retention apply only with the `delete` cleanup policy, or to the local copies of remote segments.
         if self.config.copying().is_some() {
             deleted += self.delete_uploaded_segments()?;
         } else if self.config.is_delete {
-            deleted += self.delete_first_segments("retention.bytes", Self::count_over_size)?;
-            deleted += self.delete_first_segments("retention.ms", Self::count_over_age)?;
+            deleted += self.delete_first_segments(SegmentReason::RetentionBytes(self.config.retention_bytes))?;
+            deleted += self.delete_first_segments(SegmentReason::RetentionMs(self.config.retention_ms))?;
         }
         Ok(match self.deletions.allocated() {
             Some(deletions) => deletions.plan_renames(&self.dir, deleted),
@@ -76,22 +89,20 @@ impl PartitionLog {
         self.fail_on_disk_error(outcome)
     }
 
-    /// Returns the number of segments that are entirely below the log start offset.
-    fn count_before_log_start(&self) -> Result<usize> {
+    /// Returns the number of sealed segments that are entirely below `offset`.
+    fn count_before(&self, offset: Offset) -> usize {
         let ends = self.segments_from(1).map(Segment::base_offset);
-        Ok(ends.take_while(|end| *end <= self.log_start_offset).count())
+        ends.take_while(|end| *end <= offset).count()
     }
 
     /// Applies the local retention of a tiered log. A segment must be uploaded, and also flushed: the flush makes its leader
     /// epochs durable, which cannot be rebuilt from the records once these are deleted.
     fn delete_uploaded_segments(&mut self) -> Result<usize> {
-        let expired = self.count_over_size()?.max(self.count_over_age()?);
-        let deletable_end = self.uploaded_end.min(self.verified_recovery_point());
-        let ends = self.segments_from(1).map(Segment::base_offset);
-        let count = ends.take_while(|end| *end <= deletable_end).count().min(expired);
+        let uploaded_end = self.uploaded_end.min(self.verified_recovery_point());
+        let deleted = self.delete_first_segments(SegmentReason::LocalRetention { uploaded_end })?;
         // Only a sealed segment is uploaded. As in Kafka, the roll waits for the upload of the earlier segments.
-        let must_roll = count == self.sealed.len() && expired > count && self.active.size() > 0;
-        let deleted = self.delete_first_segments("the local retention", |_| Ok(count))?;
+        let must_roll =
+            self.sealed.is_empty() && self.active.size() > 0 && self.count_over_size()? + self.count_over_age()? > 0;
         if must_roll && self.high_watermark == self.log_end_offset {
             match self.roll() {
                 Err(LogError::OutOfSpace { .. }) => {}
@@ -151,8 +162,16 @@ impl PartitionLog {
         Ok(count)
     }
 
-    fn delete_first_segments(&mut self, reason: &str, count: impl Fn(&Self) -> Result<usize>) -> Result<usize> {
-        let count = count(self)?;
+    fn delete_first_segments(&mut self, reason: SegmentReason) -> Result<usize> {
+        let count = match reason {
+            SegmentReason::BelowLogStart(start) => self.count_before(start),
+            SegmentReason::RetentionBytes(_) => self.count_over_size()?,
+            SegmentReason::RetentionMs(_) => self.count_over_age()?,
+            SegmentReason::LocalRetention { uploaded_end } => {
+                let expired = self.count_over_size()?.max(self.count_over_age()?);
+                expired.min(self.count_before(uploaded_end))
+            }
+        };
         let is_deletable = |index: &usize| {
             let next = self.segment(index + 1);
             let end = next.map_or(self.log_end_offset, Segment::base_offset);
@@ -166,9 +185,10 @@ impl PartitionLog {
         let count = self.fail_on_disk_error(result)?;
         tracing::info!(
             target: "org.apache.kafka.storage.internals.log.UnifiedLog",
-            "Deleting {count} segments of {} because of {reason}; the log start offset is now {}",
+            "Deleting {count} segments of {} because {reason}; the log start offset is now {}",
             self.topic_partition, self.log_start_offset
         );
+        self.dir.env.removals.record(&reason);
         self.assert_invariants("after a deletion")?;
         Ok(count)
     }
@@ -184,7 +204,7 @@ impl PartitionLog {
         }
         let start = self.segment(count).map_or(self.log_end_offset, Segment::base_offset);
         if self.config.copying().is_none() {
-            self.increment_log_start_offset(start)?;
+            self.increment_log_start_offset(start, LogStartReason::Retention)?;
         }
         let removed = Arc::make_mut(&mut self.sealed).drain(..count);
         let removed: Vec<Offset> = removed.map(|sealed| sealed.base_offset()).collect();
@@ -223,8 +243,8 @@ impl PartitionLog {
         self.deletions.take_due_files(&self.dir, Monotonic(u64::MAX))
     }
 
-    /// Renames the directory to mark it as deleted, stray, or (for a future replica) current. `id` makes the name unique.
-    pub fn rename_dir(&mut self, kind: DirKind, id: Uuid) -> Result<()> {
+    /// Renames the directory to mark it as deleted or (for a future replica) current. `id` makes the name unique.
+    pub(super) fn rename_dir(&mut self, kind: DirKind, id: Uuid) -> Result<()> {
         let name = match kind {
             DirKind::Current => self.topic_partition.to_string(),
             _ => marked_dir_name(&self.topic_partition, kind, id),

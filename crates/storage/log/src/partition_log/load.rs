@@ -27,6 +27,7 @@ use crate::log_config::LogConfig;
 use crate::partition_dir::{LogEnv, PartitionDir};
 use crate::partition_metadata;
 use crate::producer_snapshot;
+use crate::removal::TruncationReason;
 use crate::segment::{ListedFiles, Segment};
 use crate::transaction_checksums::{self, TransactionChecksums};
 
@@ -382,7 +383,7 @@ impl PartitionLog {
             dir = %self.dir.path().display(),
             "the log end offset is below the log start offset; deleting all segments"
         );
-        self.reset_to(offset)
+        self.restart_at(offset, TruncationReason::CheckpointedStart(offset))
     }
 
     /// Loads the producer state from the newest snapshot and the batches after it.

@@ -37,6 +37,7 @@ mod tiering;
 mod topic_id;
 mod truncate;
 
+use std::fmt::Arguments;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -69,6 +70,7 @@ use crate::leader_epochs::{EpochEndOffset, EpochEntry, LeaderEpochs};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerStates;
+use crate::removal::{LogStartReason, RemovalReason};
 use crate::segment::{Segment, SegmentOptions};
 use crate::transaction_checksums::TransactionChecksums;
 
@@ -188,8 +190,9 @@ impl PartitionLog {
         self.config = config;
         if self.config.tiering.is_none() {
             self.uploaded_end = Offset::UNKNOWN;
-            self.log_start_offset = self.local_start_offset();
-            self.epochs.truncate_from_start(self.log_start_offset);
+            if let Err(error) = self.set_log_start(self.local_start_offset(), LogStartReason::TieringDisabled) {
+                self.fail_invariant(error.to_string());
+            }
         }
     }
 
@@ -392,6 +395,22 @@ impl PartitionLog {
         let index = self.segment_of(base_offset)?;
         let segment = self.segment(index)?;
         (segment.base_offset() == base_offset).then_some((index, segment))
+    }
+
+    /// Logs and counts a destructive step that is about to start, or rejects it unless `is_justified`.
+    fn announce_removal(&self, step: Arguments<'_>, reason: &impl RemovalReason, is_justified: bool) -> Result<()> {
+        let partition = &self.topic_partition;
+        if !is_justified {
+            return Err(LogError::Unjustified(format!(
+                "change {partition}: its state does not justify \"{step} because {reason}\""
+            )));
+        }
+        tracing::info!(
+            target: "org.apache.kafka.storage.internals.log.UnifiedLog",
+            "[UnifiedLog partition={partition}, dir={}] {step} because {reason}", self.parent_dir().display()
+        );
+        self.dir.env.removals.record(reason);
+        Ok(())
     }
 
     /// Returns an error if the log has failed.

@@ -25,6 +25,7 @@ use crate::leader_epochs::LeaderEpochs;
 use crate::partition_dir::PartitionDir;
 use crate::producer_append::ProducerAppend;
 use crate::producer_state::{CompletedTxn, ProducerStates};
+use crate::removal::TruncationReason;
 use crate::segment::Segment;
 use crate::transaction_checksums::TransactionChecksums;
 use crate::transaction_index::AbortedTxn;
@@ -215,6 +216,10 @@ impl PartitionLog {
 
     /// Truncates the torn tail and installs the rebuilt indexes.
     fn finish_segment(&mut self, index: usize, read: RecoveredSegment) -> Result<()> {
+        if read.torn_bytes > 0 {
+            let end = read.scan.next_offset;
+            self.announce_truncation(end, TruncationReason::InvalidBatch(end))?;
+        }
         let is_active = index == self.sealed.len();
         let segment = segment_mut(&mut self.sealed, &mut self.active, index);
         for entry in read.aborted {

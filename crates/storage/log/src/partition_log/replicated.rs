@@ -8,6 +8,7 @@ use klamm_types::{LeaderEpoch, Offset, Timestamp};
 use super::PartitionLog;
 use super::append::{AppendInfo, AppendOrigin, PreparedAppend, StagedBatches, corrupt};
 use crate::error::{LogError, Result};
+use crate::removal::{LogStartReason, TruncationReason};
 
 impl PartitionLog {
     /// Appends batches fetched from the leader, keeping their offsets and without a size limit. Skips an incomplete
@@ -35,11 +36,11 @@ impl PartitionLog {
         let start = self.log_end_offset;
         let first = Batches::new(bytes).next().transpose().map_err(corrupt)?;
         let base = first.map_or(start, |batch| batch.first_offset());
-        self.truncate_fully_and_start_at(base)?;
+        self.truncate_fully_and_start_at(base, TruncationReason::LeaderStart(start))?;
         let info = self.append_as_follower(bytes, leader_epoch)?;
         // The leader has deleted the records before `start`, so they were committed and the high watermark can advance.
         self.set_high_watermark(start.min(self.log_end_offset));
-        self.increment_log_start_offset(self.high_watermark)?;
+        self.increment_log_start_offset(self.high_watermark, LogStartReason::LeaderStart(start))?;
         Ok(info)
     }
 

@@ -17,6 +17,7 @@ use crate::leader_epochs::EpochEntry;
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 use crate::producer_snapshot;
+use crate::removal::TruncationReason;
 use crate::segment::Segment;
 use crate::transaction_index::{self, AbortedTxn};
 
@@ -220,7 +221,7 @@ impl RemoteState {
         }
         producer_snapshot::parse(&self.producers)
             .map_err(|reason| LogError::CorruptRecord(format!("invalid producer snapshot: {reason}")))?;
-        log.truncate_fully_and_start_at(self.log_start_offset)?;
+        log.truncate_fully_and_start_at(self.log_start_offset, TruncationReason::RemoteEnd(self.next_offset))?;
         if self.next_offset <= self.log_start_offset {
             return Ok(());
         }

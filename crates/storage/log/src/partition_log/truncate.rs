@@ -7,17 +7,19 @@ use klamm_types::Offset;
 use super::PartitionLog;
 use crate::active_segment::ActiveSegment;
 use crate::error::{LogError, Result};
+use crate::removal::TruncationReason;
 use crate::segment::Segment;
 
 impl PartitionLog {
     /// Truncates the log to `offset`, at batch granularity. Returns `true` if records were removed. Later leader epochs are
     /// removed even if no records are, because an epoch may have no records (KAFKA-10706).
-    pub fn truncate_to(&mut self, offset: Offset) -> Result<bool> {
+    pub fn truncate_to(&mut self, offset: Offset, reason: TruncationReason) -> Result<bool> {
         self.check_truncation(offset)?;
         if offset >= self.log_end_offset {
             self.epochs.truncate_from_end(self.log_end_offset);
             return Ok(false);
         }
+        self.announce_truncation(offset, reason)?;
         let result = match self.segment_of(offset) {
             Some(index) => self.truncate_segments(index, offset),
             // Restart a tiered log at its start offset. A log that started at `offset` would disown its remote part, and would
@@ -27,6 +29,11 @@ impl PartitionLog {
         self.fail_on_disk_error(result)?;
         self.assert_invariants("after a truncation")?;
         Ok(true)
+    }
+
+    pub(super) fn announce_truncation(&self, offset: Offset, reason: TruncationReason) -> Result<()> {
+        let step = format_args!("Truncating to offset {offset}");
+        self.announce_removal(step, &reason, reason.justifies_end(self, offset))
     }
 
     fn check_truncation(&mut self, offset: Offset) -> Result<()> {
@@ -88,14 +95,20 @@ impl PartitionLog {
     }
 
     /// Deletes all records and restarts the log at `offset`.
-    pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<()> {
+    pub fn truncate_fully_and_start_at(&mut self, offset: Offset, reason: TruncationReason) -> Result<()> {
         self.check_truncation(offset)?;
-        let result = self.reset_to(offset);
+        let result = self.restart_at(offset, reason);
         self.fail_on_disk_error(result)?;
         self.assert_invariants("after a full truncation")
     }
 
-    pub(super) fn reset_to(&mut self, offset: Offset) -> Result<()> {
+    pub(super) fn restart_at(&mut self, offset: Offset, reason: TruncationReason) -> Result<()> {
+        let step = format_args!("Truncating fully and starting at offset {offset}");
+        self.announce_removal(step, &reason, reason.justifies_restart(self, offset))?;
+        self.reset_to(offset)
+    }
+
+    fn reset_to(&mut self, offset: Offset) -> Result<()> {
         self.create_dir()?;
         // Create the new segment first, so that a full disk leaves the log unchanged. Its files keep temporary names until
         // the old segments are deleted, because startup would otherwise load the old and new segments as one log.

@@ -22,6 +22,7 @@ pub(crate) fn env(disk: &SimDisk, clock: &SimClock) -> LogEnv {
         clock: Arc::new(clock.clone()),
         random: Arc::new(SimRandom::new(7)),
         files: Arc::default(),
+        removals: Arc::default(),
     }
 }
 

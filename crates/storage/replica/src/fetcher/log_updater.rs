@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_log::{EpochEndOffset, LogError};
+use klamm_log::{EpochEndOffset, LogError, TruncationReason};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
@@ -69,7 +69,7 @@ impl LogUpdater<'_> {
                     move |partition: &Partition| partition.append_around_start(position.leader_epoch, &records);
                 self.on_disk(partition, append).await
             }
-            Ok(FollowerStep::Truncate(offset)) => {
+            Ok(FollowerStep::Truncate(offset, reason)) => {
                 if fetched.diverging.is_some() {
                     tracing::info!(
                         target: "kafka.server.ReplicaFetcherThread",
@@ -78,7 +78,7 @@ impl LogUpdater<'_> {
                     );
                 }
                 let truncate =
-                    move |partition: &Partition| partition.truncate_as_follower(position.leader_epoch, offset);
+                    move |partition: &Partition| partition.truncate_as_follower(position.leader_epoch, offset, reason);
                 self.on_disk(partition, truncate).await
             }
             Err(error) => self.handle_error(partition, &error),
@@ -96,8 +96,9 @@ impl LogUpdater<'_> {
                 "Reset fetch offset for partition {} from {} to current leader's latest offset {leader_end}",
                 partition.name(), position.offset
             );
+            let reason = TruncationReason::LeaderEnd(leader_end);
             let truncate =
-                move |partition: &Partition| partition.truncate_as_follower(position.leader_epoch, leader_end);
+                move |partition: &Partition| partition.truncate_as_follower(position.leader_epoch, leader_end, reason);
             return self.on_disk(partition, truncate).await;
         }
         let Some(leader_start) = self.leader(partition, position).log_start().await else {

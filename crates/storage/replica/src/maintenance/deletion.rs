@@ -3,17 +3,20 @@
 //! As in Kafka, a directory is renamed immediately and removed after a delay. A reader with an open file can continue, and
 //! the name is free for a recreated topic.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
-use klamm_log::PartitionLog;
+use klamm_log::{DirKind, LogError, PartitionLog, marked_dir_name};
+use klamm_types::TopicPartition;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::Checkpointer;
 use crate::context::BrokerContext;
+use crate::directory::Directory;
+use crate::directory_removal::DeletionReason;
 use crate::log_directories::LogDirectories;
 
 /// Renames the directories of deleted logs, and removes them once their delay has passed.
@@ -44,7 +47,7 @@ impl LogDeleter {
     }
 
     /// Runs [`Self::delete_logs`] on a disk thread, one call at a time, so that a slow disk blocks at most one disk thread.
-    pub(crate) async fn delete_logs_async(self: &Arc<Self>, logs: Vec<PartitionLog>) {
+    pub(crate) async fn delete_logs_async(self: &Arc<Self>, logs: Vec<(PartitionLog, DeletionReason)>) {
         let _permit = self.permits.acquire().await;
         let deleter = self.clone();
         self.context
@@ -55,9 +58,11 @@ impl LogDeleter {
     }
 
     /// Deletes logs that no longer belong to a replica. Blocks on disk I/O.
-    pub(crate) fn delete_logs(&self, logs: Vec<PartitionLog>) {
-        let had_checkpoint_entries = logs.iter().any(PartitionLog::has_dir);
-        self.delete(logs);
+    pub(crate) fn delete_logs(&self, logs: Vec<(PartitionLog, DeletionReason)>) {
+        let had_checkpoint_entries = logs.iter().any(|(log, _)| log.has_dir());
+        for (log, reason) in logs {
+            self.delete(log, &reason);
+        }
         if had_checkpoint_entries {
             // A recreated topic must not inherit the checkpoint entries of the deleted logs.
             self.checkpointer.checkpoint_removals();
@@ -85,32 +90,45 @@ impl LogDeleter {
         }
     }
 
-    /// Renames the directories of these logs and schedules their removal. Blocks on disk I/O.
-    pub(crate) fn delete(&self, logs: Vec<PartitionLog>) {
-        let rename = |mut log: PartitionLog| match log.mark_deleted(self.context.io.random.uuid()) {
-            Ok(()) => Some(log.dir().to_owned()),
+    /// Renames the log's directory and schedules its removal. Blocks on disk I/O.
+    pub(crate) fn delete(&self, mut log: PartitionLog, reason: &DeletionReason) {
+        if !log.has_dir() {
+            return;
+        }
+        self.announce(log.topic_partition(), log.dir(), reason);
+        match log.mark_deleted(self.context.io.random.uuid()) {
+            Ok(()) => self.add(vec![log.dir().to_owned()]),
             // A full disk may have no space for the longer name. Delete immediately, since that frees space.
             Err(e) if e.is_out_of_space() => {
                 if let Err(e) = log.delete_dir() {
                     tracing::error!(error = %e, "cannot remove the directory of a deleted partition");
                 }
-                None
             }
-            Err(e) => {
-                tracing::error!(dir = %log.dir().display(), error = %e, "cannot mark a log for deletion");
-                None
-            }
-        };
-        let renamed = logs
-            .into_iter()
-            .filter(PartitionLog::has_dir)
-            .filter_map(rename)
-            .collect();
-        self.add(renamed);
+            Err(e) => tracing::error!(dir = %log.dir().display(), error = %e, "cannot mark a log for deletion"),
+        }
+    }
+
+    /// Like [`Self::delete`], for a directory whose log is not open.
+    pub(crate) fn delete_unopened(
+        &self,
+        name: &TopicPartition,
+        path: &Path,
+        reason: &DeletionReason,
+    ) -> Result<(), LogError> {
+        self.announce(name, path, reason);
+        let to = path.with_file_name(marked_dir_name(name, DirKind::Delete, self.context.io.random.uuid()));
+        Directory::rename(&*self.context.io.disk, path, &to)?;
+        self.add(vec![to]);
+        Ok(())
+    }
+
+    fn announce(&self, name: &TopicPartition, path: &Path, reason: &DeletionReason) {
+        tracing::info!(target: "kafka.log.LogManager", dir = %path.display(), "Deleting the log of {name} because {reason}");
+        self.context.removals().record(reason);
     }
 
     /// Schedules the removal of directories that are already renamed for deletion.
-    pub(crate) fn add(&self, dirs: Vec<PathBuf>) {
+    fn add(&self, dirs: Vec<PathBuf>) {
         let delay = Duration::from_millis(u64::try_from(self.context.file_delete_delay_ms()).unwrap_or(0));
         let due = self.context.io.clock.monotonic().plus(delay);
         self.waiting.lock().extend(dirs.into_iter().map(|dir| (due, dir)));

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{Disk, TaskKind, Tasks, time};
-use klamm_log::{DirKind, DirName, LogEnd, marked_dir_name, partition_metadata};
+use klamm_log::{DirName, LogEnd, partition_metadata};
 use klamm_types::{LeaderEpoch, NodeId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::LogDeleter;
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
+use crate::directory_removal::DeletionReason;
 use crate::epoch_query::EpochQuery;
 use crate::log_directories::LogDirectories;
 use crate::metadata_state::MetadataState;
@@ -146,7 +147,11 @@ impl StrayCollector {
             }
         }
         let collector = self.clone();
-        let delete = move || collector.delete(&path, &name, leader);
+        let reason = DeletionReason::Replicated {
+            leader,
+            end: end.offset,
+        };
+        let delete = move || collector.delete(&path, &name, &reason);
         self.context.io.disk_threads.run(delete).await;
         Some(())
     }
@@ -158,12 +163,9 @@ impl StrayCollector {
         (progress.is_complete() && is_in_sync).then_some((registration.leader, registration.leader_epoch))
     }
 
-    fn delete(&self, path: &Path, name: &TopicPartition, leader: NodeId) {
-        let to = path.with_file_name(marked_dir_name(name, DirKind::Delete, self.context.io.random.uuid()));
-        tracing::info!(dir = %path.display(), %leader, "deleting a stray directory whose records the leader has");
-        match self.context.io.disk.rename(path, &to) {
+    fn delete(&self, path: &Path, name: &TopicPartition, reason: &DeletionReason) {
+        match self.deleter.delete_unopened(name, path, reason) {
             Ok(()) => {
-                self.deleter.add(vec![to]);
                 self.strays.lock().remove(path);
             }
             Err(error) => tracing::warn!(dir = %path.display(), %error, "cannot delete a stray directory"),

@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_io::{LogRateLimiter, TaskKind, Tasks, time};
-use klamm_log::{LogError, PartitionLog, RemoteState};
+use klamm_log::{LogError, PartitionLog, RemoteState, TruncationReason};
 use klamm_types::LeaderEpoch;
 
 use super::DirectoryMoves;
+use crate::directory_removal::DeletionReason;
 use crate::move_table::Move;
 use crate::partition::{
     FetchedRecords, FollowerStep, Isolation, Partition, PartitionError, Read, ReadFrom, ReadRequest,
@@ -153,9 +154,9 @@ impl DirectoryMoves {
                 };
                 apply_fetched(copy, &fetched)
             }
-            Err(PartitionError::OffsetOutOfRange { requested, end, .. }) if requested > end => {
-                copy.truncate_as_follower(at.leader_epoch, end).map(Some)
-            }
+            Err(PartitionError::OffsetOutOfRange { requested, end, .. }) if requested > end => copy
+                .truncate_as_follower(at.leader_epoch, end, TruncationReason::LeaderEnd(end))
+                .map(Some),
             Err(PartitionError::OffsetOutOfRange { start, .. }) => {
                 copy.truncate_fully_as_follower(at.leader_epoch, start).map(Some)
             }
@@ -236,8 +237,10 @@ impl DirectoryMoves {
         replica.queue_flush_if_needed();
         let mut replaced = moving.replaced.lock();
         let from = replaced.as_ref().map(PartitionLog::parent_dir);
-        let old: Vec<PartitionLog> = replaced.take().into_iter().collect();
-        self.deleter.delete(old);
+        if let Some(old) = replaced.take() {
+            let to = directory.log_dir().path().to_owned();
+            self.deleter.delete(old, &DeletionReason::Moved { to });
+        }
         drop(replaced);
         self.move_table.remove_exact(moving);
         self.checkpointer.checkpoint_removals();
@@ -273,7 +276,7 @@ fn apply_fetched(copy: &Partition, fetched: &FetchedRecords<'_>) -> Result<Optio
     match copy.append_fetched(fetched)? {
         FollowerStep::Append => Ok((!fetched.records.is_empty()).then_some(false)),
         FollowerStep::Retry => Ok(Some(false)),
-        FollowerStep::Truncate(offset) => copy.truncate_as_follower(epoch, offset).map(Some),
+        FollowerStep::Truncate(offset, reason) => copy.truncate_as_follower(epoch, offset, reason).map(Some),
         FollowerStep::AppendAroundStart => copy.append_around_start(epoch, fetched.records).map(Some),
     }
 }

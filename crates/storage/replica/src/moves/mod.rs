@@ -28,6 +28,7 @@ use tokio::sync::{Notify, Semaphore};
 use self::source::MoveSource;
 use crate::context::BrokerContext;
 use crate::directory::Directory;
+use crate::directory_removal::{DeletionReason, StrayReason};
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{Checkpointer, Cleaner, Flusher, LogDeleter};
@@ -169,7 +170,10 @@ impl DirectoryMoves {
                 return Ok(());
             }
             self.cancel_move(&moving);
-            self.deleter.delete_logs(moving.take_logs());
+            let logs = moving.take_logs().into_iter();
+            let current = replica.directory_id();
+            let logs = logs.map(|log| (log, DeletionReason::MoveAbandoned { current }));
+            self.deleter.delete_logs(logs.collect());
         }
         if replica.directory_id() == directory.id() {
             return Ok(());
@@ -185,7 +189,9 @@ impl DirectoryMoves {
             .is_ok_and(|exists| exists)
         {
             // The existing directory must be a stale copy, because the replica resides in another log directory.
-            self.strays.rename_to_stray(directory, name);
+            let current = replica.directory_id();
+            self.strays
+                .rename_to_stray(directory, name, StrayReason::Duplicate { current });
         }
         Ok(self.begin_move(replica, directory)?)
     }

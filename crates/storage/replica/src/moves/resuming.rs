@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use klamm_log::{DirKind, LogEnd, LogError, OpenState, marked_dir_name, partition_metadata};
+use klamm_log::{LogEnd, LogError, OpenState, partition_metadata};
 use klamm_types::{TopicPartition, Uuid};
 
 use super::DirectoryMoves;
 use super::source::MoveSource;
 use crate::directory::Directory;
+use crate::directory_removal::{DeletionReason, StrayReason};
 use crate::partition::Partition;
 
 impl DirectoryMoves {
@@ -36,7 +37,12 @@ impl DirectoryMoves {
             let is_assigned =
                 topic_id.is_some() && self.metadata.lock().is_assigned(name, topic_id, self.context.node_id);
             if !is_assigned {
-                return self.drop_future(directory, name, path);
+                let is_empty = LogEnd::read(&*self.context.io.disk, path).is_ok_and(|end| end.epoch.is_none());
+                return if is_empty {
+                    self.drop_future(directory, name, path, &DeletionReason::EmptyFuture)
+                } else {
+                    self.rename_future_to_stray(directory, name, path, StrayReason::NotAssigned)
+                };
             }
             // The replica's log cannot be opened, so the future log may be the best copy. Keep a complete future log for
             // the next attempt to open the replica. Otherwise that attempt would create an empty log next to the future
@@ -52,7 +58,8 @@ impl DirectoryMoves {
         };
         let is_needless = replica.directory_id() == directory.id() || self.move_table.of(&replica).is_some();
         if is_needless {
-            return self.drop_future(directory, name, path);
+            let current = replica.directory_id();
+            return self.drop_future(directory, name, path, &DeletionReason::MoveAbandoned { current });
         }
         let path = &self.name_after_source(&replica, directory, path)?;
         let state = OpenState {
@@ -67,7 +74,7 @@ impl DirectoryMoves {
         };
         if has_more(&copy, &replica) {
             drop(copy);
-            return self.rename_future_to_stray(directory, name, path);
+            return self.rename_future_to_stray(directory, name, path, StrayReason::IncompleteFuture);
         }
         let cleaned_to = |partition: &Partition| partition.with_log(|log| log.cleaned_to()).flatten();
         let (now, then) = (cleaned_to(&replica), cleaned_to(&copy));
@@ -91,7 +98,7 @@ impl DirectoryMoves {
             return Ok(path.to_owned());
         }
         let to = self.future_path(replica, directory);
-        self.rename(path, &to)?;
+        Directory::rename(&*self.context.io.disk, path, &to)?;
         self.failures.sync_renames(directory);
         Ok(to)
     }
@@ -139,7 +146,13 @@ impl DirectoryMoves {
 
     /// Discards the future log and restarts the move.
     fn restart_move(&self, replica: Arc<Partition>, directory: &Arc<Directory>, path: &Path) -> Result<(), LogError> {
-        self.drop_future(directory, replica.name(), path)?;
+        let current = replica.directory_id();
+        self.drop_future(
+            directory,
+            replica.name(),
+            path,
+            &DeletionReason::MoveAbandoned { current },
+        )?;
         // The old future log's checkpoint entries do not apply to the new one.
         self.checkpointer.checkpoint_logs();
         self.begin_move(replica, directory)
@@ -160,53 +173,40 @@ impl DirectoryMoves {
             return Ok(());
         };
         if assigned != Some(directory.id()) {
-            return self.rename_future_to_stray(directory, name, &path);
+            return self.rename_future_to_stray(directory, name, &path, StrayReason::IncompleteFuture);
         }
         tracing::warn!(
             target: "kafka.log.LogManager",
             "The current log of {name} was not found; using its future log {} instead", path.display()
         );
-        self.rename(&path, &directory.log_dir().partition_dir(name))
+        Directory::rename(&*self.context.io.disk, &path, &directory.log_dir().partition_dir(name))
     }
 
-    /// Renames an incomplete future log whose source log is gone, marking it as a stray. It is not deleted, because it may
+    /// Renames a future log that has no current log, marking it as a stray. It is not deleted, because it may
     /// hold the only copy of its records.
     fn rename_future_to_stray(
         &self,
         directory: &Directory,
         name: &TopicPartition,
         path: &Path,
+        reason: StrayReason,
     ) -> Result<(), LogError> {
         directory.clear_future_startup_state(name);
-        let to = path.with_file_name(marked_dir_name(name, DirKind::Stray, self.context.io.random.uuid()));
-        tracing::error!(
-            target: "kafka.log.LogManager",
-            "{} is an incomplete copy of {name} from a missing log directory. Renaming it to {} and starting the \
-             replica without it. If the missing directory still exists, add it back to log.dirs",
-            path.display(), to.display()
-        );
-        self.rename(path, &to)?;
-        directory.add_stray(to);
+        self.strays.rename(directory, name, path, reason)?;
         self.failures.sync_renames(directory);
         Ok(())
     }
 
     /// Schedules the deletion of a future log that is no longer needed.
-    fn drop_future(&self, directory: &Directory, name: &TopicPartition, path: &Path) -> Result<(), LogError> {
+    fn drop_future(
+        &self,
+        directory: &Directory,
+        name: &TopicPartition,
+        path: &Path,
+        reason: &DeletionReason,
+    ) -> Result<(), LogError> {
         directory.clear_future_startup_state(name);
-        let to = path.with_file_name(marked_dir_name(name, DirKind::Delete, self.context.io.random.uuid()));
-        tracing::info!(target: "kafka.log.LogManager", "Deleting the future log {}, which is no longer needed", path.display());
-        self.rename(path, &to)?;
-        self.deleter.add(vec![to]);
-        Ok(())
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> Result<(), LogError> {
-        self.context.io.disk.rename(from, to).map_err(|source| LogError::Disk {
-            action: "rename",
-            path: from.to_owned(),
-            source,
-        })
+        self.deleter.delete_unopened(name, path, reason)
     }
 }
 

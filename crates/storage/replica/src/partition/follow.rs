@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use klamm_log::{EpochEndOffset, PartitionLog, RemoteState};
+use klamm_log::{EpochEndOffset, LogStartReason, PartitionLog, RemoteState, TruncationReason};
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
@@ -140,7 +140,8 @@ impl Partition {
         }
         take_high_watermark(follower, log);
         if fetched.log_start > log.log_start_offset() {
-            log.increment_log_start_offset(fetched.log_start.min(log.high_watermark()))?;
+            let reason = LogStartReason::LeaderStart(fetched.log_start);
+            log.increment_log_start_offset(fetched.log_start.min(log.high_watermark()), reason)?;
         }
         let after = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
         state.replicated_in += fetched.records.len() as u64;
@@ -163,11 +164,16 @@ impl Partition {
 
     /// Truncates the log to `offset` if this replica is still a follower in `epoch`. Returns `true` if the log checkpoints
     /// must be written, as the next two methods also do.
-    pub(crate) fn truncate_as_follower(&self, epoch: LeaderEpoch, offset: Offset) -> Result<bool, PartitionError> {
+    pub(crate) fn truncate_as_follower(
+        &self,
+        epoch: LeaderEpoch,
+        offset: Offset,
+        reason: TruncationReason,
+    ) -> Result<bool, PartitionError> {
         self.change_as_follower(epoch, |state| {
             let log = state.log_mut()?;
             let (high_watermark, end) = (log.high_watermark(), log.log_end_offset());
-            if log.suspect_offset() == Some(offset) {
+            if reason == TruncationReason::SuspectRange {
                 tracing::warn!(
                     target: "kafka.cluster.Partition",
                     "Truncating {} from offset {end} to {offset}, where an unclean shutdown may have left a gap. The records \
@@ -179,7 +185,7 @@ impl Partition {
                     "Truncating {} to offset {offset} below high watermark {high_watermark}", self.name
                 );
             }
-            log.truncate_to(offset)?;
+            log.truncate_to(offset, reason)?;
             Ok(())
         })
     }
@@ -195,10 +201,6 @@ impl Partition {
                 ..
             } = state;
             let log = log.as_mut().ok_or(PartitionError::Offline)?;
-            tracing::info!(
-                target: "kafka.cluster.Partition",
-                "Truncating {} fully, because the leader has deleted all records before offset {}", self.name, log.log_end_offset()
-            );
             log.append_across_log_start(records, epoch)?;
             // The checkpointed start offset belonged to the old log.
             *checkpointed_start = Offset::ZERO;
@@ -219,7 +221,9 @@ impl Partition {
         offset: Offset,
     ) -> Result<bool, PartitionError> {
         self.change_as_follower(epoch, |state| {
-            state.log_mut()?.truncate_fully_and_start_at(offset)?;
+            state
+                .log_mut()?
+                .truncate_fully_and_start_at(offset, TruncationReason::LeaderStart(offset))?;
             state.checkpointed_start = Offset::ZERO;
             Ok(())
         })
@@ -293,7 +297,7 @@ fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
 fn resolve_suspect_range(log: &mut PartitionLog, suspect: Range<Offset>, fetched: &FetchedRecords<'_>) -> FollowerStep {
     let first = Batches::new(fetched.records).next().and_then(Result::ok);
     match first.map(|batch| batch.first_offset()) {
-        _ if fetched.diverging.is_some() => FollowerStep::Truncate(suspect.start),
+        _ if fetched.diverging.is_some() => FollowerStep::Truncate(suspect.start, TruncationReason::SuspectRange),
         // Compaction left the same gap on the leader.
         Some(next) if next >= suspect.end => {
             log.accept_gaps_below(suspect.end);
@@ -301,7 +305,7 @@ fn resolve_suspect_range(log: &mut PartitionLog, suspect: Range<Offset>, fetched
         }
         // The leader has more records, but left them out because of a size limit or a throttle.
         None if fetched.high_watermark > suspect.start => FollowerStep::Retry,
-        Some(_) | None => FollowerStep::Truncate(suspect.start),
+        Some(_) | None => FollowerStep::Truncate(suspect.start, TruncationReason::SuspectRange),
     }
 }
 
@@ -354,6 +358,7 @@ mod tests {
             clock: Arc::new(SimClock::manual(Timestamp(0))),
             random: Arc::new(SimRandom::new(1)),
             files: Arc::default(),
+            removals: Arc::default(),
         };
         let log = PartitionLog::open(env, Path::new("/logs/t-0"), Arc::default(), OpenState::default()).unwrap();
         let config = PartitionConfig {

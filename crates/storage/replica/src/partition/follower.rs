@@ -4,7 +4,7 @@
 //! It does no I/O, and takes the local log's state as arguments. Each fetch carries the epoch of the follower's last
 //! record, and the response contains either records or the diverging epoch (KIP-595).
 
-use klamm_log::EpochEndOffset;
+use klamm_log::{EpochEndOffset, TruncationReason};
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct FetchResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerStep {
     /// Truncate the log to this offset, including epochs without records, and fetch again.
-    Truncate(Offset),
+    Truncate(Offset, TruncationReason),
     /// Replace the log's contents with the fetched records. The log end offset falls inside the first fetched batch, and
     /// the leader has deleted all earlier records.
     AppendAroundStart,
@@ -132,7 +132,7 @@ impl Follower {
             Some(own) => own.end_offset,
             None => leader_epoch_end.end_offset,
         };
-        FollowerStep::Truncate(common.min(own_end))
+        FollowerStep::Truncate(common.min(own_end), TruncationReason::Diverged(leader_epoch_end))
     }
 
     /// Returns whether the follower still needs the leader's high watermark and log start offset.
@@ -238,7 +238,7 @@ mod tests {
             let mut own = own;
             let mut follower = Follower::new(NodeId(2), LeaderEpoch(9));
             let mut steps = 0;
-            while let FollowerStep::Truncate(offset) = fetched(&mut follower, &own, leader.diverging(&own)) {
+            while let FollowerStep::Truncate(offset, _) = fetched(&mut follower, &own, leader.diverging(&own)) {
                 assert_eq!(follower.high_watermark(Offset(own.end)), None);
                 own.truncate(offset.0);
                 steps += 1;

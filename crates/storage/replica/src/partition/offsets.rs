@@ -1,6 +1,6 @@
 //! Offset lookups by timestamp and by leader epoch, and DeleteRecords.
 
-use klamm_log::{ActiveProducer, EpochEndOffset, ListedOffset};
+use klamm_log::{ActiveProducer, EpochEndOffset, ListedOffset, LogStartReason};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::{Isolation, Partition, PartitionError, ReadFrom, State};
@@ -129,7 +129,7 @@ impl Partition {
                 end: high_watermark,
             });
         }
-        log.increment_log_start_offset(before)?;
+        log.increment_log_start_offset(before, LogStartReason::DeleteRecords)?;
         let new_start = log.log_start_offset();
         drop(state);
         self.waiting.wake(Event::Start);

@@ -20,6 +20,7 @@ use klamm_metadata::{MetadataDelta, MetadataImage, PartitionRegistration, Resour
 use klamm_types::{TopicPartition, Uuid};
 
 use super::ReplicaManager;
+use crate::directory_removal::DeletionReason;
 use crate::metadata_state::{DirectoryAssignment, DiskJob, MetadataProgress};
 use crate::opening::{OpenError, OpenPlan, Opening, Outcome};
 use crate::partition::Partition;
@@ -28,12 +29,15 @@ use crate::partition::Partition;
 #[derive(Debug, Default)]
 struct DiskWork {
     /// Logs of partitions that are no longer assigned to this broker.
-    removed_logs: Vec<(TopicPartition, Option<PartitionLog>)>,
+    removed_logs: Vec<RemovedLog>,
     openings: Vec<Opening>,
     /// Whether this work retries a failed attempt and must therefore start with a backoff.
     is_retry: bool,
     settings_version: u64,
 }
+
+/// A partition that has left this broker, with its log if that is online and must be deleted.
+type RemovedLog = (TopicPartition, Option<(PartitionLog, DeletionReason)>);
 
 impl DiskWork {
     fn is_empty(&self) -> bool {
@@ -138,29 +142,18 @@ impl ReplicaManager {
     }
 
     /// Removes deleted and reassigned partitions from the table and ends their roles.
-    fn remove_unassigned(
-        &self,
-        delta: &MetadataDelta,
-        progress: &mut MetadataProgress,
-    ) -> Vec<(TopicPartition, Option<PartitionLog>)> {
+    fn remove_unassigned(&self, delta: &MetadataDelta, progress: &mut MetadataProgress) -> Vec<RemovedLog> {
         let mut removed_logs = Vec::new();
         let mut change = self.table.change();
         for topic in delta.deleted_topics() {
-            let removed = change.remove_topic(topic.id);
-            removed_logs.extend(
-                removed
-                    .into_iter()
-                    .inspect(|partition| log_deletion(partition, "its topic was deleted")),
-            );
+            removed_logs.extend(change.remove_topic(topic.id));
         }
         for changed in delta.changed_partitions() {
             let stays = changed
                 .after
                 .is_none_or(|after| after.replicas.contains(&self.context.node_id));
             if !stays {
-                let removed = change.remove(changed.topic.id, changed.partition);
-                removed_logs
-                    .extend(removed.inspect(|partition| log_deletion(partition, "it was reassigned to other brokers")));
+                removed_logs.extend(change.remove(changed.topic.id, changed.partition));
             }
         }
         if removed_logs.is_empty() {
@@ -172,14 +165,22 @@ impl ReplicaManager {
             progress.busy.insert(partition.name().clone(), job);
             self.past_traffic.lock().add(partition.traffic());
             let (move_logs, leader) = (self.move_table.remove_and_take_logs(&partition), partition.followed());
-            let mut logs = vec![(partition.name().clone(), partition.resign())];
-            logs.extend(move_logs.into_iter().map(|log| (partition.name().clone(), Some(log))));
+            let logs = std::iter::once(partition.resign()).chain(move_logs.into_iter().map(Some));
+            let logs: Vec<_> = logs
+                .map(|log| self.removed_log(&partition, log, &progress.image))
+                .collect();
             if let Some(leader) = leader {
                 self.fetcher_table.remove_partition(&partition, leader);
             }
             logs
         };
         removed_logs.into_iter().flat_map(resign).collect()
+    }
+
+    fn removed_log(&self, partition: &Partition, log: Option<PartitionLog>, image: &MetadataImage) -> RemovedLog {
+        let replica = (partition.topic_id(), partition.name().partition);
+        let reason = DeletionReason::of_former_replica(image, replica, self.context.node_id);
+        (partition.name().clone(), log.zip(reason))
     }
 
     /// Plans to open those partitions in `names` that are assigned to this broker and have no disk work in progress.
@@ -259,7 +260,7 @@ impl ReplicaManager {
     /// Performs the disk work and returns any follow-up work, because the metadata may have changed in the meantime.
     async fn run_disk_work(&self, work: DiskWork) -> DiskWork {
         let (names, logs): (Vec<TopicPartition>, Vec<_>) = work.removed_logs.into_iter().unzip();
-        let logs: Vec<PartitionLog> = logs.into_iter().flatten().collect();
+        let logs: Vec<_> = logs.into_iter().flatten().collect();
         if !logs.is_empty() {
             self.maintenance.deleter.delete_logs_async(logs).await;
         }
@@ -305,8 +306,7 @@ impl ReplicaManager {
                     if let Some(directory) = self.directories.get(partition.directory_id()) {
                         directory.clear_startup_state(&name);
                     }
-                    log_deletion(&partition, "it was deleted or reassigned while it was being opened");
-                    removed_logs.push((name, partition.resign()));
+                    removed_logs.push(self.removed_log(&partition, partition.resign(), &progress.image));
                 }
                 (Err(OpenError::Failed), Some(_)) => {
                     progress.busy.remove(&name);
@@ -422,12 +422,6 @@ impl ReplicaManager {
                 }
             }
         }
-    }
-}
-
-fn log_deletion(partition: &Partition, reason: &str) {
-    if partition.is_stored() {
-        tracing::info!(target: "kafka.log.LogManager", "Deleting the log of {} because {reason}", partition.name());
     }
 }
 

@@ -35,6 +35,7 @@ impl Collect for ReplicaManager {
             }
         }
         collect_work_queues(work, samples);
+        collect_removals(self, samples);
         collect_directories(&self.directories, &self.moves, samples);
         for (metric, count) in [
             (&PARTITIONS, self.table.partitions_count()),
@@ -111,6 +112,22 @@ fn collect_directories(directories: &LogDirectories, moves: &DirectoryMoves, sam
         moves.requested_count(),
     ));
     samples.push(Sample::count(&CORDONED_DIRECTORIES, Vec::new(), cordoned.len()));
+}
+
+fn collect_removals(manager: &ReplicaManager, samples: &mut Vec<Sample>) {
+    for ((step, reason), count) in manager.context.removals().list() {
+        let labels = vec![("step", step.to_owned()), ("reason", reason.to_owned())];
+        samples.push(Sample::counter(&REMOVALS, labels, count));
+    }
+    let strays = manager.stray_usage();
+    let count = strays.iter().map(|usage| usage.directories).sum();
+    let bytes: u64 = strays.iter().map(|usage| usage.bytes).sum();
+    samples.push(Sample::count(&STRAYS, Vec::new(), count));
+    samples.push(Sample::gauge(
+        &STRAY_BYTES,
+        Vec::new(),
+        bytes.try_into().unwrap_or(i64::MAX),
+    ));
 }
 
 fn collect_replication(isr: &IsrTracker, lag_max: i64, samples: &mut Vec<Sample>) {
@@ -229,6 +246,9 @@ metrics! {
     RECOPIED "kafka_log_logcleaner_cleaner_recopy_percent"
         Some("kafka.log:type=LogCleaner,name=cleaner-recopy-percent"),
         "Percentage of the bytes read by compaction that were retained";
+    REMOVALS "klamm_log_removals_total" None, "Steps that removed records from local logs, by kind and reason";
+    STRAYS "klamm_log_stray_directories" None, "Partition directories that belong to no replica of this broker";
+    STRAY_BYTES "klamm_log_stray_bytes" None, "Size of the stray directories in bytes";
     DAMAGED "klamm_log_damaged_segments" None, "Segments with a corrupt batch that have not been repaired yet";
     REPAIRED "klamm_log_repaired_segments_total" None, "Corrupt segments that were repaired from another replica";
     SCRUBBED "klamm_log_scrubbed_bytes_total" None, "Bytes of sealed segments that the scrubber has verified";
