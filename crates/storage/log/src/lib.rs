@@ -58,10 +58,10 @@ pub use offset_checkpoint::{OffsetCheckpoint, OffsetEntries, Offsets};
 pub use open_files::OpenFiles;
 pub use partition_dir::LogEnv;
 pub use partition_log::{
-    ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, DueFiles, FetchIsolation,
-    FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogView, MissingTopicId, OpenState, PartitionLog,
-    ReadInfo, ReadSearch, ReadStart, RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer,
-    SegmentTotals, TimeLookup, Writeback,
+    ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, CompactionGaps, DueFiles,
+    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogView, MissingTopicId, OpenState,
+    PartitionLog, ReadInfo, ReadSearch, ReadStart, Reconciliation, ReconciliationStep, RecoveryProgress, RemoteState,
+    RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, TimeLookup, Writeback,
 };
 pub use producer_state::VerificationGuard;
 pub use region::{FileRegion, SegmentExtent};

@@ -1,5 +1,6 @@
 //! Tests offset lookups after DeleteRecords by comparing them with a search through all remaining records.
 
+use klamm_log::LogStartReason::DeleteRecords;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{Offset, Timestamp};
 

@@ -16,6 +16,7 @@ mod old_formats;
 mod page_cache;
 mod partition;
 mod producers;
+mod removals;
 mod scrubbing;
 mod simulated;
 mod tiering;

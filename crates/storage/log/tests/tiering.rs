@@ -161,3 +161,23 @@ fn a_restart_after_the_remote_part_is_atomic_under_a_power_loss() {
         }
     }
 }
+
+/// KAFKA-20609.
+#[test]
+fn a_future_timestamp_does_not_keep_an_uploaded_segment_on_the_disk() {
+    let mut config = empty(1).config;
+    config.tiering = config.tiering.map(|tiering| TieringConfig {
+        local_retention_ms: 1000,
+        local_retention_bytes: -1,
+        ..tiering
+    });
+    let mut fixture = Fixture::new(config);
+    fixture
+        .append(&mut batch(-1, -1, -1, NOW.plus_ms(600_000), false))
+        .unwrap();
+    fixture.fill(2);
+    fixture.log.flush().unwrap();
+    fixture.clock.advance(std::time::Duration::from_secs(2));
+    delete_uploaded(&mut fixture, 4);
+    assert_eq!(starts(&fixture), (0, 4));
+}

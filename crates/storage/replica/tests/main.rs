@@ -1,5 +1,6 @@
 //! The integration tests of this crate, linked into one binary.
 
+mod absent_replicas;
 mod cluster;
 mod compacted_moves;
 mod compaction;
@@ -13,6 +14,7 @@ mod initial_delay;
 mod moves;
 mod partitions;
 mod reading;
+mod removals;
 mod replication;
 mod requested_directories;
 mod restart;

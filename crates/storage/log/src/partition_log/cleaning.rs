@@ -45,12 +45,14 @@ impl PartitionLog {
         self.config.is_compact && !self.sealed.is_empty() && !self.cleaned_to.is_some_and(is_cleaned)
     }
 
-    /// Returns the cleanable range, or `None` if the topic is not compacted or the log has failed. May read indexes to
+    /// Returns the cleanable range, or `None` if the log cannot be compacted now. May read indexes to
     /// check the compaction lag.
     pub fn cleanable_range(&self) -> Result<Option<CleanableRange>> {
         // Compaction cannot reach remote segments, which may have the records that a local tombstone deletes.
         let has_remote_part = self.log_start_offset < self.local_start_offset();
-        if !self.config.is_compact || has_remote_part || self.failed.is_some() {
+        // After a missed marker, an aborted record can look committed and would supersede a committed one.
+        let needs_reconciliation = self.compaction_gaps.is_some();
+        if !self.config.is_compact || has_remote_part || needs_reconciliation || self.failed.is_some() {
             return Ok(None);
         }
         let expected = self

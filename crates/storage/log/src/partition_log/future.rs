@@ -2,7 +2,7 @@
 
 use klamm_types::Uuid;
 
-use super::PartitionLog;
+use super::{CompactionGaps, PartitionLog};
 use crate::error::Result;
 use crate::file_name::DirKind;
 
@@ -23,6 +23,9 @@ impl PartitionLog {
             self.log_end_offset, old.log_end_offset,
             "the logs end at different offsets"
         );
+        if old.compaction_gaps.is_some() {
+            CompactionGaps::mark(self)?;
+        }
         self.rename_dir(DirKind::Current, Uuid::ZERO)?;
         // Copy leader epochs from the old log, because epochs without records cannot be derived from the batches.
         for entry in old.epoch_entries() {

@@ -14,6 +14,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use klamm_io::DirEntry;
 use klamm_types::{Offset, TopicPartition, Uuid};
 
+use super::compaction_gaps::{self, CompactionGaps};
 use super::flush_state::FlushState;
 use super::producer_snapshots::ProducerSnapshots;
 use super::topic_id::TopicIdFile;
@@ -143,6 +144,7 @@ impl PartitionLog {
             truncations: 0,
             segment_swaps: 0,
             cleaned_to: state.cleaned_to,
+            compaction_gaps: None,
             transaction_checksums: LazyBox::default(),
             upper_position: OnceLock::new(),
             failed: None,
@@ -205,6 +207,9 @@ impl PartitionLog {
         // recovery point, offset gaps do not indicate a power loss.
         if state.is_clean || (!state.is_recovery_point_known && self.config.is_compact) {
             self.suspect_ranges.reset();
+        }
+        if has_file(compaction_gaps::FILE_NAME) {
+            CompactionGaps::restore(self);
         }
         self.unloaded_batches_end = Some(self.log_end_offset);
         self.high_watermark = self.local_start_offset();

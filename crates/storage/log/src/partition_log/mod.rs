@@ -16,6 +16,7 @@ mod append;
 mod batch_validator;
 mod cleaning;
 mod close;
+mod compaction_gaps;
 mod deletion;
 mod export;
 mod flush;
@@ -31,6 +32,7 @@ mod producer_checks;
 mod producer_snapshots;
 mod producers;
 mod read;
+mod reconciliation;
 mod recovery;
 mod replicated;
 mod tiering;
@@ -48,6 +50,7 @@ pub use self::append::{AppendInfo, AppendOrigin, LeaderAppend};
 pub use self::batch_validator::BatchValidator;
 pub use self::cleaning::CleanableRange;
 pub use self::close::ClosePlan;
+pub use self::compaction_gaps::CompactionGaps;
 pub use self::export::SegmentExport;
 pub use self::flush::{FlushPlan, Writeback};
 use self::flush_state::FlushState;
@@ -61,6 +64,7 @@ use self::producer_snapshots::ProducerSnapshots;
 pub use self::producers::ActiveProducer;
 use self::read::CachedPosition;
 pub use self::read::{FetchIsolation, ReadInfo, ReadSearch, ReadStart};
+pub use self::reconciliation::{Reconciliation, ReconciliationStep};
 pub use self::tiering::{LocalTransactions, LogView, RemoteState, SegmentTotals};
 use self::topic_id::TopicIdFile;
 use crate::active_segment::ActiveSegment;
@@ -111,6 +115,7 @@ pub struct PartitionLog {
     segment_swaps: u64,
     /// The offset up to which the log is compacted.
     cleaned_to: Option<Offset>,
+    compaction_gaps: Option<Box<CompactionGaps>>,
     /// The transaction index checksums as stored on disk.
     transaction_checksums: LazyBox<TransactionChecksums>,
     /// The most recently used upper read limit and its file position, cached to avoid repeating the index lookup.

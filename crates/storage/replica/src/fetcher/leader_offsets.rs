@@ -1,4 +1,4 @@
-//! A follower's queries for its leader's offsets, after the leader has rejected a fetch offset.
+//! A follower's queries for its leader's offsets, after a rejected fetch offset or for a reconciliation.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
 use crate::epoch_query::EpochQuery;
-use crate::partition::{Partition, id_of};
+use crate::partition::{FetchPosition, Partition, id_of};
 use crate::remote_tier::{RemoteTier, StateQuery};
 
 /// The queries about one partition. Each returns `None` if the request fails or the leader does not know the offset.
@@ -28,6 +28,29 @@ impl LeaderOffsets<'_> {
     /// storage by its next fetch.
     pub(super) async fn log_start(&self) -> Option<Offset> {
         Some(self.list(EARLIEST).await?.0)
+    }
+
+    /// Returns the first offset on the leader's disk.
+    pub(super) async fn local_start(&self) -> Option<Offset> {
+        let is_tiered = self.partition.inspect_log(|log| log.config().tiering.is_some())?;
+        Some(self.list(if is_tiered { EARLIEST_LOCAL } else { EARLIEST }).await?.0)
+    }
+
+    /// Returns the first offset of the current leader epoch.
+    pub(super) async fn epoch_start(&self) -> Option<Offset> {
+        if self.leader_epoch == LeaderEpoch(0) {
+            return Some(Offset::ZERO);
+        }
+        Some(self.end_of_epoch(LeaderEpoch(self.leader_epoch.0 - 1)).await?.1)
+    }
+
+    /// Returns whether the leader would make a follower at `position` truncate its log.
+    pub(super) async fn diverges_from(&self, position: FetchPosition) -> Option<bool> {
+        if position.last_epoch == LeaderEpoch::NONE {
+            return Some(self.log_end().await? < position.offset);
+        }
+        let (epoch, end) = self.end_of_epoch(position.last_epoch).await?;
+        Some(epoch < position.last_epoch || end < position.offset)
     }
 
     /// Returns the state at which the follower restarts, or `None` while it is being downloaded.

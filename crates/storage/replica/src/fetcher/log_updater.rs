@@ -61,8 +61,12 @@ impl LogUpdater<'_> {
         };
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
-        match partition.append_fetched(&fetched) {
+        match partition.append_fetched(&fetched, &*self.fetchers.context.io.clock) {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
+            Ok(FollowerStep::MarkGap) => {
+                self.on_disk(partition, move |partition| partition.mark_gap(position.leader_epoch))
+                    .await
+            }
             Ok(FollowerStep::AppendAroundStart) => {
                 let records = fetched.records.to_vec();
                 let append =

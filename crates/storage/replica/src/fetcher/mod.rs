@@ -11,13 +11,16 @@ mod leader_offsets;
 mod log_updater;
 mod max_wait;
 mod pacer;
+mod reconciler;
 mod session;
 mod task;
 
 use std::sync::{Arc, OnceLock, Weak};
 
+use klamm_client::Connection;
 use klamm_config::keys;
 use klamm_io::{NetworkThreads, TaskKind};
+use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
@@ -25,10 +28,12 @@ use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
 use crate::failures::FailureHandler;
 use crate::fetcher_table::{FetcherId, FetcherTable};
-use crate::maintenance::{Checkpointer, Flusher};
+use crate::maintenance::{Checkpointer, Cleaner, Flusher};
 use crate::partition::{FetcherKind, Partition};
 use crate::throttle::Throttles;
+use failure::FetchFailure;
 use fetch_size::FetchSize;
+use reconciler::Reconciler;
 use task::Fetcher;
 
 /// Assigns follower partitions to fetcher tasks, and starts the tasks.
@@ -42,6 +47,7 @@ pub(crate) struct Fetchers {
     flusher: Arc<Flusher>,
     checkpointer: Arc<Checkpointer>,
     failures: Arc<FailureHandler>,
+    reconciler: Reconciler,
     /// The network threads on which the fetcher tasks run. The reference is weak because dropping the last strong reference
     /// stops the threads, and a fetcher task that did so would deadlock waiting for its own thread.
     threads: OnceLock<Weak<NetworkThreads>>,
@@ -53,8 +59,7 @@ impl Fetchers {
         cluster: &Arc<ClusterView>,
         fetcher_table: &Arc<FetcherTable>,
         throttles: &Arc<Throttles>,
-        flusher: &Arc<Flusher>,
-        checkpointer: &Arc<Checkpointer>,
+        (flusher, checkpointer, cleaner): (&Arc<Flusher>, &Arc<Checkpointer>, &Arc<Cleaner>),
         failures: &Arc<FailureHandler>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -66,6 +71,7 @@ impl Fetchers {
             flusher: flusher.clone(),
             checkpointer: checkpointer.clone(),
             failures: failures.clone(),
+            reconciler: Reconciler::new(cleaner),
             threads: OnceLock::new(),
         })
     }
@@ -98,6 +104,35 @@ impl Fetchers {
         }
     }
 
+    /// Returns the number of followers whose reconciliation is running or queued.
+    pub(crate) fn reconciling_count(&self) -> usize {
+        self.reconciler.count()
+    }
+
+    /// Starts an attempt to reconcile the partition, unless one is running.
+    fn reconcile(self: &Arc<Self>, partition: &Arc<Partition>, fetcher: FetcherId) {
+        if let Some(threads) = self.threads.get().and_then(Weak::upgrade)
+            && self.reconciler.register(partition)
+        {
+            let task = |scope| Reconciler::run(self.clone(), partition.clone(), scope);
+            threads.spawn(fetcher.number, TaskKind::ReplicaFetcher, task);
+        }
+    }
+
+    /// Returns an empty request that identifies this broker as a follower.
+    fn replica_request(&self, connection: &Connection) -> Result<FetchRequest, FetchFailure> {
+        let epoch = self.cluster.own_epoch().ok_or(FetchFailure::NotRegistered)?;
+        let version = connection.negotiated_version::<FetchRequest>();
+        let mut request = FetchRequest::default();
+        if version.map_err(FetchFailure::Failed)? >= FIRST_VERSION_WITH_EPOCHS {
+            request.replica_state.replica_id = self.context.node_id.0;
+            request.replica_state.replica_epoch = epoch.0;
+        } else {
+            request.replica_id = self.context.node_id.0;
+        }
+        Ok(request)
+    }
+
     /// Returns the fetcher responsible for the partition under the current `num.replica.fetchers`.
     fn fetcher_of(&self, partition: &Partition, leader: NodeId, kind: FetcherKind) -> FetcherId {
         let count = usize::try_from(self.context.config().get(keys::NUM_REPLICA_FETCHERS)).unwrap_or(1);
@@ -126,3 +161,5 @@ impl Fetchers {
         }
     }
 }
+
+const FIRST_VERSION_WITH_EPOCHS: i16 = 15;

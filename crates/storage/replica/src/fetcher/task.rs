@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_config::keys;
 use klamm_io::{Backoff, LogRateLimiter, Monotonic, Tasks, time};
-use klamm_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
+use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_types::{ErrorCode, PartitionId};
 
@@ -250,10 +250,8 @@ impl Fetcher {
             return;
         };
         let is_throttled = self.fetchers.throttles.follower.is_throttled(state.partition.name());
-        let (position, owner) = state
-            .partition
-            .next_fetch(self.id.leader, self.id.kind, is_throttled)
-            .unzip();
+        let next = state.partition.next_fetch(self.id.leader, self.id.kind, is_throttled);
+        let (position, owner) = next.map(|next| (next.position, next.fetcher)).unzip();
         if owner.is_some_and(|kind| self.fetchers.fetcher_of(&state.partition, self.id.leader, kind) != self.id) {
             // Hand the partition over to its new fetcher, or both fetchers would fetch it.
             let partition = state.partition.clone();
@@ -264,6 +262,13 @@ impl Fetcher {
         let may_pause = is_throttled && owner == Some(FetcherKind::Regular) && state.paused_until.is_none();
         if may_pause && self.fetchers.exceeds_throttle(&state.partition) {
             state.paused_until = Some(self.context.io.clock.monotonic().plus(THROTTLE_BACKOFF));
+        }
+        if next.is_some_and(|next| next.awaits_reconciliation) {
+            self.fetchers.reconcile(&state.partition, self.id);
+            let now = self.context.io.clock.monotonic();
+            state
+                .paused_until
+                .get_or_insert(now.plus(super::reconciler::POLL_INTERVAL));
         }
         let is_paused = state.paused_until.is_some();
         self.paused.extend(state.paused_until.map(|until| (until, replica)));
@@ -376,15 +381,13 @@ impl Fetcher {
     }
 
     async fn fetch(&mut self, is_first: bool, max_bytes: i32) -> Result<FetchResponse, FetchFailure> {
-        let epoch = self.fetchers.cluster.own_epoch().ok_or(FetchFailure::NotRegistered)?;
+        self.fetchers.cluster.own_epoch().ok_or(FetchFailure::NotRegistered)?;
         let connection = self.connect().await?;
-        let version = connection
-            .negotiated_version::<FetchRequest>()
-            .map_err(FetchFailure::Failed)?;
+        let identity = self.fetchers.replica_request(&connection)?;
         let config = self.context.config();
         let next = self.session.next_request(config.get(keys::REPLICA_FETCH_MAX_BYTES));
         let max_wait_ms = super::max_wait::choose(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS), self.next_request_in());
-        let mut request = FetchRequest {
+        let request = FetchRequest {
             max_wait_ms: if is_first { 0 } else { max_wait_ms },
             min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES).min(max_bytes),
             max_bytes,
@@ -392,17 +395,8 @@ impl Fetcher {
             session_epoch: next.epoch,
             topics: next.topics,
             forgotten_topics_data: next.forgotten,
-            ..FetchRequest::default()
+            ..identity
         };
-        if version >= FIRST_VERSION_WITH_EPOCHS {
-            request.replica_state = ReplicaState {
-                replica_id: self.context.node_id.0,
-                replica_epoch: epoch.0,
-                ..ReplicaState::default()
-            };
-        } else {
-            request.replica_id = self.context.node_id.0;
-        }
         let wait = self.context.config().duration(keys::REPLICA_FETCH_WAIT_MAX_MS);
         connection
             .send_with_extra_timeout(&request, wait)
@@ -486,7 +480,6 @@ impl Fetcher {
     }
 }
 
-const FIRST_VERSION_WITH_EPOCHS: i16 = 15;
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(5);
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The initial backoff after a partition error. It is short because the error often means that the new leader has not yet

@@ -31,7 +31,7 @@ struct ClaimedLog {
 }
 
 /// A cleaner's exclusive claim on a partition. Other cleaners skip the partition until the claim is dropped.
-pub(super) struct Claim {
+pub(crate) struct Claim {
     cleaner: Arc<Cleaner>,
     key: (Uuid, PartitionId),
 }
@@ -172,13 +172,27 @@ impl Cleaner {
     }
 
     /// Claims the partition, or returns `None` if it is already claimed.
-    pub(super) fn claim_log(self: &Arc<Self>, partition: &Partition) -> Option<Claim> {
+    pub(crate) fn claim_log(self: &Arc<Self>, partition: &Partition) -> Option<Claim> {
         let key = key(partition);
         let is_free = self.busy.lock().insert(key);
         is_free.then(|| Claim {
             cleaner: self.clone(),
             key,
         })
+    }
+
+    /// Returns whether the log is being copied to another log directory, during which no record may be removed from it.
+    pub(crate) fn is_moving(&self, partition: &Partition) -> bool {
+        let mut online = self.directories.online();
+        online.any(|directory| directory.has_future(partition.name())) || self.move_table.copy_of(partition).is_some()
+    }
+
+    /// Flushes the log and checkpoints its recovery point before offsets are removed from it, because recovery treats a gap
+    /// above that point as data loss. Returns `false` if the checkpoint was not written. Blocks on disk I/O.
+    pub(crate) fn prepare_removal(&self, partition: &Partition) -> bool {
+        self.flusher.flush(partition);
+        let unwritten = self.checkpointer.checkpoint_recovery_points();
+        !unwritten.contains(&partition.directory_id())
     }
 
     /// Selects and claims the log with the highest dirty ratio among those due for cleaning.
@@ -190,10 +204,7 @@ impl Cleaner {
         let (mut dirtiest, mut max_ratio): (Option<(Arc<Partition>, CleanableRange)>, f64) = (None, 0.0);
         for partition in self.context.work.partitions(Work::Compaction) {
             let is_uncleanable = self.uncleanable.lock().contains(&key(&partition));
-            let mut online = self.directories.online();
-            let has_future_log = online.any(|directory| directory.has_future(partition.name()));
-            // A log must not be compacted while it is copied to another log directory.
-            if is_uncleanable || has_future_log || self.move_table.copy_of(&partition).is_some() {
+            if is_uncleanable || self.is_moving(&partition) {
                 continue;
             }
             let state =
@@ -300,14 +311,7 @@ impl Cleaner {
         let default_bytes_max = self.context.io.memory_limit.map(|limit| limit / MEMORY_LIMIT_DIVISOR);
         let map_bytes =
             config.buffer_bytes(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE, default_bytes_max) / i64::from(threads);
-        // Checkpoint the recovery point before removing offsets: after a power loss, recovery treats a gap above the
-        // recovery point as data loss.
-        self.flusher.flush(partition);
-        if self
-            .checkpointer
-            .checkpoint_recovery_points()
-            .contains(&partition.directory_id())
-        {
+        if !self.prepare_removal(partition) {
             return None;
         }
         partition.with_log(|log| log.start_cleaning(cleanable, usize::try_from(map_bytes).unwrap_or(0)))

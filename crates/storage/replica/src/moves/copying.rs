@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use klamm_io::{LogRateLimiter, TaskKind, Tasks, time};
+use klamm_io::{Clock, LogRateLimiter, TaskKind, Tasks, time};
 use klamm_log::{LogError, PartitionLog, RemoteState, TruncationReason};
 use klamm_types::LeaderEpoch;
 
@@ -152,7 +152,7 @@ impl DirectoryMoves {
                     log_start: read.log_start_offset,
                     records: &records,
                 };
-                apply_fetched(copy, &fetched)
+                apply_fetched(copy, &fetched, &*self.context.io.clock)
             }
             Err(PartitionError::OffsetOutOfRange { requested, end, .. }) if requested > end => copy
                 .truncate_as_follower(at.leader_epoch, end, TruncationReason::LeaderEnd(end))
@@ -271,10 +271,15 @@ impl DirectoryMoves {
 
 /// Applies fetched records to the future log. Returns whether checkpoints must be written, or `None` if it has caught
 /// up.
-fn apply_fetched(copy: &Partition, fetched: &FetchedRecords<'_>) -> Result<Option<bool>, PartitionError> {
+fn apply_fetched(
+    copy: &Partition,
+    fetched: &FetchedRecords<'_>,
+    clock: &dyn Clock,
+) -> Result<Option<bool>, PartitionError> {
     let epoch = fetched.position.leader_epoch;
-    match copy.append_fetched(fetched)? {
+    match copy.append_fetched(fetched, clock)? {
         FollowerStep::Append => Ok((!fetched.records.is_empty()).then_some(false)),
+        FollowerStep::MarkGap => copy.mark_gap(epoch).map(Some),
         FollowerStep::Retry => Ok(Some(false)),
         FollowerStep::Truncate(offset, reason) => copy.truncate_as_follower(epoch, offset, reason).map(Some),
         FollowerStep::AppendAroundStart => copy.append_around_start(epoch, fetched.records).map(Some),

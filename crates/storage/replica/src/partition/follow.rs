@@ -3,7 +3,8 @@
 
 use std::ops::Range;
 
-use klamm_log::{EpochEndOffset, LogStartReason, PartitionLog, RemoteState, TruncationReason};
+use klamm_io::Clock;
+use klamm_log::{CompactionGaps, EpochEndOffset, LogStartReason, PartitionLog, RemoteState, TruncationReason};
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
@@ -22,6 +23,16 @@ pub(crate) struct FetchPosition {
     /// The leader epoch of the last record; -1 if there is none.
     pub(crate) last_epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
+}
+
+/// A follower's next fetch, with all fields from the same leader epoch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NextFetch {
+    pub(crate) position: FetchPosition,
+    /// The result of [`Follower::choose_fetcher`].
+    pub(crate) fetcher: FetcherKind,
+    /// Whether the fetch must wait, because it could add a log with compaction gaps to the ISR.
+    pub(crate) awaits_reconciliation: bool,
 }
 
 /// The data for one partition in a fetch response, if the partition has no error.
@@ -72,19 +83,29 @@ impl Partition {
         }
     }
 
-    /// Returns the results of [`Self::fetch_position`] and [`Follower::choose_fetcher`] for the same leader epoch.
-    pub(crate) fn next_fetch(
-        &self,
-        leader: NodeId,
-        caller: FetcherKind,
-        is_throttled: bool,
-    ) -> Option<(FetchPosition, FetcherKind)> {
+    /// Returns `None` unless this replica follows `leader` and has a log.
+    pub(crate) fn next_fetch(&self, leader: NodeId, caller: FetcherKind, is_throttled: bool) -> Option<NextFetch> {
         let mut state = self.state.lock();
         let position = fetch_position(&state, leader)?;
+        let has_gaps = state.log.as_ref().and_then(CompactionGaps::of).is_some();
         let Role::Follower(follower) = &mut state.role else {
             return None;
         };
-        Some((position, follower.choose_fetcher(caller, is_throttled, position.offset)))
+        Some(NextFetch {
+            position,
+            fetcher: follower.choose_fetcher(caller, is_throttled, position.offset),
+            awaits_reconciliation: has_gaps && follower.could_join_isr_at(position.offset),
+        })
+    }
+
+    /// Lets a follower with compaction gaps fetch below `limit`, if it is still at `position`.
+    pub(crate) fn allow_fetches_below(&self, leader: NodeId, position: FetchPosition, limit: Offset) {
+        let mut state = self.state.lock();
+        if fetch_position(&state, leader) == Some(position)
+            && let Role::Follower(follower) = &mut state.role
+        {
+            follower.set_fetch_limit(limit);
+        }
     }
 
     /// Records that the log start offset `offset` is checkpointed. Returns `true` if it must be reported to a leader.
@@ -95,21 +116,26 @@ impl Partition {
         has_moved && matches!(state.role, Role::Follower(_))
     }
 
-    /// Appends the records of a fetch response, unless the log must be truncated first. The caller performs the two
-    /// steps that modify files: [`FollowerStep::Truncate`] with [`Self::truncate_as_follower`], and
-    /// [`FollowerStep::AppendAroundStart`] with [`Self::append_around_start`].
-    pub(crate) fn append_fetched(&self, fetched: &FetchedRecords<'_>) -> Result<FollowerStep, PartitionError> {
+    /// Appends the records of a fetch response, unless the log must be truncated first. The caller performs the
+    /// returned step on a disk thread if it modifies files.
+    pub(crate) fn append_fetched(
+        &self,
+        fetched: &FetchedRecords<'_>,
+        clock: &dyn Clock,
+    ) -> Result<FollowerStep, PartitionError> {
         let mut state = self.state.lock();
         let State { log, role, disk, .. } = &mut *state;
         let log = log.as_mut().ok_or(PartitionError::Offline)?;
         let Role::Follower(follower) = role else {
             return Ok(FollowerStep::Retry);
         };
+        // The source of a future log is not compacted during the move.
+        let tracks_gaps = follower.leader() != Some(self.node_id) && CompactionGaps::can_affect(log);
         if let Some(suspect) = log.suspect_range() {
             let is_current =
                 fetched.position.leader_epoch == follower.epoch() && fetched.position.offset == suspect.start;
             return Ok(if is_current {
-                resolve_suspect_range(log, suspect, fetched)
+                resolve_suspect_range(log, suspect, fetched, tracks_gaps)
             } else {
                 FollowerStep::Retry
             });
@@ -126,6 +152,10 @@ impl Partition {
         }
         if log.ends_inside_first_batch(fetched.records, fetched.log_start) {
             return Ok(FollowerStep::AppendAroundStart);
+        }
+        let has_gap = tracks_gaps && CompactionGaps::are_in(fetched.records, log.log_end_offset());
+        if has_gap && !follower.are_gaps_harmless(clock.monotonic()) && !CompactionGaps::add(log) {
+            return Ok(FollowerStep::MarkGap);
         }
         let before = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
         if !fetched.records.is_empty() {
@@ -243,6 +273,11 @@ impl Partition {
         Ok(true)
     }
 
+    /// Marks the log as needing a reconciliation, if this replica is still a follower in `epoch`.
+    pub(crate) fn mark_gap(&self, epoch: LeaderEpoch) -> Result<bool, PartitionError> {
+        self.change_as_follower(epoch, |state| Ok(CompactionGaps::mark(state.log_mut()?)?))
+    }
+
     /// Applies `change` and returns `true` if it lowered the recovery point or the log start offset. The lower offsets must
     /// be checkpointed before the next append, or crash recovery would treat new records below the old offsets as durable
     /// or as deleted.
@@ -252,8 +287,10 @@ impl Partition {
         change: impl FnOnce(&mut State) -> Result<(), PartitionError>,
     ) -> Result<bool, PartitionError> {
         let mut state = self.state.lock();
-        if !matches!(&state.role, Role::Follower(follower) if follower.epoch() == epoch) {
-            return Ok(false);
+        match &mut state.role {
+            // The limit may rest on a divergence that the change removes.
+            Role::Follower(follower) if follower.epoch() == epoch => follower.set_fetch_limit(Offset::ZERO),
+            _ => return Ok(false),
         }
         let before = state.log_mut()?;
         let (start_before, durable_before) = (before.log_start_offset(), before.recovery_point());
@@ -294,12 +331,21 @@ fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
 
 /// Decides whether the log must be fetched again from the start of a range with possible data loss, based on the leader's
 /// response to a fetch at that offset.
-fn resolve_suspect_range(log: &mut PartitionLog, suspect: Range<Offset>, fetched: &FetchedRecords<'_>) -> FollowerStep {
+fn resolve_suspect_range(
+    log: &mut PartitionLog,
+    suspect: Range<Offset>,
+    fetched: &FetchedRecords<'_>,
+    tracks_gaps: bool,
+) -> FollowerStep {
     let first = Batches::new(fetched.records).next().and_then(Result::ok);
     match first.map(|batch| batch.first_offset()) {
         _ if fetched.diverging.is_some() => FollowerStep::Truncate(suspect.start, TruncationReason::SuspectRange),
         // Compaction left the same gap on the leader.
         Some(next) if next >= suspect.end => {
+            // The power loss may still have destroyed a tombstone that the leader has removed since.
+            if tracks_gaps && !CompactionGaps::add(log) {
+                return FollowerStep::MarkGap;
+            }
             log.accept_gaps_below(suspect.end);
             FollowerStep::Retry
         }
@@ -399,7 +445,12 @@ mod tests {
                 log_start: Offset(1),
                 records: &records,
             };
-            assert_eq!(partition.append_fetched(&fetched).unwrap(), FollowerStep::Append);
+            assert_eq!(
+                partition
+                    .append_fetched(&fetched, &SimClock::manual(Timestamp(0)))
+                    .unwrap(),
+                FollowerStep::Append
+            );
         };
         assert_eq!(checkpointed_after(append), 1);
     }

@@ -4,6 +4,9 @@
 //! It does no I/O, and takes the local log's state as arguments. Each fetch carries the epoch of the follower's last
 //! record, and the response contains either records or the diverging epoch (KIP-595).
 
+use std::time::Duration;
+
+use klamm_io::Monotonic;
 use klamm_log::{EpochEndOffset, TruncationReason};
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
@@ -23,6 +26,10 @@ pub struct Follower {
     has_caught_up: bool,
     /// The kind of fetcher that owns this replica.
     fetcher: FetcherKind,
+    /// A fetch below this offset cannot make the leader add this replica to the ISR.
+    fetch_limit: Offset,
+    /// The time until which a copy that started with an empty log cannot miss a tombstone or marker.
+    gaps_harmless_until: Monotonic,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +59,8 @@ pub enum FollowerStep {
     /// Replace the log's contents with the fetched records. The log end offset falls inside the first fetched batch, and
     /// the leader has deleted all earlier records.
     AppendAroundStart,
+    /// Durably mark the log as needing a reconciliation, and fetch again.
+    MarkGap,
     /// Append the fetched records, then adopt [`Follower::high_watermark`].
     Append,
     /// The response is stale because the leader or the log changed. Fetch again.
@@ -69,12 +78,42 @@ impl Follower {
             is_in_isr: false,
             has_caught_up: false,
             fetcher: FetcherKind::Regular,
+            fetch_limit: Offset::ZERO,
+            gaps_harmless_until: Monotonic(0),
         }
+    }
+
+    /// Records that the log is empty at `now`. The leader keeps a tombstone or marker for `delete_retention` from the start of
+    /// the cleaning round that removes its records. Half of that time is left for the round.
+    pub(crate) fn start_copy(&mut self, now: Monotonic, delete_retention: Duration) {
+        if delete_retention >= TRUSTED_DELETE_RETENTION_MIN {
+            self.gaps_harmless_until = now.plus(delete_retention / 2);
+        }
+    }
+
+    pub(crate) fn are_gaps_harmless(&self, now: Monotonic) -> bool {
+        now < self.gaps_harmless_until
+    }
+
+    pub(crate) fn distrust_gaps(&mut self) {
+        self.gaps_harmless_until = Monotonic(0);
+    }
+
+    pub(crate) fn set_fetch_limit(&mut self, limit: Offset) {
+        self.fetch_limit = limit;
+    }
+
+    /// Returns whether a fetch at `offset` could make the leader add this replica to the ISR.
+    pub(crate) fn could_join_isr_at(&self, offset: Offset) -> bool {
+        offset >= self.fetch_limit && self.high_watermark.is_none_or(|committed| offset >= committed)
     }
 
     pub fn set_in_isr(&mut self, is_in_isr: bool) {
         if self.is_in_isr && !is_in_isr {
             self.has_caught_up = false;
+        }
+        if is_in_isr {
+            self.distrust_gaps();
         }
         self.is_in_isr = is_in_isr;
     }
@@ -161,6 +200,9 @@ impl Follower {
         self.high_watermark.map_or(0, |committed| (committed - own_end).max(0))
     }
 }
+
+/// Below this `delete.retention.ms`, a single cleaning round may use up the whole period.
+const TRUSTED_DELETE_RETENTION_MIN: Duration = Duration::from_secs(6 * 3600);
 
 #[cfg(test)]
 mod tests {

@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_io::Monotonic;
-use klamm_log::{CleanedSegment, LogError, PartitionLog};
+use klamm_log::{CleanedSegment, CompactionGaps, LogError, PartitionLog};
 use klamm_metadata::PartitionRegistration;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition, Uuid};
 use parking_lot::{Mutex, MutexGuard};
@@ -213,7 +213,18 @@ impl Partition {
             Role::Follower(follower) if follower.epoch() == registration.leader_epoch => {}
             role => *role = Role::Follower(Follower::new(registration.leader, registration.leader_epoch)),
         }
-        if let Role::Follower(follower) = &mut state.role {
+        if let State {
+            role: Role::Follower(follower),
+            log: Some(log),
+            ..
+        } = &mut *state
+        {
+            if log.is_empty() && follower.epoch() != old_epoch {
+                follower.start_copy(
+                    now,
+                    Duration::from_millis(log.config().delete_retention_ms.unsigned_abs()),
+                );
+            }
             follower.set_in_isr(registration.isr.contains(&self.node_id));
         }
         if let Role::Leader(leader) = &state.role
@@ -222,6 +233,7 @@ impl Partition {
             let (epoch, start) = (leader.epoch(), leader.epoch_start());
             if let Some(log) = &mut state.log {
                 log.accept_suspect_records();
+                CompactionGaps::clear(log);
                 log.assign_epoch_start_offset(epoch, start);
             }
         }
@@ -287,7 +299,15 @@ impl Partition {
     pub(crate) fn configure(&self, log_config: Arc<klamm_log::LogConfig>, config: PartitionConfig) {
         let mut state = self.state.lock();
         let mut has_start_moved = false;
-        if let Some(log) = &mut state.log {
+        if let State {
+            log: Some(log), role, ..
+        } = &mut *state
+        {
+            if let Role::Follower(follower) = role
+                && log_config.delete_retention_ms < log.config().delete_retention_ms
+            {
+                follower.distrust_gaps();
+            }
             let start = log.log_start_offset();
             log.update_config(log_config);
             has_start_moved = log.log_start_offset() != start;

@@ -70,7 +70,10 @@ impl TieredReplica {
     pub fn advance_log_start(&self, view: &ReplicaView, offset: Offset) -> Result<(), PartitionError> {
         let mut state = self.0.lock_as_leader(view.leader_epoch)?;
         let log = state.log_mut()?;
-        log.increment_log_start_offset(offset.min(log.high_watermark()))?;
+        log.increment_log_start_offset(
+            offset.min(log.high_watermark()),
+            klamm_log::LogStartReason::RemoteRetention,
+        )?;
         drop(state);
         self.0.waiting.wake(Event::Start);
         Ok(())

@@ -41,6 +41,7 @@ impl Collect for ReplicaManager {
             (&PARTITIONS, self.table.partitions_count()),
             (&BUSY_PARTITIONS, self.metadata.lock().busy_count()),
             (&FETCHERS, self.fetchers.count()),
+            (&RECONCILING, self.fetchers.reconciling_count()),
             (&MOVES, self.move_table.copies().len()),
             (&UNCLEANABLE, self.maintenance.cleaner.uncleanable_count()),
             (&DAMAGED, self.maintenance.scrubber.damaged_count()),
@@ -259,6 +260,8 @@ metrics! {
     QUEUED "klamm_replica_maintenance_partitions" None, "Partitions that a kind of background work has to visit";
     VISITS "klamm_replica_maintenance_visits_total" None, "Partition visits by background tasks and metrics collection";
     FETCHERS "klamm_replica_fetchers" None, "Number of replica fetcher tasks";
+    RECONCILING "klamm_replica_reconciling_partitions" None,
+        "Followers that compare their compacted log with the leader's before they rejoin the ISR";
     MOVES "klamm_replica_moves" None, "Replicas that are being moved to another log directory";
     LAG_MAX "kafka_server_replicafetchermanager_maxlag"
         Some("kafka.server:type=ReplicaFetcherManager,name=MaxLag,clientId=Replica"),

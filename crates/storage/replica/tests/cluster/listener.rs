@@ -1,4 +1,4 @@
-//! A minimal broker listener for followers: ApiVersions, Fetch and ListOffsets. Its fetch sessions behave like Kafka's:
+//! A minimal broker listener for followers: ApiVersions, Fetch and the offset queries. Its fetch sessions behave like Kafka's:
 //! a partition's offsets are sent only once, whether or not the follower could apply them.
 
 use std::collections::BTreeMap;
@@ -14,6 +14,10 @@ use klamm_protocol::messages::fetch_response::{EpochEndOffset, FetchResponse, Fe
 use klamm_protocol::messages::list_offsets_request::ListOffsetsRequest;
 use klamm_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
+};
+use klamm_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
+use klamm_protocol::messages::offset_for_leader_epoch_response::{
+    self, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 use klamm_protocol::{ApiKey, Decoder, Encoder, Message, Records};
 use klamm_replica::{
@@ -44,7 +48,7 @@ impl Sessions {
     /// Updates the request's session and returns its ID with all its partitions.
     fn update(&mut self, request: &FetchRequest) -> (i32, Vec<(PartitionKey, FetchPartition)>) {
         let mut id = request.session_id;
-        if request.session_epoch == 0 {
+        if request.session_epoch <= 0 {
             self.by_id.remove(&id);
             self.last_id += 1;
             id = self.last_id;
@@ -109,6 +113,10 @@ async fn handle_request(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions
             let request = ListOffsetsRequest::decode(&mut d, version).unwrap();
             list_offsets(manager, &request).encode(&mut e, version)
         }
+        ApiKey::OffsetForLeaderEpoch => {
+            let request = OffsetForLeaderEpochRequest::decode(&mut d, version).unwrap();
+            end_of_epoch(manager, &request).encode(&mut e, version)
+        }
         other => panic!("unexpected request from a follower: {other}"),
     }
     .unwrap();
@@ -117,7 +125,13 @@ async fn handle_request(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions
 }
 
 fn api_versions() -> ApiVersionsResponse {
-    let offered = [ApiKey::ApiVersions, ApiKey::Fetch, ApiKey::ListOffsets].map(|api| {
+    let offered = [
+        ApiKey::ApiVersions,
+        ApiKey::Fetch,
+        ApiKey::ListOffsets,
+        ApiKey::OffsetForLeaderEpoch,
+    ]
+    .map(|api| {
         let versions = api.advertised_versions(false).unwrap();
         ApiVersion {
             api_key: api as i16,
@@ -235,7 +249,7 @@ fn list_offsets(manager: &ReplicaManager, request: &ListOffsetsRequest) -> ListO
     let listed = partition.list_offset(query, Isolation::Replica, LeaderEpoch(requested.current_leader_epoch));
     let partition_response = ListOffsetsPartitionResponse {
         partition_index: requested.partition_index,
-        offset: listed.unwrap().unwrap().offset.0,
+        offset: listed.ok().flatten().map_or(-1, |listed| listed.offset.0),
         ..ListOffsetsPartitionResponse::default()
     };
     ListOffsetsResponse {
@@ -245,5 +259,33 @@ fn list_offsets(manager: &ReplicaManager, request: &ListOffsetsRequest) -> ListO
             ..ListOffsetsTopicResponse::default()
         }],
         ..ListOffsetsResponse::default()
+    }
+}
+
+fn end_of_epoch(manager: &ReplicaManager, request: &OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+    let topic = &request.topics[0];
+    let requested = &topic.partitions[0];
+    let partition = manager
+        .partition_by_name(&topic.topic, PartitionId(requested.partition))
+        .unwrap();
+    let mut result = offset_for_leader_epoch_response::EpochEndOffset::default();
+    match partition.end_offset_for_epoch(
+        LeaderEpoch(requested.leader_epoch),
+        LeaderEpoch(requested.current_leader_epoch),
+    ) {
+        Ok(Some(end)) => {
+            result.leader_epoch = end.epoch.0;
+            result.end_offset = end.end_offset.0;
+        }
+        Ok(None) => {}
+        Err(_) => result.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0,
+    }
+    OffsetForLeaderEpochResponse {
+        topics: vec![OffsetForLeaderTopicResult {
+            topic: topic.topic.clone(),
+            partitions: vec![result],
+            ..OffsetForLeaderTopicResult::default()
+        }],
+        ..OffsetForLeaderEpochResponse::default()
     }
 }

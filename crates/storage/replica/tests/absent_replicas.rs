@@ -1,0 +1,197 @@
+//! Tests followers that return after compaction has removed tombstones and transaction markers that they never fetched.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_io::sim::{self, Fault, SimHost, Simulation};
+use klamm_io::{Disk, time};
+use klamm_log::AppendOrigin;
+use klamm_records::control::EndTransactionMarker;
+use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
+use klamm_replica::{Append, Isolation, ReadFrom, ReadRequest};
+use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+
+use crate::cluster::Cluster;
+use crate::fixture::{NOW, directory, topic_config_record, transactional_spec};
+
+const PROPERTIES: &str = "log.cleaner.backoff.ms=100
+log.cleaner.min.cleanable.ratio=0.01
+log.cleaner.dedupe.buffer.size=1048576
+producer.id.expiration.ms=1000
+producer.id.expiration.check.interval.ms=500
+replica.fetch.max.bytes=300
+";
+
+fn append(cluster: &Cluster, mut batch: Vec<u8>) {
+    let append = Append {
+        needs_in_sync_min: true,
+        origin: AppendOrigin::Coordinator,
+        transaction_version: 0,
+    };
+    cluster.partition(1).append(&mut batch, append).unwrap();
+}
+
+fn write(cluster: &Cluster, spec: BatchSpec, records: &[(&str, Option<&str>)]) {
+    let mut builder = BatchBuilder::new(spec);
+    for (key, value) in records {
+        builder.push(NOW, Some(key.as_bytes()), value.map(str::as_bytes));
+    }
+    append(cluster, builder.build());
+}
+
+fn end_transaction(cluster: &Cluster, producer: i64, is_commit: bool) {
+    let marker = EndTransactionMarker {
+        is_commit,
+        coordinator_epoch: 0,
+    };
+    append(
+        cluster,
+        marker.batch(ProducerId(producer), ProducerEpoch(0), NOW).unwrap(),
+    );
+}
+
+/// Writes another key for long enough that the leader compacts its log several times.
+async fn write_filler(cluster: &Cluster, count: u32) {
+    for _ in 0..count {
+        write(cluster, BatchSpec::default(), &[("filler", Some("x"))]);
+        time::sleep(Duration::from_millis(150)).await;
+    }
+}
+
+/// Returns the keys and values that a `read_committed` consumer of the replica ends up with.
+fn table(cluster: &Cluster, node: i32) -> String {
+    let mut table = BTreeMap::new();
+    let mut request = ReadRequest {
+        offset: Offset(0),
+        max_bytes: 1 << 20,
+        min_one_message: true,
+        isolation: Isolation::ReadCommitted,
+        from: ReadFrom::AnyReplica,
+        leader_epoch: LeaderEpoch::NONE,
+        last_fetched_epoch: LeaderEpoch::NONE,
+    };
+    loop {
+        let read = cluster.partition(node).read(request).unwrap();
+        let Some(region) = read.region else {
+            return table.into_values().collect::<Vec<String>>().join(" ");
+        };
+        for batch in Batches::new(&region.read(&directory(0)).unwrap()).map(Result::unwrap) {
+            request.offset = batch.next_offset();
+            let is_aborted = read.aborted.iter().flatten().any(|txn| {
+                txn.producer_id == batch.producer_id()
+                    && (txn.first_offset..txn.last_offset).contains(&batch.base_offset())
+            });
+            let mut records = batch.records(&DecompressionLimits::default()).unwrap();
+            while let Some(record) = records
+                .next_record()
+                .unwrap()
+                .filter(|_| !batch.is_control() && !is_aborted)
+            {
+                let key = str::from_utf8(record.key.unwrap()).unwrap();
+                match record.value {
+                    Some(value) => table.insert(key.to_owned(), format!("{key}={}", str::from_utf8(value).unwrap())),
+                    None => table.remove(key),
+                };
+            }
+        }
+    }
+}
+
+const EXPECTED: &str = "committed=1 filler=x kept=1 later=1 overwritten=2";
+
+/// Stops broker 2 with three open transactions, and lets the leader remove two of their markers and a tombstone.
+async fn miss_tombstone_and_markers(simulation: &Simulation) -> (Cluster, SimHost) {
+    let mut cluster = Cluster::new(simulation, 2, PROPERTIES).await;
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "500"),
+        ("internal.segment.bytes", "300"),
+    ];
+    cluster
+        .apply(&settings.map(|(key, value)| topic_config_record("orders", key, value)))
+        .await;
+    let plain = [("deleted", Some("1")), ("kept", Some("1")), ("overwritten", Some("1"))];
+    write(&cluster, BatchSpec::default(), &plain);
+    write(
+        &cluster,
+        transactional_spec(7, 0),
+        &[("aborted", Some("1")), ("kept", None)],
+    );
+    write(&cluster, transactional_spec(8, 0), &[("committed", Some("1"))]);
+    write(&cluster, transactional_spec(9, 0), &[("abandoned", Some("1"))]);
+    write_filler(&cluster, 8).await;
+    let host = cluster.kill(2);
+    cluster.elect(1, &[1]).await;
+    write(
+        &cluster,
+        BatchSpec::default(),
+        &[("deleted", None), ("overwritten", Some("2"))],
+    );
+    for (producer, is_commit) in [(7, false), (8, true), (9, false)] {
+        end_transaction(&cluster, producer, is_commit);
+    }
+    write_filler(&cluster, 30).await;
+    // On a replica that missed the abort marker, this commit also covers the aborted records.
+    write(&cluster, transactional_spec(7, 0), &[("later", Some("1"))]);
+    end_transaction(&cluster, 7, true);
+    assert_eq!(table(&cluster, 1), EXPECTED);
+    (cluster, host)
+}
+
+/// Elects broker 2 as soon as the leader proposes it for the ISR.
+async fn elect_returned_follower(cluster: &mut Cluster) {
+    let isr = time::timeout(Duration::from_secs(30), cluster.commit_isr_change(1)).await;
+    assert_eq!(isr.ok(), Some(vec![1, 2]));
+    cluster.elect(2, &[2]).await;
+}
+
+fn is_marked(host: &SimHost) -> bool {
+    host.disk
+        .exists(&directory(0).join("orders-0/reconciliation-required"))
+        .unwrap_or(true)
+}
+
+#[test]
+fn a_returning_follower_has_the_leaders_keys_and_transaction_outcomes_when_it_joins_the_isr() {
+    sim::run(1, |simulation| async move {
+        let (mut cluster, host) = miss_tombstone_and_markers(&simulation).await;
+        cluster.restart(2, host).await;
+        elect_returned_follower(&mut cluster).await;
+        assert_eq!(table(&cluster, 2), EXPECTED);
+        let host = cluster.kill(2);
+        assert!(!is_marked(&host));
+        cluster.restart(2, host).await;
+        assert_eq!(table(&cluster, 2), EXPECTED);
+    });
+}
+
+#[test]
+fn a_follower_is_reconciled_while_the_leader_keeps_compacting() {
+    sim::run(2, |simulation| async move {
+        let (mut cluster, host) = miss_tombstone_and_markers(&simulation).await;
+        cluster.restart(2, host).await;
+        write_filler(&cluster, 20).await;
+        assert!(!is_marked(&cluster.brokers[&2].host));
+        assert_eq!(table(&cluster, 2), EXPECTED);
+    });
+}
+
+#[test]
+fn a_reconciliation_survives_a_power_loss_and_a_new_leader_epoch() {
+    for operations in (0..400).step_by(9) {
+        sim::run(operations, |simulation| async move {
+            let (mut cluster, host) = miss_tombstone_and_markers(&simulation).await;
+            cluster.restart(2, host).await;
+            cluster.brokers[&2].host.disk.inject(Fault::power_off_after(operations));
+            time::sleep(Duration::from_secs(1)).await;
+            let mut host = cluster.kill(2);
+            host.disk.clear_faults();
+            host.power_off();
+            host.power_on();
+            cluster.elect(1, &[1]).await;
+            cluster.restart(2, host).await;
+            elect_returned_follower(&mut cluster).await;
+            assert_eq!(table(&cluster, 2), EXPECTED, "operation {operations}");
+        });
+    }
+}

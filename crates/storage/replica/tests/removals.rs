@@ -1,0 +1,81 @@
+//! Tests that records are removed only for a proven reason.
+
+use std::time::Duration;
+
+use klamm_io::{sim, time};
+use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_types::Offset;
+
+use crate::cluster::Cluster;
+use crate::fixture::{NOW, TestBroker, reassignment_record, topic_config_record, topic_id};
+
+/// Replaces the replica of broker 1 while it is down, and returns its number of strays a minute after its return.
+async fn strays_after_replacement(mut cluster: Cluster, replicas: &[i32], isr: &[i32]) -> usize {
+    let host = cluster.kill(1);
+    cluster.apply(&[reassignment_record(topic_id(1), 0, 2, replicas)]).await;
+    cluster.elect(2, isr).await;
+    cluster.append(2, &["x", "y", "z"]).unwrap();
+    cluster.restart(1, host).await;
+    let manager = &cluster.brokers[&1].manager;
+    manager.remove_strays().await;
+    assert!(manager.stray_usage()[0].bytes > 0);
+    time::sleep(Duration::from_secs(60)).await;
+    manager.stray_usage().iter().map(|usage| usage.directories).sum()
+}
+
+#[test]
+fn a_stray_is_deleted_only_if_a_leader_with_a_full_isr_has_its_records() {
+    for (is_replicated, replicas, expected) in [(true, &[2][..], 0), (false, &[2], 1), (true, &[2, 3], 1)] {
+        sim::run(1, |simulation| async move {
+            let cluster = Cluster::new(&simulation, 2, "").await;
+            cluster.append_and_commit(1, &["a"]).await;
+            if !is_replicated {
+                cluster.append(1, &["b"]).unwrap();
+            }
+            assert_eq!(strays_after_replacement(cluster, replicas, &[2]).await, expected);
+        });
+    }
+}
+
+async fn broker_after_retention(simulation: &sim::Simulation, topic: &str) -> TestBroker {
+    let mut broker = TestBroker::with_properties(simulation, 1, "log.retention.bytes=1\n");
+    broker.create_topic(topic, topic_id(1), 1).await;
+    broker.apply(&[topic_config_record(topic, "retention.ms", "1")]).await;
+    let mut builder = BatchBuilder::new(BatchSpec::default());
+    builder.push(NOW.plus_ms(-1000), Some(b"key"), Some(b"value"));
+    broker.append_batch(topic, 0, builder.build()).unwrap();
+    time::sleep(Duration::from_secs(40)).await;
+    broker
+}
+
+#[test]
+fn retention_spares_the_topics_that_hold_cluster_state() {
+    for topic in [
+        "__consumer_offsets",
+        "__transaction_state",
+        "__share_group_state",
+        "__remote_log_metadata",
+    ] {
+        sim::run(1, |simulation| async move {
+            let broker = broker_after_retention(&simulation, topic).await;
+            assert_eq!(
+                broker.partition(topic, 0).log_start_offset(),
+                Some(Offset(0)),
+                "{topic}"
+            );
+            assert_eq!(broker.counter("klamm_log_removals_total"), 0);
+        });
+    }
+}
+
+#[test]
+fn a_topic_that_becomes_tiered_while_the_broker_is_down_keeps_its_log_start_offset() {
+    sim::run(1, |simulation| async move {
+        let mut broker = broker_after_retention(&simulation, "orders").await;
+        // One deletion of segments, and the change of the log start offset.
+        assert_eq!(broker.counter("klamm_log_removals_total"), 2);
+        broker.replay(&[topic_config_record("orders", "remote.storage.enable", "true")]);
+        broker.kill_and_restart().await;
+        assert_eq!(broker.partition("orders", 0).log_start_offset(), Some(Offset(1)));
+    });
+}
