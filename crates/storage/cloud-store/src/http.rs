@@ -11,23 +11,26 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
 use hyper::{Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use klamm_config::Properties;
 use klamm_io::{Backoff, ConnectOptions, Io, Monotonic, Stream, TaskKind};
 use klamm_oauth::{Proxy, open_tunnel};
 use klamm_tls::{ClientTls, SslSettings};
+use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
-use object_store::{ClientConfigKey, ClientOptions};
 use parking_lot::Mutex;
+
+use crate::http_options::HttpOptions;
+use crate::listing::Listing;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Connector {
     pool: Arc<Pool>,
-    allows_plaintext: bool,
+    options: HttpOptions,
 }
 
 #[derive(Debug)]
@@ -46,6 +49,8 @@ struct Origin {
     has_tls: bool,
     host: String,
     port: u16,
+    /// The host and the port of the proxy.
+    proxy: Option<(String, u16)>,
 }
 
 impl Connector {
@@ -57,7 +62,7 @@ impl Connector {
         };
         Self {
             pool: Arc::new(pool),
-            allows_plaintext: false,
+            options: HttpOptions::default(),
         }
     }
 
@@ -66,23 +71,35 @@ impl Connector {
         let uri = request.uri().clone();
         let (has_tls, default_port) = match uri.scheme_str() {
             Some("https") => (true, 443),
-            Some("http") if self.allows_plaintext => (false, 80),
+            Some("http") if self.options.allows_plaintext => (false, 80),
             _ => return Err("the endpoint's URL must start with https://".to_owned()),
         };
         let authority = uri.authority().ok_or("the endpoint's URL has no host")?;
+        let proxy = self.options.proxy(&self.pool.io.environment, has_tls, authority.host());
         let origin = Origin {
             has_tls,
             host: authority.host().to_owned(),
             port: authority.port_u16().unwrap_or(default_port),
+            proxy: proxy.map(|Proxy { host, port }| (host, port)),
         };
         // A signer that covers the header has already set it.
         let host = HeaderValue::from_str(authority.as_str()).map_err(|error| error.to_string())?;
         request.headers_mut().entry(HOST).or_insert(host);
-        request
-            .headers_mut()
-            .entry(USER_AGENT)
-            .or_insert(HeaderValue::from_static(USER_AGENT_VALUE));
-        if has_tls || self.pool.proxy(&origin).is_none() {
+        request.headers_mut().entry(USER_AGENT).or_insert(
+            self.options
+                .user_agent
+                .clone()
+                .unwrap_or(HeaderValue::from_static(USER_AGENT_VALUE)),
+        );
+        // Without credentials, the library sends an empty token with uploads to GCS.
+        if request
+            .headers()
+            .get(AUTHORIZATION)
+            .is_some_and(|value| value == "Bearer ")
+        {
+            request.headers_mut().remove(AUTHORIZATION);
+        }
+        if has_tls || origin.proxy.is_none() {
             *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
         Ok((origin, request))
@@ -93,7 +110,7 @@ impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(Self {
             pool: self.pool.clone(),
-            allows_plaintext: options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true"),
+            options: HttpOptions::new(options),
         }))
     }
 }
@@ -115,7 +132,11 @@ impl HttpService for Connector {
             backoff.wait().await;
             outcome = self.pool.exchange(&origin, request.clone()).await;
         }
-        Ok(outcome.map_err(failed)?.map(Into::into))
+        let mut response = outcome.map_err(failed)?;
+        if let Some(listing) = Listing::of_request(request.uri()) {
+            response = response.map(|page| listing.filter(page));
+        }
+        Ok(response.map(Into::into))
     }
 }
 
@@ -146,15 +167,15 @@ impl Pool {
         idle.pop().map(|(sender, _)| sender)
     }
 
-    fn proxy(&self, origin: &Origin) -> Option<Proxy> {
-        Proxy::select(&self.io.environment, origin.has_tls, &origin.host)
-    }
-
     async fn connect(&self, origin: &Origin) -> Result<Sender, String> {
-        let Origin { has_tls, host, port } = origin;
-        let proxy = self.proxy(origin);
-        let mut stream = match &proxy {
-            Some(proxy) => self.connect_to(&proxy.host, proxy.port).await?,
+        let Origin {
+            has_tls,
+            host,
+            port,
+            proxy,
+        } = origin;
+        let mut stream = match proxy {
+            Some((host, port)) => self.connect_to(host, *port).await?,
             None => self.connect_to(host, *port).await?,
         };
         if *has_tls {
@@ -163,7 +184,11 @@ impl Pool {
             }
             let (config, name) = (self.tls().await?.config(), host.trim_matches(['[', ']']));
             let secured = Box::pin(stream.connect_tls(config, name)).await;
-            stream = secured.map_err(|error| format!("the TLS handshake with {host} failed: {error}"))?;
+            stream = secured.map_err(|error| {
+                format!(
+                    "the TLS handshake with {host} failed: {error}. For a private CA, set SSL_CERT_FILE to its PEM file"
+                )
+            })?;
         }
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| error.to_string())?;

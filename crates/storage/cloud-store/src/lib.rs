@@ -5,7 +5,11 @@
 //! trust store and proxy settings.
 
 mod credentials_file;
+mod external_account;
 mod http;
+mod http_options;
+mod listing;
+mod s3;
 mod settings;
 mod store;
 
@@ -14,10 +18,10 @@ use std::sync::Arc;
 use klamm_io::Io;
 use klamm_io::object_store::ObjectStore;
 
+pub use http_options::is_ignored_option;
 pub use settings::{CloudSettings, Provider};
 
 /// Creates a client for a bucket without connecting. The error describes the invalid setting.
 pub fn open(io: &Io, settings: &CloudSettings) -> Result<Arc<dyn ObjectStore>, String> {
-    let client = settings.build(io)?;
-    Ok(Arc::new(store::CloudStore::new(client, settings.storage_class.clone())))
+    Ok(Arc::new(settings.build(io)?))
 }

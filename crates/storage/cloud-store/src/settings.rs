@@ -7,13 +7,18 @@ use std::sync::Arc;
 
 use hyper::Uri;
 use klamm_io::{Io, ProcessEnvironment, SocketAddr};
-use object_store::RetryConfig;
 use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::client::HttpConnector;
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
+use serde_json::Value;
 
 use crate::credentials_file::CredentialsFile;
+use crate::external_account::{ExternalAccount, FILE_BYTES_MAX};
 use crate::http::Connector;
+use crate::s3;
+use crate::store::CloudStore;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provider {
@@ -36,7 +41,7 @@ pub struct CloudSettings {
 }
 
 impl CloudSettings {
-    pub(crate) fn build(&self, io: &Io) -> Result<Arc<dyn object_store::ObjectStore>, String> {
+    pub(crate) fn build(&self, io: &Io) -> Result<CloudStore, String> {
         if !is_plain_name(&self.bucket) {
             return Err("the bucket's name may have only letters, digits, '-', '.' and '_'".to_owned());
         }
@@ -47,30 +52,77 @@ impl CloudSettings {
             ..RetryConfig::default()
         };
         let describe = |error: object_store::Error| error.to_string();
-        Ok(match self.provider {
+        let storage_class = self.storage_class.clone();
+        let client: Arc<dyn object_store::ObjectStore> = match self.provider {
             Provider::S3 => {
                 let mut builder = self.apply(io, AmazonS3Builder::new(), AmazonS3Builder::with_config)?;
                 if let Some(path) = &self.credentials_file {
                     builder = builder.with_credentials(Arc::new(CredentialsFile::open(io, path)?));
                 }
-                let builder = builder.with_bucket_name(&self.bucket).with_retry(retry);
-                Arc::new(builder.with_http_connector(connector).build().map_err(describe)?)
+                let builder = builder.with_retry(retry).with_http_connector(connector);
+                let clients = s3::build(builder, &self.bucket).map_err(describe)?;
+                return Ok(CloudStore::for_s3(clients, storage_class));
             }
             Provider::Gcs => {
-                let builder = self.apply(
-                    io,
-                    GoogleCloudStorageBuilder::new(),
-                    GoogleCloudStorageBuilder::with_config,
-                )?;
+                let builder = self.configure_gcs(io, &connector)?;
                 let builder = builder.with_bucket_name(&self.bucket).with_retry(retry);
                 Arc::new(builder.with_http_connector(connector).build().map_err(describe)?)
             }
             Provider::Azure => {
-                let builder = self.apply(io, MicrosoftAzureBuilder::new(), MicrosoftAzureBuilder::with_config)?;
+                let mut builder = self.apply(io, MicrosoftAzureBuilder::new(), MicrosoftAzureBuilder::with_config)?;
+                // A shared access signature for an endpoint needs no account name, but the library does.
+                let has = |key| builder.get_config_value(&key).is_some();
+                if has(AzureConfigKey::SasKey) && has(AzureConfigKey::Endpoint) && !has(AzureConfigKey::AccountName) {
+                    builder = builder.with_account("account");
+                }
                 let builder = builder.with_container_name(&self.bucket).with_retry(retry);
                 Arc::new(builder.with_http_connector(connector).build().map_err(describe)?)
             }
-        })
+        };
+        Ok(CloudStore::new(client, storage_class))
+    }
+
+    /// Selects the credentials by the `type` in their JSON, as Google's libraries do. The library would assume a service account.
+    fn configure_gcs(&self, io: &Io, connector: &Connector) -> Result<GoogleCloudStorageBuilder, String> {
+        use GoogleConfigKey::{ApplicationCredentials, Client, ServiceAccount, ServiceAccountKey};
+
+        let builder = self.apply(
+            io,
+            GoogleCloudStorageBuilder::new(),
+            GoogleCloudStorageBuilder::with_config,
+        )?;
+        let get = |key| builder.get_config_value(&key);
+        let inline = get(ServiceAccountKey).map(String::into_bytes);
+        let path = get(ServiceAccount)
+            .or(get(ApplicationCredentials))
+            .filter(|_| inline.is_none());
+        // The library reports credentials that cannot be read or parsed.
+        let json = inline.or_else(|| io.disk.read_small(path.as_deref()?.as_ref(), FILE_BYTES_MAX).ok());
+        let config: Value = json
+            .and_then(|json| serde_json::from_slice(&json).ok())
+            .unwrap_or_default();
+        let without_account = self.apply(io, GoogleCloudStorageBuilder::new(), |builder, key, value| match key {
+            ServiceAccount | ServiceAccountKey => builder,
+            key => builder.with_config(key, value),
+        })?;
+        match (config["type"].as_str(), path) {
+            (Some("authorized_user"), Some(path)) => Ok(without_account.with_application_credentials(path)),
+            (Some("external_account"), _) => {
+                let mut options = ClientOptions::new();
+                for key in [
+                    ClientConfigKey::AllowHttp,
+                    ClientConfigKey::ProxyUrl,
+                    ClientConfigKey::ProxyExcludes,
+                ] {
+                    if let Some(value) = get(Client(key)) {
+                        options = options.with_config(key, value);
+                    }
+                }
+                let http = connector.connect(&options).map_err(|error| error.to_string())?;
+                Ok(without_account.with_credentials(Arc::new(ExternalAccount::new(io, http, config)?)))
+            }
+            _ => Ok(builder),
+        }
     }
 
     /// Passes the defaults, the environment variables and the options to `builder`, in ascending order of precedence.

@@ -7,11 +7,15 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use klamm_io::object_store::{MultipartUpload, ObjectInfo, ObjectStore, StoreError, StoreErrorKind, StoreFuture};
 use klamm_types::Timestamp;
+use object_store::aws::AmazonS3;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, ObjectMeta, ObjectStoreExt};
 
 pub(crate) struct CloudStore {
     client: Arc<dyn object_store::ObjectStore>,
+    /// The result of [`crate::s3::build`], for keys that start with a slash. Only S3 supports them.
+    s3: Option<[AmazonS3; 2]>,
     /// The attributes of new objects.
     attributes: Attributes,
 }
@@ -24,7 +28,26 @@ impl CloudStore {
         if let Some(class) = storage_class {
             attributes.insert(Attribute::StorageClass, class.into());
         }
-        Self { client, attributes }
+        Self {
+            client,
+            s3: None,
+            attributes,
+        }
+    }
+
+    pub(crate) fn for_s3(clients: [AmazonS3; 2], storage_class: Option<String>) -> Self {
+        let store = Self::new(Arc::new(clients[0].clone()), storage_class);
+        Self {
+            s3: Some(clients),
+            ..store
+        }
+    }
+
+    fn client(&self, key: &str) -> &dyn object_store::ObjectStore {
+        match &self.s3 {
+            Some([_, rooted]) if key.starts_with('/') => rooted,
+            _ => &*self.client,
+        }
     }
 }
 
@@ -32,7 +55,11 @@ impl ObjectStore for CloudStore {
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> StoreFuture<'a, Bytes> {
         Box::pin(async move {
             let options = GetOptions::new().with_range(range);
-            let response = self.client.get_opts(&path(key)?, options).await.map_err(classify)?;
+            let response = self
+                .client(key)
+                .get_opts(&path(key)?, options)
+                .await
+                .map_err(classify)?;
             response.bytes().await.map_err(classify)
         })
     }
@@ -40,7 +67,7 @@ impl ObjectStore for CloudStore {
     fn put<'a>(&'a self, key: &'a str, pieces: Vec<Bytes>) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             let (payload, options) = (pieces.into_iter().collect(), self.attributes.clone().into());
-            self.client
+            self.client(key)
                 .put_opts(&path(key)?, payload, options)
                 .await
                 .map(drop)
@@ -51,7 +78,7 @@ impl ObjectStore for CloudStore {
     fn start_upload<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Box<dyn MultipartUpload>> {
         Box::pin(async move {
             let started = self
-                .client
+                .client(key)
                 .put_multipart_opts(&path(key)?, self.attributes.clone().into())
                 .await;
             let upload: Box<dyn MultipartUpload> = Box::new(CloudUpload(started.map_err(classify)?));
@@ -61,7 +88,7 @@ impl ObjectStore for CloudStore {
 
     fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            match self.client.delete(&path(key)?).await.map_err(classify) {
+            match self.client(key).delete(&path(key)?).await.map_err(classify) {
                 Err(error) if error.kind == StoreErrorKind::NotFound => Ok(()),
                 deleted => deleted,
             }
@@ -69,14 +96,16 @@ impl ObjectStore for CloudStore {
     }
 
     fn list<'a>(&'a self, directory: &'a str, limit: usize) -> StoreFuture<'a, Vec<ObjectInfo>> {
-        let describe = |object: ObjectMeta| ObjectInfo {
-            key: object.location.into(),
-            size_bytes: object.size,
-            modified: Timestamp(object.last_modified.timestamp_millis()),
-        };
+        if let Some([client, _]) = &self.s3 {
+            return Box::pin(list_s3(client, directory, limit));
+        }
         Box::pin(async move {
             let objects = self.client.list(Some(&path(directory)?)).take(limit);
-            objects.map_ok(describe).try_collect().await.map_err(classify)
+            objects
+                .map_ok(|object| describe("", &object))
+                .try_collect()
+                .await
+                .map_err(classify)
         })
     }
 }
@@ -103,6 +132,36 @@ impl std::fmt::Debug for CloudStore {
     }
 }
 
+/// Lists by a literal prefix, which may start with a slash, and requests no more keys than needed.
+async fn list_s3(client: &AmazonS3, directory: &str, limit: usize) -> Result<Vec<ObjectInfo>, StoreError> {
+    let root = if directory.starts_with('/') { "/" } else { "" };
+    let prefix = (!directory.is_empty()).then_some(directory);
+    let (mut found, mut page_token) = (Vec::new(), None);
+    loop {
+        let max_keys = (page_token.is_none() && limit < PAGE_KEYS).then_some(limit);
+        let options = PaginatedListOptions {
+            max_keys,
+            page_token,
+            ..PaginatedListOptions::default()
+        };
+        let page = client.list_paginated(prefix, options).await.map_err(classify)?;
+        found.extend(page.result.objects.iter().map(|object| describe(root, object)));
+        page_token = page.page_token.filter(|token| !token.is_empty());
+        if page_token.is_none() || found.len() >= limit {
+            found.truncate(limit);
+            return Ok(found);
+        }
+    }
+}
+
+fn describe(root: &str, object: &ObjectMeta) -> ObjectInfo {
+    ObjectInfo {
+        key: format!("{root}{}", object.location),
+        size_bytes: object.size,
+        modified: Timestamp(object.last_modified.timestamp_millis()),
+    }
+}
+
 fn path(key: &str) -> Result<Path, StoreError> {
     Path::parse(key).map_err(StoreError::unavailable)
 }
@@ -121,14 +180,17 @@ fn classify(error: object_store::Error) -> StoreError {
     StoreError::new(kind, printable(&message))
 }
 
-/// Makes an error fit for one log line. It removes the queries of URLs, which may have a signature, and everything after the
+/// Makes an error fit for one log line. It removes the credentials and the queries of URLs, and everything after the
 /// message of an XML error response, because S3 repeats the request's session token there.
 fn printable(message: &str) -> String {
     let message = message.split("</Message>").next().unwrap_or_default();
     let message = without_markup(message);
-    let words = message.split_whitespace().map(|word| match word.split_once('?') {
-        Some((url, _)) if url.contains("://") => url,
-        _ => word,
+    let words = message.split_whitespace().map(|word| {
+        let Some((scheme, rest)) = word.split_once("://") else {
+            return word.to_owned();
+        };
+        let rest = rest.split('?').next().unwrap_or_default();
+        format!("{scheme}://{}", rest.rsplit('@').next().unwrap_or_default())
     });
     let line = words.collect::<Vec<_>>().join(" ");
     line.chars()
@@ -149,4 +211,6 @@ fn without_markup(message: &str) -> String {
 
 /// The error codes of S3 and GCS, and of Azure.
 const MISSING_BUCKET_CODES: [&str; 2] = ["<Code>NoSuchBucket<", "<Code>ContainerNotFound<"];
+/// The default number of keys in a page of a listing.
+const PAGE_KEYS: usize = 1000;
 const MESSAGE_CHARS_MAX: usize = 800;

@@ -2,4 +2,5 @@
 
 mod faults;
 mod gcs;
+mod options;
 mod scripted_server;

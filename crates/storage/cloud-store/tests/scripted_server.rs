@@ -9,7 +9,7 @@ use klamm_cloud_store::{CloudSettings, Provider};
 use klamm_io::object_store::ObjectStore;
 use klamm_io::{Io, ProcessEnvironment};
 
-/// Starts a server that sends each of `responses` on its own connection. Its thread returns the heads of the requests.
+/// Starts a server that sends each of `responses` on its own connection. Its thread returns the requests.
 pub(crate) fn serve(responses: Vec<String>) -> (String, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -21,7 +21,7 @@ pub(crate) fn serve(responses: Vec<String>) -> (String, JoinHandle<Vec<String>>)
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         stream.read_exact(&mut body).unwrap();
         stream.get_mut().write_all(response.as_bytes()).unwrap();
-        head
+        head + &String::from_utf8_lossy(&body)
     };
     (
         endpoint,
