@@ -175,7 +175,10 @@ impl Block {
             if batch.verify_crc().is_err() || batch.last_offset() < batch.base_offset() {
                 break;
             }
-            if batch.base_offset() < offsets.start || batch.last_offset() >= offsets.end {
+            // Earlier releases named a segment after the last offset of its first batch if that was a compressed v0 or v1 message,
+            // which compaction may since have converted to v2.
+            let names_segment = position == 0 && end == 0 && batch.last_offset() == offsets.start;
+            if (batch.base_offset() < offsets.start && !names_segment) || batch.last_offset() >= offsets.end {
                 // Either this batch or the previous one may have the wrong offset.
                 batches.pop_if(|_| batch.base_offset() < offsets.start);
                 break;
@@ -231,3 +234,20 @@ impl Block {
 /// The size from which a block ends at the next index entry. It is large enough to make the latency of a request negligible.
 const BLOCK_BYTES: u32 = 4 << 20;
 const BLOCK_BYTES_MAX: u32 = 32 << 20;
+
+#[cfg(test)]
+mod tests {
+    use klamm_records::{BatchBuilder, BatchSpec};
+    use klamm_types::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_segment_may_be_named_after_the_last_offset_of_its_first_batch() {
+        let mut builder = BatchBuilder::new(BatchSpec::default());
+        (0..3).for_each(|_| builder.push(Timestamp(0), None, None));
+        let bytes = Bytes::from(builder.build());
+        let is_valid = |start| Block::verify(0, bytes.clone(), Offset(start)..Offset(10)).is_some();
+        assert_eq!([0, 1, 2, 3].map(is_valid), [true, false, true, false]);
+    }
+}
