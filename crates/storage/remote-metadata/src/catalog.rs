@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_types::TopicIdPartition;
+use klamm_types::{TopicIdPartition, Uuid};
 
 use crate::{PartitionSegments, RemoteRecord, RemoteSegment, SegmentState};
 
@@ -23,7 +23,11 @@ pub enum IgnoredRecord {
 impl Catalog {
     pub fn apply(&mut self, record: RemoteRecord) -> Result<(), IgnoredRecord> {
         match record {
-            RemoteRecord::Segment(segment) if segment.state == SegmentState::CopyStarted => self.insert(segment),
+            RemoteRecord::Segment(segment) if segment.state == SegmentState::CopyStarted => {
+                let segments = self.partitions.entry(segment.id.partition).or_default();
+                segments.discard_replaced_by(&segment);
+                segments.insert(segment)
+            }
             RemoteRecord::Segment(_) => Err(IgnoredRecord::InvalidTransition),
             RemoteRecord::Update(update) => {
                 let partition = update.id.partition;
@@ -44,6 +48,13 @@ impl Catalog {
     /// Adds a segment in any state.
     pub fn insert(&mut self, segment: RemoteSegment) -> Result<(), IgnoredRecord> {
         self.partitions.entry(segment.id.partition).or_default().insert(segment)
+    }
+
+    /// Marks a segment as [discarded](PartitionSegments::is_discarded).
+    pub fn discard(&mut self, partition: TopicIdPartition, segment_id: Uuid) {
+        if let Some(segments) = self.partitions.get_mut(&partition) {
+            segments.discard(segment_id);
+        }
     }
 
     /// Returns the segments of a partition, which may be none.

@@ -1,13 +1,28 @@
-//! Remote retention: how far the log start offset advances, and which segments may then be deleted.
-//!
-//! A former leader may still run these rules on an outdated log, so they never select a segment that a newer leader needs.
+//! Remote retention: how far the log start offset advances, and why.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use klamm_types::{LeaderEpoch, Offset, Timestamp};
+use klamm_types::{Offset, Timestamp};
 
-use crate::{Coverage, Lineage, PartitionSegments, RemoteSegment, SegmentState};
+use crate::{Coverage, Lineage, PartitionSegments};
+
+/// The reason why the remote log manager advances a log start offset, with its evidence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogStartReason {
+    RetentionTime {
+        retention_ms: i64,
+        max_timestamp: Timestamp,
+    },
+    RetentionSize {
+        retention_bytes: i64,
+        size_bytes: u64,
+    },
+    /// Neither the metadata nor a listing of the bucket has the records from `first_offset` to the new log start offset. A former
+    /// leader has deleted them, or they had expired before tiering was enabled.
+    NotInStore {
+        first_offset: Offset,
+    },
+}
 
 /// The limits of a log. A negative value means no limit.
 #[derive(Clone, Debug)]
@@ -22,52 +37,58 @@ pub struct Retention {
     pub now: Timestamp,
 }
 
+impl LogStartReason {
+    /// Returns the value of the `reason` label in metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::RetentionTime { .. } => "retention_time",
+            Self::RetentionSize { .. } => "retention_size",
+            Self::NotInStore { .. } => "not_in_store",
+        }
+    }
+}
+
 impl PartitionSegments {
-    /// Returns the log start offset after retention.
-    pub fn retained_from(&self, retention: &Retention, lineage: &Lineage) -> Offset {
+    /// Returns the log start offset after retention and the reason for the last expired segment, or `None` if no segment expires.
+    /// Retention stops at offsets without metadata, because the age of their records is unknown.
+    pub fn retained_from(&self, retention: &Retention, lineage: &Lineage) -> Option<(Offset, LogStartReason)> {
+        let Retention {
+            retention_ms,
+            retention_bytes,
+            now,
+            ..
+        } = *retention;
         let chain = || self.chain(retention.uploaded.clone(), lineage);
         // The quick upper bound spares most partitions the walk over all their segments.
-        let limit = u64::try_from(retention.retention_bytes).ok();
+        let limit = u64::try_from(retention_bytes).ok();
         let limit = limit.filter(|limit| self.finished_bytes() + retention.local_only_bytes >= *limit);
         let total = || chain().map(|part| used_bytes(&part)).sum::<u64>() + retention.local_only_bytes;
-        let mut excess = limit.and_then(|limit| total().checked_sub(limit));
-        let mut start = retention.uploaded.start;
+        let size_bytes = limit.map_or(0, |_| total());
+        let mut excess = limit.and_then(|limit| size_bytes.checked_sub(limit));
+        let (mut start, mut expired) = (retention.uploaded.start, None);
         for part in chain() {
-            excess = excess.and_then(|excess| excess.checked_sub(used_bytes(&part)));
-            let age_ms = retention.now.ms_since(part.segment.max_timestamp);
-            if excess.is_none() && !(0..age_ms).contains(&retention.retention_ms) {
+            if part.offsets.start > start {
                 break;
             }
+            excess = excess.and_then(|excess| excess.checked_sub(used_bytes(&part)));
+            let reason = if part.segment.is_expired(retention_ms, now) {
+                let max_timestamp = part.segment.max_timestamp;
+                LogStartReason::RetentionTime {
+                    retention_ms,
+                    max_timestamp,
+                }
+            } else if excess.is_some() {
+                LogStartReason::RetentionSize {
+                    retention_bytes,
+                    size_bytes,
+                }
+            } else {
+                break;
+            };
             start = part.offsets.end;
+            expired = Some((start, reason));
         }
-        start
-    }
-
-    /// Returns the segments that the leader in `epoch` may delete.
-    ///
-    /// An unfinished upload may be in progress on another broker, and its last record may be in flight. It is therefore deleted
-    /// only if other segments make it unnecessary.
-    pub fn deletable<'a>(
-        &'a self,
-        log_start_offset: Offset,
-        epoch: LeaderEpoch,
-        lineage: &'a Lineage,
-    ) -> impl Iterator<Item = &'a Arc<RemoteSegment>> {
-        let is_expired =
-            move |segment: &RemoteSegment| segment.end_offset < log_start_offset && segment.last_epoch() <= epoch;
-        let is_abandoned = move |segment: &RemoteSegment| {
-            let from = segment.start_offset.max(log_start_offset);
-            let is_own = lineage.shared_end(segment, from) == Some(segment.next_offset());
-            segment.state == SegmentState::DeleteStarted
-                || (is_own && self.uploaded_end(from, lineage) > segment.end_offset)
-        };
-        let first = self
-            .iter()
-            .take_while(move |segment| segment.start_offset < log_start_offset);
-        let unfinished = self
-            .unfinished()
-            .filter(move |segment| !is_expired(segment) && is_abandoned(segment));
-        first.filter(move |segment| is_expired(segment)).chain(unfinished)
+        expired
     }
 }
 

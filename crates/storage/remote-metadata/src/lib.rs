@@ -7,6 +7,7 @@
 //! This crate performs no I/O.
 
 mod catalog;
+mod deletion;
 mod expiry;
 mod lineage;
 mod record;
@@ -15,7 +16,8 @@ mod segments;
 mod snapshot;
 
 pub use catalog::{Catalog, IgnoredRecord};
-pub use expiry::Retention;
+pub use deletion::{DeletionReason, LeaderLog, Tiering};
+pub use expiry::{LogStartReason, Retention};
 pub use lineage::{EpochStart, Lineage};
 pub use record::{PartitionDeletion, RecordError, RemoteRecord, SegmentUpdate, TOPIC, partition_key};
 pub use segment::{RemoteSegment, SegmentId, SegmentState};

@@ -55,6 +55,23 @@ impl RemoteSegment {
         self.end_offset + 1
     }
 
+    /// Returns whether this segment's leader epochs fit those of `previous`, which it overlaps or directly follows.
+    pub(crate) fn continues(&self, previous: &Self) -> bool {
+        match self.epoch_at(previous.end_offset) {
+            Some(epoch) => epoch == previous.last_epoch(),
+            None => self.epoch_at(previous.next_offset()) >= Some(previous.last_epoch()),
+        }
+    }
+
+    /// Returns whether the newest record is older than `retention_ms`, which is negative for no limit. Records without a
+    /// timestamp are as old as their upload.
+    pub(crate) fn is_expired(&self, retention_ms: i64, now: Timestamp) -> bool {
+        let newest = [self.max_timestamp, self.event_timestamp]
+            .into_iter()
+            .find(|time| time.0 >= 0);
+        newest.is_some_and(|newest| (0..now.ms_since(newest)).contains(&retention_ms))
+    }
+
     pub fn is_finished(&self) -> bool {
         self.state == SegmentState::CopyFinished
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use klamm_types::{LeaderEpoch, Offset, TopicName, Uuid};
 
+use crate::lineage::epoch_at;
 use crate::{IgnoredRecord, Lineage, RemoteSegment, SegmentState, SegmentUpdate};
 
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,9 @@ pub struct PartitionSegments {
     starts: BTreeMap<Uuid, Offset>,
     /// The segments that are being uploaded or deleted.
     unfinished: BTreeSet<SegmentKey>,
+    /// The segments that end in records which a later leader did not have, because of an unclean election or because the only
+    /// replica lost its disk. The set is stored, because the leader epochs that prove it expire with the log start offset.
+    discarded: BTreeSet<Uuid>,
     finished_bytes: u64,
     /// The largest difference between the first and the last offset of any segment so far, which limits the search for the
     /// segments that contain an offset.
@@ -46,6 +50,7 @@ impl PartitionSegments {
             by_start: BTreeMap::new(),
             starts: BTreeMap::new(),
             unfinished: BTreeSet::new(),
+            discarded: BTreeSet::new(),
             finished_bytes: 0,
             span_max: 0,
         }
@@ -83,6 +88,7 @@ impl PartitionSegments {
             self.finished_bytes -= u64::from(old.size_bytes);
         }
         if update.state == SegmentState::DeleteFinished {
+            self.discarded.remove(&key.1);
             return Ok(());
         }
         self.insert(RemoteSegment {
@@ -92,6 +98,44 @@ impl PartitionSegments {
             state: update.state,
             ..Arc::unwrap_or_clone(old)
         })
+    }
+
+    /// Marks the segments as discarded whose offsets `upload` reuses or precedes in a newer leader epoch.
+    pub(crate) fn discard_replaced_by(&mut self, upload: &RemoteSegment) {
+        let is_replaced =
+            |old: &&Arc<RemoteSegment>| upload.epoch_at(old.end_offset.min(upload.end_offset)) > Some(old.last_epoch());
+        let replaced: Vec<Uuid> = self
+            .reaching(upload.start_offset)
+            .filter(is_replaced)
+            .map(|old| old.id.id)
+            .collect();
+        self.discarded.extend(replaced);
+    }
+
+    pub(crate) fn discard(&mut self, id: Uuid) {
+        if self.starts.contains_key(&id) {
+            self.discarded.insert(id);
+        }
+    }
+
+    /// Returns whether a later leader did not have the last record of `segment`, which may thus be the only copy.
+    pub fn is_discarded(&self, segment: &RemoteSegment) -> bool {
+        self.discarded.contains(&segment.id.id)
+    }
+
+    /// Returns the IDs of the segments that a leader with `lineage` discards, and that are not marked yet.
+    pub fn discarded_by(&self, lineage: &Lineage) -> Vec<Uuid> {
+        let is_replaced = |segment: &&Arc<RemoteSegment>| {
+            epoch_at(&lineage.epochs, segment.end_offset) > Some(segment.last_epoch())
+                && !self.is_discarded(segment)
+                && self
+                    .locate(segment.end_offset, lineage)
+                    .is_none_or(|part| part.segment.id != segment.id)
+        };
+        self.reaching(Offset::ZERO)
+            .filter(is_replaced)
+            .map(|segment| segment.id.id)
+            .collect()
     }
 
     pub fn get(&self, id: Uuid) -> Option<&Arc<RemoteSegment>> {
@@ -142,10 +186,45 @@ impl PartitionSegments {
     pub fn locate(&self, offset: Offset, lineage: &Lineage) -> Option<Coverage> {
         let shared = self.containing(offset);
         let shared = shared.filter_map(|segment| Some((lineage.shared_end(segment, offset)?, segment)));
-        shared.max_by_key(|(end, _)| *end).map(|(end, segment)| Coverage {
-            segment: segment.clone(),
-            offsets: offset..end,
-        })
+        let bridge = || {
+            self.bridge(offset, lineage)
+                .map(|segment| (segment.next_offset(), segment))
+        };
+        shared
+            .max_by_key(|(end, _)| *end)
+            .or_else(bridge)
+            .map(|(end, segment)| Coverage {
+                segment: segment.clone(),
+                offsets: offset..end,
+            })
+    }
+
+    /// Returns a segment that has the log's records from `offset` to its end, although it assigns other epochs to some offsets.
+    ///
+    /// A replica that copies a compacted log sees an epoch start at its first remaining record, and may miss an epoch entirely.
+    /// Two logs that agree on the epoch of a record have the same history before it, so a segment belongs to the log if
+    /// consecutive segments lead from it to such a record.
+    fn bridge(&self, offset: Offset, lineage: &Lineage) -> Option<&Arc<RemoteSegment>> {
+        lineage.epoch_at(offset)?;
+        // An uploader that saw an epoch start late has no records in between, so no whole segment can be in the older epoch.
+        let is_possible = |segment: &&Arc<RemoteSegment>| {
+            segment.end_offset < lineage.end_offset
+                && lineage.epoch_at(segment.start_offset) <= Some(segment.last_epoch())
+                && !self.is_discarded(segment)
+        };
+        let leads_to_log = |first: &&Arc<RemoteSegment>| {
+            let mut chain = std::iter::successors(Some(*first), |segment| {
+                let successors = self.containing(segment.next_offset()).filter(is_possible);
+                successors
+                    .filter(|next| next.continues(segment))
+                    .max_by_key(|next| next.end_offset)
+            });
+            chain.any(|segment| lineage.epoch_at(segment.end_offset) == Some(segment.last_epoch()))
+        };
+        self.containing(offset)
+            .filter(is_possible)
+            .filter(leads_to_log)
+            .max_by_key(|segment| segment.end_offset)
     }
 
     /// Returns the first offset in `offsets` for which a segment has the log's record.
@@ -159,6 +238,9 @@ impl PartitionSegments {
             let starts = segment.epochs.iter().map(|entry| entry.start_offset.max(known_from));
             let mut shared = starts.filter(|start| lineage.shared_end(segment, *start).is_some());
             first = shared.next().map_or(first, |start| start.min(first));
+        }
+        if first > known_from && self.bridge(known_from, lineage).is_some() {
+            first = known_from;
         }
         (first < offsets.end).then_some(first)
     }
@@ -186,6 +268,7 @@ impl PartitionSegments {
                 .filter(is_shared)
                 .map(|segment| segment.next_offset())
                 .max()
+                .or_else(|| self.bridge(from, lineage).map(|segment| segment.next_offset()))
             {
                 Some(end) => from = end,
                 None => return from,

@@ -2,13 +2,16 @@
 //!
 //! ```text
 //! crc u32                        CRC-32C of everything after it
-//! version i16 = 0
+//! version i16                    0 if the two lists of version 1 are empty, so that older releases can read it
 //! topic ID                       of __remote_log_metadata
 //! partitions i32, then for each  next offset i64, last leader epoch i32
+//! discarded i32, then for each   segment ID (version 1)
+//! deleted i32, then for each     topic ID, metadata offset i64 (version 1)
 //! segments to the end            the body of a RemoteLogSegmentMetadataRecord, in any state
 //! ```
-//! The snapshot is only a cache. A broker that cannot use it replays the whole topic.
+//! A broker that cannot use the snapshot replays the whole topic.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use klamm_protocol::{Decoder, Encoder};
@@ -23,6 +26,10 @@ pub struct Snapshot {
     /// The position in each partition of the topic.
     pub positions: Vec<ReplayPosition>,
     pub segments: Vec<Arc<RemoteSegment>>,
+    /// The IDs of the [discarded](crate::PartitionSegments::is_discarded) segments.
+    pub discarded: BTreeSet<Uuid>,
+    /// The topics with segments whose deletion the broker has seen, each with an offset of the cluster metadata that lacks it.
+    pub deleted_topics: BTreeMap<Uuid, Offset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,12 +52,22 @@ impl Snapshot {
     pub fn encode(&self) -> Vec<u8> {
         let mut e = Encoder::new();
         e.i32(0);
-        e.i16(VERSION);
+        let version = i16::from(!self.discarded.is_empty() || !self.deleted_topics.is_empty());
+        e.i16(version);
         e.uuid(self.topic_id);
         e.i32(self.positions.len() as i32);
         for position in &self.positions {
             e.i64(position.next_offset.0);
             e.i32(position.last_epoch.0);
+        }
+        if version >= 1 {
+            e.i32(self.discarded.len() as i32);
+            self.discarded.iter().for_each(|id| e.uuid(*id));
+            e.i32(self.deleted_topics.len() as i32);
+            for (id, offset) in &self.deleted_topics {
+                e.uuid(*id);
+                e.i64(offset.0);
+            }
         }
         self.segments.iter().for_each(|segment| encode_segment(&mut e, segment));
         let mut bytes = e.into_vec();
@@ -64,7 +81,8 @@ impl Snapshot {
         if d.i32()? as u32 != crc_fast::crc32_iscsi(d.rest()) {
             return Err(RecordError::Invalid("the checksum does not match"));
         }
-        if d.i16()? != VERSION {
+        let version = d.i16()?;
+        if !(0..=VERSION_MAX).contains(&version) {
             return Err(RecordError::Invalid("unknown version"));
         }
         let topic_id = d.uuid()?;
@@ -74,6 +92,15 @@ impl Snapshot {
                 last_epoch: LeaderEpoch(d.i32()?),
             })
         })?;
+        let (mut discarded, mut deleted_topics) = (BTreeSet::new(), BTreeMap::new());
+        if version >= 1 {
+            for _ in 0..d.i32()? {
+                discarded.insert(d.uuid()?);
+            }
+            for _ in 0..d.i32()? {
+                deleted_topics.insert(d.uuid()?, Offset(d.i64()?));
+            }
+        }
         let mut segments = Vec::new();
         while d.remaining() > 0 {
             segments.push(Arc::new(decode_segment(d)?));
@@ -82,10 +109,12 @@ impl Snapshot {
             topic_id,
             positions: positions.unwrap_or_default(),
             segments,
+            discarded,
+            deleted_topics,
         })
     }
 }
 
-const VERSION: i16 = 0;
+const VERSION_MAX: i16 = 1;
 const CRC_BYTES: usize = 4;
 const POSITION_BYTES: usize = 12;

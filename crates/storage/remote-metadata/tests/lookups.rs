@@ -89,3 +89,30 @@ fn the_predecessor_of_a_log_is_in_the_newest_possible_epoch() {
     all.push(segment(4, 90..=110, &[(2, 90), (5, 100)]));
     assert_eq!(predecessor(&all), Some(4));
 }
+
+#[test]
+fn replicas_may_disagree_on_the_epochs_of_compacted_offsets() {
+    // Compaction removed the offsets 100 to 189, and with them all of epoch 1, before the second replica was added.
+    let original = lineage(&[(0, 0), (1, 100), (2, 150)], 400);
+    let copy = lineage(&[(0, 0), (2, 190)], 400);
+    let of_original = segments([
+        segment(1, 0..=119, &[(0, 0), (1, 100)]),
+        segment(2, 120..=149, &[(1, 120)]),
+        segment(3, 150..=299, &[(2, 150)]),
+    ]);
+    check(
+        &of_original,
+        &copy,
+        &[(1, 0, 100), (1, 100, 120), (2, 120, 150), (3, 150, 300)],
+        300,
+    );
+    let of_copy = segments([segment(1, 0..=189, &[(0, 0)]), segment(2, 190..=299, &[(2, 190)])]);
+    check(&of_copy, &original, &[(1, 0, 100), (1, 100, 190), (2, 190, 300)], 300);
+    assert!(of_copy.discarded_by(&original).is_empty());
+}
+
+#[test]
+fn an_older_history_does_not_fill_a_gap() {
+    let all = segments([segment(1, 0..=99, &[(0, 0)]), segment(2, 100..=199, &[(5, 100)])]);
+    check(&all, &lineage(&[(5, 0)], 400), &[(2, 100, 200)], 0);
+}

@@ -63,6 +63,15 @@ fn a_snapshot_keeps_every_state_and_detects_corruption() {
         topic_id: Uuid([9; 16]),
         positions: vec![ReplayPosition::at(Offset(4)), ReplayPosition::at(Offset(0))],
         segments: all.iter().cloned().collect(),
+        discarded: [].into(),
+        deleted_topics: [].into(),
+    };
+    assert_eq!(snapshot.encode()[4..6], [0, 0], "older releases read only version 0");
+    assert_eq!(Snapshot::decode(&snapshot.encode()).unwrap(), snapshot);
+    let snapshot = Snapshot {
+        discarded: [Uuid([2; 16])].into(),
+        deleted_topics: [(PARTITION.topic_id, Offset(70))].into(),
+        ..snapshot
     };
     let bytes = snapshot.encode();
     assert_eq!(Snapshot::decode(&bytes).unwrap(), snapshot);

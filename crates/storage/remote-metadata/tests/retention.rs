@@ -1,10 +1,10 @@
 //! Remote retention by size and time, and the choice of the segments to delete.
 
 use klamm_remote_metadata::SegmentState::{CopyStarted, DeleteStarted};
-use klamm_remote_metadata::{RemoteSegment, Retention};
+use klamm_remote_metadata::{Catalog, LeaderLog, PartitionSegments, RemoteRecord, RemoteSegment, Retention, Tiering};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use crate::fixture::{id, in_state, lineage, segment, segments};
+use crate::fixture::{PARTITION, id, in_state, lineage, segment, segments};
 
 fn three() -> Vec<RemoteSegment> {
     vec![
@@ -25,7 +25,7 @@ fn check(extra: &[RemoteSegment], retention_ms: i64, retention_bytes: i64, expec
         now: Timestamp(1000),
     };
     let start = all.retained_from(&retention, &lineage(&[(0, 0), (1, 150)], 350));
-    assert_eq!(start, Offset(expected), "{retention:?}");
+    assert_eq!(start.map_or(0, |(start, _)| start.0), expected, "{retention:?}");
 }
 
 /// KAFKA-15479: the second segment has two epochs, and counts once.
@@ -64,13 +64,44 @@ fn failed_diverged_and_overlapping_uploads_do_not_count() {
     check(&extra, -1, 250, 100);
 }
 
+#[test]
+fn records_of_unknown_age_do_not_expire() {
+    let retention = Retention {
+        retention_ms: 100,
+        retention_bytes: -1,
+        uploaded: Offset(0)..Offset(300),
+        local_only_bytes: 0,
+        now: Timestamp(1000),
+    };
+    let log = lineage(&[(0, 0), (1, 150)], 350);
+    let start = |all| segments(all).retained_from(&retention, &log).map(|(start, _)| start.0);
+    for (index, expected) in [(0, None), (1, Some(100))] {
+        let mut all = three();
+        (all[index].max_timestamp, all[index].event_timestamp) = (Timestamp::NONE, Timestamp(950));
+        assert_eq!(start(all.clone()), expected);
+        all.remove(index);
+        assert_eq!(start(all), expected);
+    }
+}
+
+fn leader(starts: &[(i32, i64)], log_start: i64) -> LeaderLog {
+    LeaderLog {
+        epoch: LeaderEpoch(starts.last().unwrap().0),
+        lineage: lineage(starts, 500),
+        log_start_offset: Offset(log_start),
+        tiering: Tiering::InUse,
+        retention_ms: -1,
+        now: Timestamp(1000),
+    }
+}
+
 fn deletable(extra: RemoteSegment, log_start: i64) -> Vec<u8> {
     let all = segments(three().into_iter().chain([extra]));
-    let log = lineage(&[(0, log_start.min(149)), (1, 150)], 500);
-    let mut ids: Vec<u8> = all
-        .deletable(Offset(log_start), LeaderEpoch(1), &log)
-        .map(|s| id(s))
-        .collect();
+    deleted_by(&leader(&[(0, log_start.min(149)), (1, 150)], log_start), &all)
+}
+
+fn deleted_by(log: &LeaderLog, all: &PartitionSegments) -> Vec<u8> {
+    let mut ids: Vec<u8> = log.deletable(all).iter().map(|(segment, _)| id(segment)).collect();
     ids.sort_unstable();
     ids
 }
@@ -102,4 +133,29 @@ fn a_former_leader_deletes_nothing_that_a_newer_leader_needs() {
         deletable(in_state(CopyStarted, segment(4, 200..=299, &[(2, 200)])), 0),
         [0_u8; 0]
     );
+}
+
+#[test]
+fn the_history_of_a_replica_that_returned_empty_expires_only_by_its_own_age() {
+    let mut catalog = Catalog::default();
+    three().into_iter().for_each(|old| catalog.insert(old).unwrap());
+    assert_eq!(
+        catalog.partition(PARTITION).discarded_by(&lineage(&[(5, 0)], 0)).len(),
+        3
+    );
+    let upload = in_state(CopyStarted, segment(4, 0..=49, &[(5, 0)]));
+    catalog.apply(RemoteRecord::Segment(upload)).unwrap();
+    for (tiering, retention_ms, expected) in [
+        (Tiering::InUse, -1, &[4][..]),
+        (Tiering::InUse, 850, &[1, 4]),
+        (Tiering::Disabled, -1, &[4]),
+        (Tiering::DisabledWithDeletion, -1, &[1, 2, 3, 4]),
+    ] {
+        let log = LeaderLog {
+            tiering,
+            retention_ms,
+            ..leader(&[(5, 400)], 400)
+        };
+        assert_eq!(deleted_by(&log, catalog.partition(PARTITION)), expected, "{log:?}");
+    }
 }

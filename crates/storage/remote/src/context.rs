@@ -11,10 +11,11 @@ use klamm_remote_metadata::{EpochStart, Lineage};
 use klamm_replica::{ReplicaManager, TieredReplica};
 use klamm_types::{Offset, TopicIdPartition, TopicName};
 
-use crate::error::TieringError;
+use crate::error::{Result, TieringError};
+use crate::lost_metadata::LostMetadata;
 use crate::metadata_log::MetadataLog;
 use crate::metrics::RemoteMetrics;
-use crate::storage::SegmentStorage;
+use crate::storage::{MountCheck, SegmentStorage};
 
 pub(crate) struct Context {
     pub(crate) io: Io,
@@ -22,6 +23,7 @@ pub(crate) struct Context {
     pub(crate) metadata: MetadataCache,
     pub(crate) storage: Arc<SegmentStorage>,
     pub(crate) log: Arc<MetadataLog>,
+    pub(crate) lost_metadata: LostMetadata,
     pub(crate) metrics: Arc<RemoteMetrics>,
     /// The threads for requests to the store. The reference is weak, because dropping the last strong reference waits for the
     /// threads, which one of their own tasks must not do.
@@ -56,7 +58,26 @@ impl Context {
 
     /// Implements [`klamm_replica::RemoteTier::problems`].
     pub(crate) fn problems(&self) -> Vec<String> {
-        self.storage.outage().into_iter().collect()
+        self.storage
+            .outage()
+            .into_iter()
+            .chain(self.lost_metadata.describe())
+            .collect()
+    }
+
+    /// Fails if offsets of `partition` that have no segment may have lost their metadata. A consumer must not skip them.
+    pub(crate) fn check_metadata_is_complete(&self, partition: TopicIdPartition) -> Result<()> {
+        if self.log.has_lost_records() || self.lost_metadata.contains(partition) {
+            return Err(TieringError::MetadataLost);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn mount_check(&self) -> MountCheck<'_> {
+        MountCheck {
+            storage: &self.storage,
+            log: &self.log,
+        }
     }
 
     /// Logs a failure that will be retried. A failure usually affects many partitions, so the messages are rate-limited.

@@ -19,6 +19,9 @@ pub enum TieringError {
     /// A request to the cluster failed.
     #[error("{0}")]
     Cluster(String),
+    /// The metadata of some remote records is missing.
+    #[error("__remote_log_metadata has lost the segments of these offsets; run klamm remote verify")]
+    MetadataLost,
     /// The local replica cannot be read or changed.
     #[error("{0}")]
     Replica(String),
@@ -35,13 +38,19 @@ impl TieringError {
         }
     }
 
+    /// Returns the error for a copy of the metadata that is not current, as after a startup or after the metadata topic was
+    /// truncated or recreated.
+    pub(crate) fn replaying() -> Self {
+        Self::Cluster("the remote log metadata is being replayed".to_owned())
+    }
+
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Store(error) if error.kind == StoreErrorKind::NotFound)
     }
 
     /// Returns whether the error persists until an operator intervenes.
     pub(crate) fn is_permanent(&self) -> bool {
-        self.is_not_found() || matches!(self, Self::Corrupt { .. } | Self::Config(_))
+        self.is_not_found() || matches!(self, Self::Corrupt { .. } | Self::Config(_) | Self::MetadataLost)
     }
 
     /// Returns whether the bucket has already logged the error, or the error needs no message.

@@ -11,12 +11,14 @@
 //!
 //! Three rules keep records safe:
 //! - A replica deletes a local segment only after it has itself replayed the record that finishes an upload of the same records.
-//! - A finished upload is deleted only below the log start offset, or after its topic or its tiering is known to be gone.
+//! - Each deletion and each advance of a log start offset has a reason, whose evidence `maintenance::deleter` or
+//!   `maintenance::log_start` checks. Missing or outdated metadata is never a reason.
 //! - No decision depends on being the only leader, because nothing fences a former leader from the metadata topic.
 
 mod context;
 mod error;
 mod limits;
+mod lost_metadata;
 mod maintenance;
 mod manager;
 mod metadata_log;

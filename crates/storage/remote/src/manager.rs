@@ -1,15 +1,17 @@
 //! Creates and starts the parts of tiered storage on a broker.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_config::keys;
-use klamm_io::{Io, NetworkThreads, TaskKind, Tasks};
+use klamm_io::{Io, NetworkThreads, TaskKind, Tasks, time};
 use klamm_lifecycle::BrokerChannels;
 use klamm_quorum::MetadataCache;
 use klamm_replica::{RemoteTier, ReplicaManager};
 
 use crate::context::Context;
 use crate::error::{Result, TieringError};
+use crate::lost_metadata::LostMetadata;
 use crate::maintenance::Maintenance;
 use crate::metadata_log::{self, MetadataLog};
 use crate::metrics::RemoteMetrics;
@@ -67,6 +69,7 @@ impl RemoteLogManager {
         let metrics = Arc::new(RemoteMetrics::new(&io));
         io.metrics.register(&metrics);
         let context = Arc::new(Context {
+            lost_metadata: LostMetadata::new(&io),
             io,
             replicas,
             metadata,
@@ -102,19 +105,32 @@ impl RemoteLogManager {
             TaskKind::LogRetention,
             Maintenance::new(context.clone(), reader.clone()).run(tasks.clone()),
         );
-        let storage = context.storage.clone();
-        context.spawn(async move {
-            let store = storage.settings.describe();
-            match storage.probe().await {
-                Ok(()) => tracing::info!(store, "tiered storage is enabled"),
-                Err(error) => tracing::error!(
-                    store, %error,
-                    "cannot access the remote storage; check the bucket's name, the endpoint and the credentials. Until it is \
-                     accessible, tiered topics keep their segments on disk"
-                ),
-            }
-        });
+        context.spawn(monitor_store(context.clone()));
     }
 }
 
+/// Logs whether the store is accessible, and then keeps its health current.
+async fn monitor_store(context: Arc<Context>) {
+    let store = context.storage.settings.describe();
+    match context.storage.probe().await {
+        Ok(()) => tracing::info!(store, "tiered storage is enabled"),
+        Err(error) => tracing::error!(
+            store, %error,
+            "cannot access the remote storage; check the bucket's name, the endpoint and the credentials. Until it is \
+             accessible, tiered topics keep their segments on disk"
+        ),
+    }
+    loop {
+        context.storage.update_health().await;
+        // The check records its outcome in the store's health.
+        let _ = context.mount_check().verify().await;
+        let interval = context
+            .replicas
+            .config()
+            .duration(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
+        time::sleep(interval.max(PROBE_INTERVAL_MIN)).await;
+    }
+}
+
+const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const SNAPSHOT_FILE_NAME: &str = "remote-log-metadata-snapshot";

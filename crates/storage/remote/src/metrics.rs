@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use klamm_io::Io;
 use klamm_io::metrics::{Collect, Gauge, Histogram, Labels, Metric, Sample};
+use klamm_remote_metadata::{DeletionReason, LogStartReason};
 use klamm_replica::RemoteUsage;
 use klamm_types::{TopicName, TopicPartition};
 use parking_lot::Mutex;
@@ -17,6 +18,9 @@ pub(crate) struct RemoteMetrics {
     /// The counters of each topic. The entry for `None` has the totals, which outlive deleted topics.
     counters: Mutex<BTreeMap<Option<TopicName>, [u64; Event::METRICS.len()]>>,
     status: Mutex<Status>,
+    /// The number of deleted segments by reason.
+    deletions: Mutex<BTreeMap<&'static str, u64>>,
+    log_start_advances: Mutex<BTreeMap<&'static str, u64>>,
     pub(crate) cache_bytes: Gauge,
     pub(crate) downloads: Gauge,
     pub(crate) download_ms: Histogram,
@@ -85,6 +89,8 @@ impl RemoteMetrics {
         Self {
             counters: Mutex::new([(None, Default::default())].into()),
             status: Mutex::default(),
+            deletions: Mutex::default(),
+            log_start_advances: Mutex::default(),
             cache_bytes: metrics.gauge(&CACHE_BYTES, Vec::new()),
             downloads: metrics.gauge(&DOWNLOADS, Vec::new()),
             download_ms: metrics.histogram(&DOWNLOAD_TIME, Vec::new()),
@@ -98,6 +104,14 @@ impl RemoteMetrics {
         for key in [None, Some(topic.clone())] {
             counters.entry(key).or_default()[event as usize] += amount;
         }
+    }
+
+    pub(crate) fn count_deletion(&self, reason: DeletionReason) {
+        *self.deletions.lock().entry(reason.label()).or_default() += 1;
+    }
+
+    pub(crate) fn count_log_start_advance(&self, reason: LogStartReason) {
+        *self.log_start_advances.lock().entry(reason.label()).or_default() += 1;
     }
 
     pub(crate) fn usage(&self) -> BTreeMap<TopicName, RemoteUsage> {
@@ -131,6 +145,14 @@ impl Collect for RemoteMetrics {
         for (topic, counts) in self.counters.lock().iter() {
             let counted = Event::METRICS.into_iter().zip(counts);
             samples.extend(counted.map(|(metric, count)| Sample::counter(metric, labels(topic.as_ref()), *count)));
+        }
+        for (metric, counts) in [
+            (&DELETIONS, &self.deletions),
+            (&LOG_START_ADVANCES, &self.log_start_advances),
+        ] {
+            for (reason, count) in counts.lock().iter() {
+                samples.push(Sample::counter(metric, vec![("reason", (*reason).to_owned())], *count));
+            }
         }
         let status = self.status.lock();
         for (metric, value) in SUMMED_GAUGES {
@@ -261,7 +283,12 @@ metrics! {
         "Time that transfers have waited for their quota";
     pub(crate) STORE_REQUESTS "klamm_remote_store_requests_total" None, "Requests to the object store";
     pub(crate) STORE_ERRORS "klamm_remote_store_errors_total" None, "Requests to the object store that failed or timed out";
-    pub(crate) STORE_FAILING "klamm_remote_store_failing" None, "1 if the last request to the object store failed";
+    pub(crate) STORE_FAILING "klamm_remote_store_failing" None, "1 while reads, writes, deletions or probes of the object store fail";
+    DELETIONS "klamm_remote_deleted_segments_total" None, "Remote segments whose deletion this broker started, by reason";
+    LOG_START_ADVANCES "klamm_remote_log_start_advances_total" None,
+        "Advances of a log start offset by the remote log manager, by reason";
+    pub(crate) METADATA_MISSING "klamm_remote_metadata_missing_partitions" None,
+        "Partitions that this broker leads whose first records have lost their remote log metadata";
     pub(crate) METADATA_UNREADY "klamm_remote_metadata_unready_partitions" None,
         "Partitions of __remote_log_metadata that this broker has not replayed yet";
     pub(crate) METADATA_REPLAYED "klamm_remote_metadata_replayed_records_total" None,

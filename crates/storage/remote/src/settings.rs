@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use klamm_cloud_store::{CloudSettings, Provider};
+use klamm_cloud_store::{CloudSettings, Provider, is_ignored_option};
 use klamm_config::{AIVEN_STORAGE_MANAGER, LOCAL_TIERED_STORAGE, NodeConfig, keys};
 
 use crate::error::{Result, TieringError};
@@ -52,7 +52,6 @@ pub(crate) struct MetadataTopicSettings {
     pub(crate) partitions: i32,
     pub(crate) replication_factor: i16,
     pub(crate) in_sync_min: i16,
-    pub(crate) retention_ms: i64,
     /// How long a write may take, including its replay.
     pub(crate) write_timeout: Duration,
 }
@@ -99,10 +98,15 @@ impl StorageSettings {
                 )));
             }
         };
-        let mut directories = prefix.split('/').rev().skip(1);
+        let is_s3 = matches!(&location, Location::Cloud(cloud) if cloud.provider == Provider::S3);
+        let relative = prefix
+            .strip_prefix('/')
+            .filter(|_| is_s3 && url.is_none())
+            .unwrap_or(&prefix);
+        let mut directories = relative.split('/').rev().skip(1);
         if directories.any(|name| ["", ".", ".."].contains(&name)) || prefix.contains(char::is_control) {
             return Err(invalid(
-                "The key prefix must be a relative path without empty, '.' or '..' parts.",
+                "The key prefix must be a relative path without empty, '.' or '..' parts. Only a key.prefix for S3 may start with a slash.",
             ));
         }
         Ok(Self {
@@ -191,6 +195,9 @@ fn cloud_location(
         options.extend(rsm.take(key).map(|value| ((*option).to_owned(), value)));
     }
     if provider == Provider::S3 {
+        if rsm.flag("storage.aws.checksum.check.enabled")? == Some(true) {
+            options.insert("aws_checksum_algorithm".to_owned(), "sha256".to_owned());
+        }
         let endpoint = options.get("endpoint").and_then(|url| url.split_once("://"));
         let endpoint = endpoint.map(|(scheme, host)| (scheme.to_owned(), host.to_owned()));
         let is_address = |host: &str| host.starts_with('[') || host.split([':', '/']).next().is_some_and(is_ipv4);
@@ -202,10 +209,27 @@ fn cloud_location(
                 .extend(endpoint.map(|(scheme, host)| ("endpoint".to_owned(), format!("{scheme}://{bucket}.{host}"))));
         }
     }
-    // The default credentials apply whenever no others are configured.
-    rsm.take("storage.gcs.credentials.default");
-    let native = rsm.values.extract_if(.., |key, _| key.starts_with(NATIVE_PREFIX));
-    options.extend(native.map(|(key, value)| (key[NATIVE_PREFIX.len()..].replace('.', "_"), value)));
+    rsm.values.retain(|key, value| {
+        let Some(name) = key.strip_prefix(NATIVE_PREFIX) else {
+            return true;
+        };
+        let name = name.replace('.', "_");
+        let is_unused = is_ignored_option(&name, value);
+        options.insert(name, value.clone());
+        is_unused
+    });
+    // Unless they are disabled, the default credentials apply whenever no others are configured.
+    let is_credential = |name: &String| {
+        ["service_account", "credentials", "token"]
+            .iter()
+            .any(|part| name.contains(part))
+    };
+    if provider == Provider::Gcs
+        && rsm.flag("storage.gcs.credentials.default")? == Some(false)
+        && !options.keys().any(is_credential)
+    {
+        options.insert("service_account_key".to_owned(), ANONYMOUS_GCS_ACCOUNT.to_owned());
+    }
     Ok(Location::Cloud(CloudSettings {
         provider,
         bucket,
@@ -227,10 +251,6 @@ fn parse_connection_string(text: &str) -> BTreeMap<String, String> {
     if let (Some(account), Some(suffix)) = (fields.get("AccountName"), fields.get("EndpointSuffix")) {
         let scheme = fields.get("DefaultEndpointsProtocol").unwrap_or(&"https");
         options.insert("endpoint".to_owned(), format!("{scheme}://{account}.blob.{suffix}"));
-    }
-    // A shared access signature needs no account name, but the library does.
-    if fields.contains_key("SharedAccessSignature") {
-        options.insert("account_name".to_owned(), "account".to_owned());
     }
     for (field, option) in [
         ("AccountName", "account_name"),
@@ -312,7 +332,6 @@ impl MetadataTopicSettings {
             in_sync_min: rlmm
                 .parse("remote.log.metadata.topic.min.isr")?
                 .unwrap_or(replication_factor.clamp(1, 2)),
-            retention_ms: rlmm.parse("remote.log.metadata.topic.retention.ms")?.unwrap_or(-1),
             write_timeout: Duration::from_millis(rlmm.parse("remote.log.metadata.consume.wait.ms")?.unwrap_or(120_000)),
         })
     }
@@ -387,6 +406,9 @@ pub(crate) const CHUNK_BYTES_MAX: u32 = i32::MAX as u32 / 2;
 const SCHEMES: [(&str, Provider); 3] = [("s3", Provider::S3), ("gs", Provider::Gcs), ("az", Provider::Azure)];
 /// The prefix of options that are passed to the `object_store` crate under their own names.
 const NATIVE_PREFIX: &str = "klamm.";
+/// The library's notation for no credentials. With its option `skip_signature`, uploads would still use the default ones.
+const ANONYMOUS_GCS_ACCOUNT: &str =
+    r#"{"client_email": "", "private_key": "", "private_key_id": "", "disable_oauth": true}"#;
 /// The names of the custom metadata fields, by tag.
 const CUSTOM_FIELDS: [&str; 3] = ["REMOTE_SIZE", "OBJECT_PREFIX", "OBJECT_KEY"];
 /// The plugin's keys that correspond to an option of the `object_store` crate.
@@ -470,6 +492,47 @@ pub(crate) mod tests {
             assert!(error.contains(expected) && !error.contains("secret"), "{error}");
         }
         assert!(parse("remote.log.storage.system.enable=true").is_err());
+    }
+
+    #[test]
+    fn each_option_has_an_effect_or_is_reported() {
+        for (line, is_unused) in [
+            ("klamm.proxy.url=http://proxy:3128", false),
+            ("klamm.proxy.url=socks5://proxy:1080", true),
+            ("klamm.proxy.excludes=10.0.0.0/8", true),
+            ("klamm.allow.invalid.certificates=true", true),
+            ("klamm.aws.connect.timeout=1s", true),
+            ("storage.aws.checksum.check.enabled=true", false),
+        ] {
+            let settings = parse(&format!("{URL_KEY}=s3://b\nrsm.config.{line}")).unwrap();
+            assert_eq!(settings.unused_keys.len(), usize::from(is_unused), "{line}");
+        }
+    }
+
+    #[test]
+    fn checksums_leading_slashes_and_anonymous_access_are_configured_as_in_the_plugin() {
+        let s3 = parse(&format!(
+            "{AIVEN}s3.S3Storage\nrsm.config.storage.s3.bucket.name=b\nrsm.config.key.prefix=/kafka/\n\
+             rsm.config.storage.aws.checksum.check.enabled=true"
+        ))
+        .unwrap();
+        assert_eq!(
+            (&*s3.prefix, &*options(&s3)[0]),
+            ("/kafka/", "aws_checksum_algorithm=sha256")
+        );
+        let directory = format!(
+            "{AIVEN}filesystem.FileSystemStorage\nrsm.config.storage.root=/tier\nrsm.config.key.prefix=/kafka/"
+        );
+        assert!(parse(&directory).unwrap_err().to_string().contains("key prefix"));
+        let gcs = |flag: bool| {
+            options(
+                &parse(&format!(
+                    "{URL_KEY}=gs://b\nrsm.config.storage.gcs.credentials.default={flag}"
+                ))
+                .unwrap(),
+            )
+        };
+        assert!(gcs(true).is_empty() && gcs(false)[0].ends_with(ANONYMOUS_GCS_ACCOUNT));
     }
 
     #[test]

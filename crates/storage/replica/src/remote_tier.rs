@@ -88,8 +88,10 @@ pub struct StateQuery {
 #[derive(Clone, Debug)]
 pub struct TimeQuery {
     pub partition: TopicIdPartition,
-    /// The search finds the first record at or after this timestamp, or for `None` the record with the largest timestamp.
-    pub timestamp: Option<Timestamp>,
+    /// The search considers the records at or after this timestamp.
+    pub timestamp: Timestamp,
+    /// Whether it finds the record with the largest timestamp instead of the first record.
+    pub wants_largest: bool,
     pub offsets: Range<Offset>,
     pub epochs: Vec<EpochEntry>,
 }

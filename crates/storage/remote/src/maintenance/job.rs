@@ -1,20 +1,19 @@
 //! The task that does the remote work of one partition until none is left, with a backoff after each failure.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
-use klamm_config::keys;
-use klamm_metadata::ConfigResource;
-use klamm_remote_metadata::{RemoteSegment, SegmentState};
+use klamm_remote_metadata::{DeletionReason, PartitionSegments, RemoteSegment, SegmentState};
 use klamm_replica::{ReplicaView, TieredReplica};
 use klamm_types::{Offset, TopicIdPartition, TopicName};
 
+use super::deleter::{DELETIONS_PER_STEP, Deletion, delete_some, start_deletion};
+use super::log_start::resolve_gap;
 use super::plan::Plan;
 use super::upload::Uploader;
 use crate::context::{Context, epoch_entries};
 use crate::error::{Result, TieringError};
 use crate::limits::Slots;
-use crate::metrics::Event;
 use crate::reading::download_state;
 
 /// The limits that all jobs share.
@@ -44,37 +43,8 @@ impl Workers {
         }
     }
 
-    /// Deletes the first of `segments` concurrently. Skips a segment if `is_unused` is false once its deletion could start.
-    async fn delete(&self, segments: &[Arc<RemoteSegment>], is_unused: &(dyn Fn() -> bool + Sync)) -> Result<()> {
-        let Context {
-            replicas,
-            storage,
-            log,
-            metrics,
-            ..
-        } = &*self.context;
-        let delete = async |segment: &Arc<RemoteSegment>| {
-            let concurrency = replicas
-                .config()
-                .get(keys::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE);
-            let _slot = self.deletions.acquire(1, concurrency).await;
-            if !is_unused() {
-                return Ok(());
-            }
-            if segment.state != SegmentState::DeleteStarted {
-                log.update(segment, SegmentState::DeleteStarted).await?;
-            }
-            let deleted = storage.delete(segment).await;
-            metrics.count(&segment.id.topic, Event::DeleteRequest, 1);
-            metrics.count(&segment.id.topic, Event::DeleteError, deleted.is_err().into());
-            deleted?;
-            log.update(segment, SegmentState::DeleteFinished).await
-        };
-        let mut deletions = Vec::new();
-        for segment in segments.iter().take(DELETIONS_PER_STEP) {
-            deletions.push(delete(segment));
-        }
-        join_all(deletions).await.into_iter().collect()
+    async fn delete(&self, deletions: &[Deletion]) -> Result<bool> {
+        delete_some(&self.context, &self.deletions, deletions).await
     }
 }
 
@@ -89,12 +59,12 @@ impl Job {
         }
     }
 
-    /// Maintains the partition's replica, or with `is_topic_deleted` deletes all its segments.
-    pub(super) async fn run(mut self, is_topic_deleted: bool) {
+    /// Maintains the partition's replica, or with `is_topic_absent` cleans up after its topic.
+    pub(super) async fn run(mut self, is_topic_absent: bool) {
         let context = self.workers.context.clone();
         let mut backoff = context.backoff();
         loop {
-            let step = if is_topic_deleted {
+            let step = if is_topic_absent {
                 self.delete_for_topic().await
             } else {
                 self.step().await
@@ -115,7 +85,7 @@ impl Job {
         let workers = self.workers.clone();
         let context = &workers.context;
         if let Some(segment) = &self.abandoned {
-            context.log.update(segment, SegmentState::DeleteStarted).await?;
+            start_deletion(context, segment, DeletionReason::UploadFailed).await?;
             self.abandoned = None;
         }
         let Some(replica) = context.replica(self.partition) else {
@@ -125,12 +95,12 @@ impl Job {
         let Some(view) = replica.view() else { return Ok(false) };
         let Some(plan) = context
             .log
-            .segments(self.partition, |segments| Plan::new(&view, segments))
+            .segments(self.partition, |segments| Plan::new(context, &view, segments))
         else {
             return Ok(false);
         };
         if view.log.config.tiering.is_none() {
-            return self.delete_after_disabling(&plan.deletions).await;
+            return workers.delete(&plan.deletions).await;
         }
         replica.set_uploaded_end(&view, plan.uploaded_end(&view.log));
         if let Some(source) = plan.epoch_source {
@@ -141,14 +111,14 @@ impl Job {
                 .await
                 .map(|()| true);
         }
-        let deleted = workers.delete(&plan.deletions, &|| true).await;
+        let resolved = match plan.gap.filter(|_| context.lost_metadata.is_check_due(self.partition)) {
+            Some(gap) => resolve_gap(context, &replica, gap).await,
+            None => Ok(()),
+        };
+        let deleted = workers.delete(&plan.deletions).await;
         let has_uploaded = self.upload(&replica, &view, plan.upload_from, deleted.is_err()).await?;
         // A deletion that keeps failing must not slow down the uploads.
-        if has_uploaded {
-            Ok(true)
-        } else {
-            deleted.map(|()| !plan.deletions.is_empty())
-        }
+        if has_uploaded { Ok(true) } else { resolved.and(deleted) }
     }
 
     /// Uploads the segment that contains `from` if it is due, and returns whether it did.
@@ -185,51 +155,58 @@ impl Job {
         uploaded.map(|()| true)
     }
 
-    /// Deletes the segments of a topic whose tiering was disabled (KIP-950).
-    async fn delete_after_disabling(&self, segments: &[Arc<RemoteSegment>]) -> Result<bool> {
-        let context = &self.workers.context;
-        if segments.is_empty() {
-            return Ok(false);
-        }
-        // Tiering may be enabled again without this broker knowing, and the segments may then be another leader's.
-        context.log.sync_cluster_metadata().await?;
-        let is_disabled = || {
-            let (published, resource) = (context.metadata.load(), ConfigResource::topic(&self.topic));
-            let enabled = published
-                .image
-                .configs
-                .get(&resource, keys::topic::REMOTE_STORAGE_ENABLE.name());
-            enabled.is_none_or(|value| value.trim().eq_ignore_ascii_case("false"))
+    /// Deletes the segments of a topic that does not exist, if this broker has seen its deletion.
+    async fn delete_for_topic(&self) -> Result<bool> {
+        let log = &self.workers.context.log;
+        log.sync(self.partition).await?;
+        let Some(metadata_offset) = log.topic_deleted_at(self.partition.topic_id) else {
+            return self.drop_removed_segments().await.map(|()| false);
         };
-        // A deletion can wait for a slot for minutes. Once tiering is enabled again, replicas delete their local copies.
-        self.workers.delete(segments, &is_disabled).await?;
-        Ok(is_disabled())
+        let reason = DeletionReason::TopicDeleted { metadata_offset };
+        let first = |segments: &PartitionSegments| -> Vec<Deletion> {
+            segments
+                .iter()
+                .take(DELETIONS_PER_STEP)
+                .map(|segment| (segment.clone(), reason))
+                .collect()
+        };
+        let deletions = log
+            .segments(self.partition, first)
+            .ok_or_else(TieringError::replaying)?;
+        self.workers.delete(&deletions).await
     }
 
-    /// Deletes the segments of a deleted topic.
-    async fn delete_for_topic(&self) -> Result<bool> {
-        let context = &self.workers.context;
-        context.log.sync(self.partition).await?;
-        let first = |segments: &klamm_remote_metadata::PartitionSegments| -> Vec<_> {
-            segments.iter().take(DELETIONS_PER_STEP).cloned().collect()
-        };
-        let segments = context.log.segments(self.partition, first).unwrap_or_default();
-        if segments.is_empty() {
-            return Ok(false);
+    /// Drops the metadata of an unknown topic's segments whose objects an operator has removed. The other segments stay, because
+    /// they are the only copy of the topic if the controllers were recovered from older metadata.
+    async fn drop_removed_segments(&self) -> Result<()> {
+        let (context, Self { topic, partition, .. }) = (&self.workers.context, self);
+        let all = |segments: &PartitionSegments| -> Vec<_> { segments.iter().cloned().collect() };
+        let segments = context
+            .log
+            .segments(*partition, all)
+            .ok_or_else(TieringError::replaying)?;
+        context.mount_check().verify().await?;
+        let listed = context.storage.list_partition(topic, *partition).await?;
+        let stored: BTreeSet<_> = listed.into_iter().map(|upload| upload.id.id).collect();
+        let mut deletions = Vec::new();
+        for segment in &segments {
+            if segment.state == SegmentState::DeleteStarted {
+                deletions.push((segment.clone(), DeletionReason::Resumed));
+            } else if !stored.contains(&segment.id.id) {
+                deletions.push((segment.clone(), DeletionReason::ObjectsRemoved));
+            }
         }
-        // The topic was created before its segments. If current metadata lacks it, it is deleted rather than new.
-        context.log.sync_cluster_metadata().await?;
-        if context
-            .metadata
-            .load()
-            .image
-            .topics
-            .get(self.partition.topic_id)
-            .is_some()
-        {
-            return Ok(false);
+        if deletions.len() < segments.len() {
+            tracing::warn!(
+                %topic, topic_id = %partition.topic_id, partition = %partition.partition,
+                "keeping the remote segments of a topic that does not exist, because this broker has not seen its deletion; \
+                 recover them with klamm remote restore, or delete them with klamm remote gc --topic-id ID --discard"
+            );
         }
-        self.workers.delete(&segments, &|| true).await.map(|()| true)
+        for step in deletions.chunks(DELETIONS_PER_STEP) {
+            self.workers.delete(step).await?;
+        }
+        Ok(())
     }
 }
 
@@ -271,7 +248,7 @@ async fn adopt(
     context.log.sync(replica.id()).await?;
     let current = context
         .log
-        .segments(replica.id(), |segments| Plan::new(&view, segments).restored);
+        .segments(replica.id(), |segments| Plan::new(context, &view, segments).restored);
     if current.flatten().is_none_or(|(newest, _)| newest.id != last.id) {
         return Err(TieringError::NotLeader);
     }
@@ -285,7 +262,5 @@ async fn adopt(
         .await?)
 }
 
-/// The number of segments that are deleted between two uploads.
-const DELETIONS_PER_STEP: usize = 16;
 /// The number of steps without an upload while the store is down, which take about five minutes with the default backoff.
 const SKIPPED_STEPS: u32 = 10;

@@ -3,7 +3,10 @@
 //!
 //! The task visits only the partitions that have sealed segments of a tiered topic or segments in remote storage.
 
+mod current_metadata;
+mod deleter;
 mod job;
+mod log_start;
 mod plan;
 mod upload;
 
@@ -13,11 +16,13 @@ use std::time::Duration;
 
 use klamm_config::keys;
 use klamm_io::{Monotonic, Tasks, time};
-use klamm_remote_metadata::PartitionSegments;
+use klamm_quorum::PublishedImage;
+use klamm_remote_metadata::{LogStartReason, PartitionSegments};
 use klamm_replica::{ReplicaView, TieredReplica};
-use klamm_types::{TopicIdPartition, TopicName};
+use klamm_types::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use parking_lot::Mutex;
 
+use self::current_metadata::CurrentMetadata;
 use self::job::{Job, Workers};
 use self::plan::Plan;
 use crate::context::Context;
@@ -31,9 +36,11 @@ pub(crate) struct Maintenance {
     reader: Arc<Reader>,
     /// The partitions that have a job.
     running: Arc<Mutex<BTreeSet<TopicIdPartition>>>,
-    /// The partitions that this broker led in the last round.
-    led: BTreeSet<TopicIdPartition>,
-    /// Since when the segments of each partition have had no topic.
+    /// The cluster metadata of the last round.
+    published: Arc<PublishedImage>,
+    /// The partitions that this broker led in the last round, with the leader epoch if their segments were known.
+    led: BTreeMap<TopicIdPartition, Option<LeaderEpoch>>,
+    /// Since when the segments of each partition have had no topic, or when they were last compared with the bucket.
     orphaned_since: BTreeMap<TopicIdPartition, Monotonic>,
     /// Since when each partition has continuously had an upload due.
     due_since: BTreeMap<TopicIdPartition, Monotonic>,
@@ -43,12 +50,23 @@ pub(crate) struct Maintenance {
 #[derive(Default)]
 struct Round {
     status: Status,
-    /// The jobs to start, and whether each is for a deleted topic.
-    jobs: Vec<(TopicName, TopicIdPartition, bool)>,
-    has_advanced_start: bool,
-    led: BTreeSet<TopicIdPartition>,
+    work: Work,
+    /// The leaders whose first offsets have no segment.
+    with_gap: BTreeSet<TopicIdPartition>,
+    led: BTreeMap<TopicIdPartition, Option<LeaderEpoch>>,
     orphaned_since: BTreeMap<TopicIdPartition, Monotonic>,
     due_since: BTreeMap<TopicIdPartition, Monotonic>,
+}
+
+/// The work that a round has found.
+#[derive(Default)]
+struct Work {
+    /// The jobs to start, and whether each is for a topic that does not exist.
+    jobs: Vec<(TopicName, TopicIdPartition, bool)>,
+    /// The leaders whose log start offset advances because of retention.
+    expiring: Vec<(TieredReplica, (Offset, LogStartReason))>,
+    /// The leaders whose log start offset is not checkpointed yet.
+    advanced: Vec<TieredReplica>,
 }
 
 /// Removes a partition from the running jobs when its job ends.
@@ -58,10 +76,11 @@ impl Maintenance {
     pub(crate) fn new(context: Arc<Context>, reader: Arc<Reader>) -> Self {
         Self {
             workers: Arc::new(Workers::new(context.clone())),
+            published: context.metadata.load(),
             context,
             reader,
             running: Arc::default(),
-            led: BTreeSet::new(),
+            led: BTreeMap::new(),
             orphaned_since: BTreeMap::new(),
             due_since: BTreeMap::new(),
         }
@@ -74,11 +93,9 @@ impl Maintenance {
         loop {
             let was_ready = context.log.is_ready();
             let round = move || (self.visit_partitions(), self);
-            let jobs;
-            (jobs, self) = context.io.disk_threads.run(round).await;
-            for (topic, partition, is_topic_deleted) in jobs {
-                self.start_job(topic, partition, is_topic_deleted);
-            }
+            let work;
+            (work, self) = context.io.disk_threads.run(round).await;
+            self.perform(work, &scope).await;
             let interval = context
                 .replicas
                 .config()
@@ -90,30 +107,79 @@ impl Maintenance {
             };
             tokio::select! {
                 biased;
-                () = scope.cancelled() => return,
+                () = scope.cancelled() => break,
                 _ = time::timeout(interval, until_ready) => {}
             }
         }
+        // The next run could not distinguish a topic that was deleted since the last round from an unknown one.
+        let persist = move || {
+            self.record_topic_deletions();
+            write_snapshot_if_due(&self.context.log);
+        };
+        context.io.disk_threads.run(persist).await;
     }
 
-    fn start_job(&self, topic: TopicName, partition: TopicIdPartition, is_topic_deleted: bool) {
+    async fn perform(&self, work: Work, scope: &Tasks) {
+        let Work {
+            jobs,
+            expiring,
+            mut advanced,
+        } = work;
+        for (topic, partition, is_topic_absent) in jobs {
+            self.start_job(topic, partition, is_topic_absent);
+        }
+        let (context, mut current) = (self.context.clone(), None);
+        if let Some((first, _)) = expiring.first() {
+            let confirmed = tokio::select! {
+                biased;
+                () = scope.cancelled() => return,
+                confirmed = CurrentMetadata::confirm(&context) => confirmed,
+            };
+            let warn = |error: &_| context.warn("apply remote retention", &first.0.name().topic, first.id(), error);
+            current = confirmed.inspect_err(warn).ok();
+        }
+        if current.is_none() && advanced.is_empty() {
+            return;
+        }
+        let advance = move || {
+            for (replica, expiry) in expiring {
+                if current.is_some_and(|current| log_start::advance(&context, &replica, expiry, current)) {
+                    advanced.push(replica);
+                }
+            }
+            // Segments are deleted only below a checkpointed log start offset.
+            context.replicas.checkpoint_log_starts();
+            advanced
+        };
+        for replica in self.context.io.disk_threads.run(advance).await {
+            self.start_job(replica.0.name().topic.clone(), replica.id(), false);
+        }
+    }
+
+    fn record_topic_deletions(&mut self) {
+        let before = std::mem::replace(&mut self.published, self.context.metadata.load());
+        self.context.log.record_topic_deletions(&before, &self.published);
+    }
+
+    fn start_job(&self, topic: TopicName, partition: TopicIdPartition, is_topic_absent: bool) {
         if self.running.lock().insert(partition) {
             let (running, job) = (
                 RunningJob(self.running.clone(), partition),
                 Job::new(self.workers.clone(), topic, partition),
             );
             self.context.spawn(async move {
-                job.run(is_topic_deleted).await;
+                job.run(is_topic_absent).await;
                 drop(running);
             });
         }
     }
 
-    /// Visits the partitions and returns the jobs that they need. Blocks on disk I/O.
-    fn visit_partitions(&mut self) -> Vec<(TopicName, TopicIdPartition, bool)> {
+    /// Visits the partitions and returns the work that they need. Blocks on disk I/O.
+    fn visit_partitions(&mut self) -> Work {
+        self.record_topic_deletions();
         let Context {
             replicas,
-            metadata,
+            lost_metadata,
             log,
             metrics,
             ..
@@ -123,7 +189,7 @@ impl Maintenance {
             .into_iter()
             .map(|partition| TieredReplica(partition).id());
         let partitions: BTreeSet<TopicIdPartition> = local.chain(log.partitions()).collect();
-        let (published, mut round) = (metadata.load(), Round::default());
+        let (published, mut round) = (self.published.clone(), Round::default());
         for partition in partitions {
             let summarize = |segments: &PartitionSegments| Some((segments.topic()?.clone(), segments.finished_bytes()));
             let remote = log.segments(partition, summarize).flatten();
@@ -137,69 +203,99 @@ impl Maintenance {
                 .replica(partition)
                 .and_then(|replica| replica.view().map(|view| (replica, view)))
             {
-                self.visit_replica(&replica, view, &mut round);
+                self.visit_replica(&replica, &view, &mut round);
             }
         }
-        // Make the new log start offsets durable before the segments below them are deleted (KAFKA-15352).
-        if round.has_advanced_start {
-            replicas.checkpoint_log_starts();
-        }
+        lost_metadata.retain(&round.with_gap);
         metrics.publish(round.status, |topic| {
             published.image.topics.get_by_name(topic).is_some()
         });
         write_snapshot_if_due(log);
         self.reader.expire();
         (self.led, self.orphaned_since, self.due_since) = (round.led, round.orphaned_since, round.due_since);
-        round.jobs
+        round.work
     }
 
     /// Schedules the deletion of segments whose topic does not exist. The partition's last leader deletes them immediately. If it
-    /// cannot, the leader of their metadata partition does, which in Kafka leaves the objects behind forever.
+    /// cannot, the leader of their metadata partition does, and later any other broker that has seen the topic's deletion.
     fn visit_orphan(&self, topic: TopicName, partition: TopicIdPartition, round: &mut Round) {
-        let now = self.context.io.clock.monotonic();
+        let (log, now) = (&self.context.log, self.context.io.clock.monotonic());
         let since = *self.orphaned_since.get(&partition).unwrap_or(&now);
-        round.orphaned_since.insert(partition, since);
-        let was_leader = self.led.contains(&partition);
-        if was_leader {
-            round.led.insert(partition);
+        let was_leader = self.led.contains_key(&partition);
+        round.led.extend(was_leader.then_some((partition, None)));
+        let is_deleted = log.topic_deleted_at(partition.topic_id).is_some();
+        let delay = match (is_deleted, log.leads_metadata_of(partition)) {
+            (true, _) if was_leader => Duration::ZERO,
+            (true, true) => ORPHAN_DELAY,
+            (true, false) | (false, true) => LATE_ORPHAN_DELAY,
+            (false, false) => Duration::MAX,
+        };
+        let is_due = now.since(since) >= delay;
+        round
+            .orphaned_since
+            .insert(partition, if is_due && !is_deleted { now } else { since });
+        round.work.jobs.extend(is_due.then_some((topic, partition, true)));
+    }
+
+    /// Evaluates the retention of a leader, and marks the segments that its election has discarded.
+    fn visit_leader(&self, replica: &TieredReplica, view: &ReplicaView, round: &mut Round) {
+        let Context { io, log, .. } = &*self.context;
+        let (partition, started) = (replica.id(), io.clock.monotonic());
+        let is_new = self.led.get(&partition) != Some(&Some(view.leader_epoch));
+        let known = log.segments(partition, |segments| {
+            let discarded = is_new.then(|| plan::discarded_by(view, segments));
+            (discarded, plan::retained_from(&view.log, segments, io.clock.wall()))
+        });
+        let topic = round.status.topics.entry(replica.0.name().topic.clone()).or_default();
+        topic.size_computation += io.clock.monotonic().since(started);
+        round
+            .led
+            .insert(partition, known.is_some().then_some(view.leader_epoch));
+        let Some((discarded, expiry)) = known else { return };
+        if let Some(discarded) = discarded.filter(|discarded| !discarded.is_empty()) {
+            tracing::warn!(
+                partition = %replica.0.name(), segments = discarded.len(),
+                "remote storage has records that this leader lacks, after an unclean election or the loss of a disk. They are \
+                 kept for retention.ms; copy them to a new topic with klamm remote restore --rename"
+            );
+            log.discard(partition, &discarded);
         }
-        if was_leader || (now.since(since) >= ORPHAN_DELAY && self.context.log.leads_metadata_of(partition)) {
-            round.jobs.push((topic, partition, true));
+        round
+            .work
+            .expiring
+            .extend(expiry.map(|expiry| (replica.clone(), expiry)));
+        if view.checkpointed_start < view.log.log_start_offset {
+            round.work.advanced.push(replica.clone());
         }
     }
 
-    fn visit_replica(&self, replica: &TieredReplica, mut view: ReplicaView, round: &mut Round) {
-        let Context { io, log, .. } = &*self.context;
+    fn visit_replica(&self, replica: &TieredReplica, view: &ReplicaView, round: &mut Round) {
+        let Context {
+            io, log, lost_metadata, ..
+        } = &*self.context;
         let (partition, now) = (replica.id(), io.clock.wall());
         if view.is_leader {
-            round.led.insert(partition);
-            let retained =
-                |segments: &PartitionSegments| Plan::new(&view, segments).log_start_offset(&view.log, segments, now);
-            let started = io.clock.monotonic();
-            let retained = log.segments(partition, retained);
-            let topic = round.status.topics.entry(replica.0.name().topic.clone()).or_default();
-            topic.size_computation += io.clock.monotonic().since(started);
-            if let Some(start) = retained.filter(|start| *start > view.log.log_start_offset)
-                && replica.advance_log_start(&view, start).is_ok()
-            {
-                tracing::debug!(partition = %replica.0.name(), %start, "remote retention advanced the log start offset");
-                round.has_advanced_start = true;
-                view = replica.view().unwrap_or(view);
-            }
+            self.visit_leader(replica, view, round);
         }
-        let inspect =
-            |segments: &PartitionSegments| (Plan::new(&view, segments), segments.finished_bytes(), segments.len());
+        let inspect = |segments: &PartitionSegments| {
+            (
+                Plan::new(&self.context, view, segments),
+                segments.finished_bytes(),
+                segments.len(),
+            )
+        };
         // Until the metadata is replayed, every sealed segment counts as lagging, so that an unavailable topic raises an alert.
         let known = log.segments(partition, inspect);
         let is_known = known.is_some();
         let (plan, remote_bytes, remote_count) = known.unwrap_or_default();
         if is_known && plan.uploaded_end(&view.log) != view.log.uploaded_end && view.log.config.tiering.is_some() {
-            replica.set_uploaded_end(&view, plan.uploaded_end(&view.log));
+            replica.set_uploaded_end(view, plan.uploaded_end(&view.log));
         }
         let is_due = view.is_leader && view.log.is_upload_due(plan.upload_from, now).unwrap_or(true);
         let has_work = is_due || plan.epoch_source.is_some() || plan.restored.is_some() || !plan.deletions.is_empty();
-        if is_known && has_work {
-            round.jobs.push((replica.0.name().topic.clone(), partition, false));
+        round.with_gap.extend(plan.gap.is_some().then_some(partition));
+        if is_known && (has_work || (plan.gap.is_some() && lost_metadata.is_check_due(partition))) {
+            round.work.jobs.push((replica.0.name().topic.clone(), partition, false));
         }
         if view.is_leader {
             // A job ends only when no upload is due, so a partition without one has caught up since the last round.
@@ -212,7 +308,7 @@ impl Maintenance {
                 .unwrap_or(&now);
             round.due_since.extend(is_due.then_some((partition, since)));
             let remote = (remote_bytes, remote_count as u64);
-            record_status(&mut round.status, replica, &view, &plan, remote, now.since(since));
+            record_status(&mut round.status, replica, view, &plan, remote, now.since(since));
         }
     }
 }
@@ -236,7 +332,7 @@ fn record_status(
     topic.delete_lag_bytes += plan
         .deletions
         .iter()
-        .map(|segment| u64::from(segment.size_bytes))
+        .map(|(segment, _)| u64::from(segment.size_bytes))
         .sum::<u64>();
     topic.delete_lag_segments += plan.deletions.len() as u64;
     topic.size_bytes += remote.0;
@@ -251,7 +347,7 @@ fn record_status(
                 .unwrap_or(0)
         };
         let total = percent(remote.0 + log.bytes_from(plan.upload_from), log.config.retention_bytes);
-        let local = percent(log.bytes_from(klamm_types::Offset::ZERO), local_limit);
+        let local = percent(log.bytes_from(Offset::ZERO), local_limit);
         status.retention_percent.push((name.clone(), [total, local]));
     }
 }
@@ -263,6 +359,7 @@ impl Drop for RunningJob {
 }
 
 const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long segments must be without a topic before a broker that did not lead them deletes them. It exceeds the time for which a
-/// former controller may report an outdated end of the metadata log.
+/// How long the last leader of a deleted partition has to delete its segments alone.
 const ORPHAN_DELAY: Duration = Duration::from_secs(60);
+/// The time after which every broker helps, and the interval at which the segments of an unknown topic are checked.
+const LATE_ORPHAN_DELAY: Duration = Duration::from_secs(600);

@@ -9,6 +9,7 @@ use klamm_remote_metadata::{RemoteRecord, RemoteSegment, SegmentId, SegmentState
 use klamm_replica::{ReplicaView, TieredReplica};
 use klamm_types::Offset;
 
+use super::deleter::finish_deletion;
 use crate::context::{Context, epoch_starts};
 use crate::error::{Result, TieringError};
 use crate::limits::{Quota, Slots};
@@ -82,12 +83,13 @@ impl Uploader {
         let Context {
             replicas, storage, log, ..
         } = &*self.context;
+        self.context.mount_check().prepare_upload().await?;
         let mut segment = self.describe(replica, &export)?;
         let mut writer = SegmentWriter::new(storage, &segment.id, segment.start_offset)?;
         *abandoned = Some(segment.clone());
         log.append(RemoteRecord::Segment(segment.clone())).await?;
         if log.state_of(&segment) != Some(SegmentState::CopyStarted) {
-            return Err(not_replayed());
+            return Err(TieringError::replaying());
         }
         let (bytes, limit) = (
             segment.size_bytes as usize,
@@ -100,6 +102,7 @@ impl Uploader {
         }
         drop((writer, buffer));
         segment.custom_metadata = copied?;
+        self.context.mount_check().confirm_upload().await?;
         // From here on, the upload may finish even if the write fails. Followers then delete their local copies, so it must not be
         // deleted before another upload has replaced it.
         *abandoned = None;
@@ -107,10 +110,10 @@ impl Uploader {
         match log.state_of(&segment) {
             Some(SegmentState::CopyFinished) => {}
             // The record will still finish the upload, so its objects must stay.
-            Some(SegmentState::CopyStarted) => return Err(not_replayed()),
+            Some(SegmentState::CopyStarted) => return Err(TieringError::replaying()),
             // Another broker has deleted the upload, possibly before its objects existed.
             Some(SegmentState::DeleteStarted | SegmentState::DeleteFinished) | None => {
-                storage.delete(&segment).await?;
+                finish_deletion(&self.context, &segment).await?;
                 return Err(TieringError::NotLeader);
             }
         }
@@ -201,10 +204,4 @@ impl Uploader {
             TieringError::Replica(message)
         })
     }
-}
-
-/// Returns the error for a record that the broker's copy of the metadata lacks although the copy has passed its offset. The
-/// metadata topic was then just truncated or recreated.
-fn not_replayed() -> TieringError {
-    TieringError::Cluster("the remote log metadata is being replayed".to_owned())
 }

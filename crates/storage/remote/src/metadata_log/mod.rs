@@ -7,15 +7,16 @@ mod batches;
 mod replay;
 mod startup;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::{Admin, IsolationLevel, LATEST_TIMESTAMP, PartitionClient, list_at_leader};
 use klamm_io::metrics::{Counter, Gauge};
 use klamm_io::{Backoff, Io, LogRateLimiter, time, watch};
 use klamm_lifecycle::BrokerChannels;
-use klamm_quorum::MetadataCache;
+use klamm_quorum::{MetadataCache, PublishedImage};
 use klamm_remote_metadata::{
     Catalog, PartitionSegments, RemoteRecord, RemoteSegment, ReplayPosition, SegmentState, TOPIC,
 };
@@ -53,8 +54,12 @@ struct State {
     topic_id: Uuid,
     partitions: Vec<Progress>,
     records_since_snapshot: usize,
-    /// Whether the topic has lost records since the last snapshot. Only a new snapshot then preserves their segments.
+    /// Whether the state has information that neither the last snapshot nor the topic has.
+    needs_snapshot: bool,
+    /// Whether the topic has lost records that this broker may not have replayed.
     has_lost_records: bool,
+    /// The value of [`klamm_remote_metadata::Snapshot::deleted_topics`].
+    deleted_topics: BTreeMap<Uuid, Offset>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,14 +67,19 @@ struct Progress {
     position: ReplayPosition,
     /// The end offset when the replay started, or `None` if it is not known yet.
     initial_end: Option<Offset>,
+    /// The last known log start offset of the partition.
+    log_start_offset: Offset,
 }
 
 impl Progress {
     const START: Self = Self::at(ReplayPosition::at(Offset::ZERO));
 
     const fn at(position: ReplayPosition) -> Self {
-        let initial_end = None;
-        Self { position, initial_end }
+        Self {
+            position,
+            initial_end: None,
+            log_start_offset: Offset::ZERO,
+        }
     }
 
     /// Returns whether the copy has every record on which this broker, in any earlier run, has based a local deletion.
@@ -135,6 +145,52 @@ impl MetadataLog {
             .collect()
     }
 
+    /// Returns the newest finished segment of up to `limit` partitions of existing topics.
+    pub(crate) fn sample_segments(&self, limit: usize) -> Vec<Arc<RemoteSegment>> {
+        let (published, state) = (self.metadata.load(), self.state.read());
+        let existing = state
+            .catalog
+            .partitions()
+            .filter(|(id, _)| published.image.topics.get(id.topic_id).is_some());
+        let newest = existing.filter_map(|(_, segments)| segments.iter().rfind(|segment| segment.is_finished()));
+        newest.take(limit).cloned().collect()
+    }
+
+    /// Returns whether the topic is known to have lost records that this broker may not have replayed.
+    pub(crate) fn has_lost_records(&self) -> bool {
+        self.state.read().has_lost_records
+    }
+
+    /// Marks segments as [discarded](PartitionSegments::is_discarded).
+    pub(crate) fn discard(&self, partition: TopicIdPartition, segment_ids: &[Uuid]) {
+        let mut state = self.state.write();
+        segment_ids.iter().for_each(|id| state.catalog.discard(partition, *id));
+        state.needs_snapshot = true;
+    }
+
+    /// Records the deletion of the topics with segments that `before` has and `after` lacks.
+    pub(crate) fn record_topic_deletions(&self, before: &PublishedImage, after: &PublishedImage) {
+        let topics: BTreeSet<Uuid> = self.partitions().iter().map(|partition| partition.topic_id).collect();
+        let is_deleted = |id: &&Uuid| after.image.topics.get(**id).is_none() && before.image.topics.get(**id).is_some();
+        let deleted: Vec<_> = topics
+            .iter()
+            .filter(is_deleted)
+            .map(|id| (*id, after.last_offset))
+            .collect();
+        let mut state = self.state.write();
+        state.needs_snapshot |= !deleted.is_empty();
+        state.deleted_topics.extend(deleted);
+        let is_pending = |id: &Uuid| topics.contains(id) && after.image.topics.get(*id).is_none();
+        if self.is_ready() {
+            state.deleted_topics.retain(|id, _| is_pending(id));
+        }
+    }
+
+    /// Returns the offset of the cluster metadata at which this broker saw that a topic was deleted.
+    pub(crate) fn topic_deleted_at(&self, topic_id: Uuid) -> Option<Offset> {
+        self.state.read().deleted_topics.get(&topic_id).copied()
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
         self.unready.get() == 0
     }
@@ -188,19 +244,15 @@ impl MetadataLog {
             .await
     }
 
-    /// Waits until this broker's image of the cluster metadata has all changes that were committed before the call.
-    pub(crate) async fn sync_cluster_metadata(&self) -> Result<()> {
+    /// Returns the offset of the last committed record of the cluster metadata, according to the active controller.
+    pub(crate) async fn committed_metadata_offset(&self) -> Result<Offset> {
         let admin = Admin::for_broker(&self.channels, self.node_id.0, REQUEST_TIMEOUT_MS);
         let end = admin
             .describe_quorum()
             .await?
             .map(|quorum| Offset(quorum.partition.high_watermark));
-        let outdated = || TieringError::Cluster("cannot confirm that the cluster metadata is current".to_owned());
-        let end = end.filter(|end| *end > Offset::ZERO).ok_or_else(outdated)?;
-        let reached = self.metadata.wait_until(|published| published.last_offset + 1 >= end);
-        time::timeout(self.settings.write_timeout, reached)
-            .await
-            .map_err(|_| outdated())
+        let unknown = || TieringError::Cluster("the active controller has no high watermark yet".to_owned());
+        Ok(end.filter(|end| *end > Offset::ZERO).ok_or_else(unknown)? - 1)
     }
 
     /// Retries `request` until it returns an offset, and waits until the partition at `index` is replayed up to that offset.

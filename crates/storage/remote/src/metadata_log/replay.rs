@@ -8,7 +8,7 @@ use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_remote_metadata::{ReplayPosition, TOPIC};
-use klamm_types::{ErrorCode, NodeId, Uuid};
+use klamm_types::{ErrorCode, NodeId, Offset, Uuid};
 
 use super::{MetadataLog, Progress, decode_batches, list_offsets, unavailable};
 use crate::error::{Result, TieringError};
@@ -110,6 +110,13 @@ impl Replay {
             code => return Err(unavailable(index, code)),
         }
         let (log, bytes) = (&self.log, data.records.as_ref().map_or(&[][..], Records::bytes));
+        if Offset(data.log_start_offset) > log.progress(index).log_start_offset {
+            // The next startup could not replay the removed records.
+            log.change(|state| {
+                state.partitions[index].log_start_offset = Offset(data.log_start_offset);
+                state.needs_snapshot = true;
+            });
+        }
         if bytes.is_empty() {
             return Ok(());
         }
@@ -152,10 +159,11 @@ impl Replay {
             "{TOPIC} has lost records to retention or to an unclean election; replaying the partition from its start. Run \
              klamm remote verify to find unreferenced segments"
         );
+        self.log
+            .change(|state| (state.has_lost_records, state.needs_snapshot) = (true, true));
         self.change(index, Some(position), |progress| {
             *progress = Progress::at(ReplayPosition::at(*start))
         });
-        self.log.change(|state| state.has_lost_records = true);
         Err(unavailable(index, "its replay restarts"))
     }
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use klamm_client::{Admin, new_topic};
 use klamm_io::{TaskHandle, TaskKind, Tasks, time};
+use klamm_metadata::MetadataImage;
 use klamm_remote_metadata::{Snapshot, TOPIC};
 use klamm_types::{ErrorCode, NodeId, Uuid};
 
 use super::replay::Replay;
-use super::{MetadataLog, Progress, REQUEST_TIMEOUT_MS};
+use super::{MetadataLog, Progress, REQUEST_TIMEOUT_MS, State};
 
 /// Runs until `tasks` is cancelled. Unlike Kafka, the broker keeps running while the topic cannot be created or read.
 pub(crate) async fn run(log: Arc<MetadataLog>, tasks: Tasks) {
@@ -71,10 +72,10 @@ async fn wait_for_topic(log: &MetadataLog) -> Uuid {
 /// Returns the reason why the topic cannot be created, if there is one.
 async fn create_topic(log: &MetadataLog) -> Option<String> {
     let settings = log.settings;
-    let (retention_ms, in_sync_min) = (settings.retention_ms.to_string(), settings.in_sync_min.to_string());
+    let in_sync_min = settings.in_sync_min.to_string();
     let configs = [
         ("cleanup.policy", "delete"),
-        ("retention.ms", retention_ms.as_str()),
+        ("retention.ms", "-1"),
         ("remote.storage.enable", "false"),
         ("min.insync.replicas", in_sync_min.as_str()),
         // Replicas delete local segments because of these records, so no broker default and no power loss may remove them.
@@ -102,42 +103,69 @@ async fn start_topic(log: &Arc<MetadataLog>, topic_id: Uuid, is_first: bool) {
     } else {
         None
     };
+    let published = log.metadata.load();
     log.change(|state| {
         state.topic_id = topic_id;
         state.has_lost_records |= !is_first;
         state.partitions.fill(Progress::START);
-        // The snapshot of another cluster would make this broker delete that cluster's segments, whose topics it does not know.
-        let is_own =
-            |snapshot: &Snapshot| snapshot.topic_id == topic_id && snapshot.positions.len() == state.partitions.len();
-        if let Some(snapshot) = snapshot.filter(is_own) {
-            state.partitions = snapshot.positions.into_iter().map(Progress::at).collect();
-            for segment in snapshot.segments {
-                let _ = state.catalog.insert(Arc::unwrap_or_clone(segment));
-            }
+        if let Some(snapshot) = snapshot {
+            load_snapshot(state, snapshot, &published.image);
         }
+        state.needs_snapshot |= state.has_lost_records;
     });
 }
 
-/// Writes a snapshot if that saves the next startup enough records, or if the topic has lost records. Blocks on disk I/O.
+fn load_snapshot(state: &mut State, mut snapshot: Snapshot, image: &MetadataImage) {
+    if snapshot.topic_id == state.topic_id && snapshot.positions.len() == state.partitions.len() {
+        state.partitions = snapshot.positions.into_iter().map(Progress::at).collect();
+        state.deleted_topics = snapshot.deleted_topics;
+    } else {
+        // The topic was recreated, or the snapshot is of another cluster, whose topics have other IDs.
+        snapshot
+            .segments
+            .retain(|segment| image.topics.get(segment.id.partition.topic_id).is_some());
+        if !snapshot.segments.is_empty() {
+            tracing::warn!(
+                "{TOPIC} was recreated; keeping the segments of this broker's snapshot. Run klamm remote verify"
+            );
+            state.has_lost_records = true;
+        }
+    }
+    for segment in snapshot.segments {
+        let (partition, id) = (segment.id.partition, segment.id.id);
+        let _ = state.catalog.insert(Arc::unwrap_or_clone(segment));
+        if snapshot.discarded.contains(&id) {
+            state.catalog.discard(partition, id);
+        }
+    }
+}
+
+/// Writes a snapshot if that saves the next startup enough records, or if a replay could not rebuild the state. Blocks on disk
+/// I/O.
 pub(crate) fn write_snapshot_if_due(log: &MetadataLog) {
     let state = log.state.read();
     let partitions = || state.catalog.partitions().map(|(_, segments)| segments);
     let threshold = RECORDS_PER_SNAPSHOT_MIN.max(partitions().map(|segments| segments.len()).sum::<usize>() / 10);
-    let (covered_records, has_lost_records) = (state.records_since_snapshot, state.has_lost_records);
-    if (covered_records < threshold && !has_lost_records) || !state.partitions.iter().all(Progress::is_ready) {
+    let (covered_records, was_needed) = (state.records_since_snapshot, state.needs_snapshot);
+    if (covered_records < threshold && !was_needed) || !state.partitions.iter().all(Progress::is_ready) {
         return;
     }
     let snapshot = Snapshot {
         topic_id: state.topic_id,
         positions: state.partitions.iter().map(|progress| progress.position).collect(),
         segments: partitions().flat_map(|segments| segments.iter().cloned()).collect(),
+        discarded: partitions()
+            .flat_map(|segments| segments.iter().filter(move |segment| segments.is_discarded(segment)))
+            .map(|segment| segment.id.id)
+            .collect(),
+        deleted_topics: state.deleted_topics.clone(),
     };
     drop(state);
     match log.io.disk.replace(&log.snapshot_path, &snapshot.encode()) {
         Ok(()) => {
             let mut state = log.state.write();
             state.records_since_snapshot -= covered_records;
-            state.has_lost_records &= !has_lost_records;
+            state.needs_snapshot &= !was_needed;
         }
         Err(error) if log.warnings.is_due(log.io.clock.monotonic()) => tracing::warn!(
             path = %log.snapshot_path.display(), %error,

@@ -78,6 +78,11 @@ impl BlockCache {
         self.blocks.lock().mark_finished((segment.id.id, block.position));
     }
 
+    /// Records that a consumer has read a part of a block.
+    pub(super) fn mark_served(&self, segment: &RemoteSegment, block: &Block) {
+        self.blocks.lock().mark_served((segment.id.id, block.position));
+    }
+
     pub(super) fn expire(&self, lifetime: Duration) {
         let now = self.downloads.context.io.clock.monotonic();
         self.readers.lock().expire(lifetime, now);

@@ -2,7 +2,8 @@
 //!
 //! A download reserves its size before it starts. An entry that a consumer waits for or has not finished is pinned for a while,
 //! because evicting it could make readers evict each other's entries forever. Reading the entry does not extend that time,
-//! so slow consumers cannot keep the others waiting.
+//! so slow consumers cannot keep the others waiting. Once an entry was served, it stays pinned only while its consumer
+//! keeps fetching, because many consumers seek, read one batch and leave.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +27,8 @@ struct Entry<V> {
     used_at: Monotonic,
     /// When the entry was downloaded or its demand last rose.
     pinned_at: Monotonic,
+    /// Whether a consumer has received data from the entry since `pinned_at`.
+    is_served: bool,
     /// The number of consecutive failed downloads.
     failures: u32,
 }
@@ -77,7 +80,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         };
         entry.used_at = now;
         if demand > entry.demand {
-            (entry.demand, entry.pinned_at) = (demand, now);
+            (entry.demand, entry.pinned_at, entry.is_served) = (demand, now, false);
         }
         match &entry.state {
             State::Ready(value) => Lookup::Ready(value.clone()),
@@ -98,7 +101,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             } else {
                 entry.used_at
             };
-            let is_recent = now.since(since) < PIN_TIME;
+            let is_idle = demand == Demand::Current && entry.is_served && now.since(entry.used_at) >= SERVED_PIN_TIME;
+            let is_recent = now.since(since) < PIN_TIME && !is_idle;
             matches!(entry.state, State::Loading) || (is_recent && entry.demand >= demand && entry.bytes > 0)
         };
         let pinned = self.entries.values().filter(|entry| is_pinned(entry));
@@ -127,6 +131,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             demand,
             used_at: now,
             pinned_at: now,
+            is_served: false,
             failures,
         };
         self.entries.insert(key, entry);
@@ -158,6 +163,13 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         }
     }
 
+    /// Shortens the pin of an entry that has served the consumer for which it was downloaded.
+    pub(super) fn mark_served(&mut self, key: K) {
+        if let Some(entry) = self.entries.get_mut(&key) {
+            entry.is_served = true;
+        }
+    }
+
     pub(super) fn discard(&mut self, key: K) {
         self.remove(key);
     }
@@ -179,6 +191,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
 /// How long an entry waits for its consumer's next fetch.
 const PIN_TIME: Duration = Duration::from_secs(10);
+/// How long an entry that was served waits for another fetch.
+pub(super) const SERVED_PIN_TIME: Duration = Duration::from_millis(200);
 /// The limit on the number of entries, which keeps the scans for an eviction short.
 const ENTRIES_MAX: usize = 2048;
 
@@ -219,6 +233,18 @@ mod tests {
         assert!(matches!(cache.get(1, Current, later), Lookup::Ready(())));
         assert!(!load(cache, 2, 10, Ahead, later) && load(cache, 3, 10, Current, later));
         assert_eq!(keys(cache), [3]);
+    }
+
+    #[test]
+    fn a_served_entry_is_pinned_only_while_its_consumer_keeps_fetching() {
+        let (cache, later) = (&mut Cache::new(100), START.plus(SERVED_PIN_TIME));
+        for key in [1, 2] {
+            assert!(load(cache, key, 50, Current, START));
+            cache.mark_served(key);
+        }
+        assert!(matches!(cache.get(1, Current, later), Lookup::Ready(())));
+        assert!(load(cache, 3, 50, Current, later) && !load(cache, 4, 50, Current, later));
+        assert_eq!(keys(cache), [1, 3]);
     }
 
     #[test]

@@ -1,14 +1,16 @@
 //! Runs the downloads that fill the caches, within the limits on their number and rate.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::keys;
-use klamm_io::Backoff;
+use klamm_io::{Backoff, time};
 use klamm_remote_metadata::RemoteSegment;
+use klamm_types::TopicIdPartition;
 use parking_lot::Mutex;
 
-use super::cache::{Cache, Demand, Lookup};
+use super::cache::{Cache, Demand, Lookup, SERVED_PIN_TIME};
 use crate::context::Context;
 use crate::error::Result;
 use crate::limits::{Quota, Slots};
@@ -21,6 +23,8 @@ pub(super) struct Downloads {
     pub(super) context: Arc<Context>,
     slots: Arc<Slots>,
     quota: Quota,
+    /// The partitions with a consumer whose download could not start. A timer runs while the set is not empty.
+    deferred: Mutex<BTreeSet<TopicIdPartition>>,
 }
 
 /// A request for an entry of a cache.
@@ -39,6 +43,7 @@ impl Downloads {
         Self {
             slots: Slots::register(&context.io.metrics, &DOWNLOADS_IDLE),
             context,
+            deferred: Mutex::default(),
             quota: Quota::new(
                 windows,
                 config.get(keys::REMOTE_LOG_MANAGER_FETCH_QUOTA_WINDOW_SIZE_SECONDS),
@@ -68,6 +73,11 @@ impl Downloads {
             Lookup::Ready(value) => return Ok(Some(value)),
             Lookup::Failed(error) => return Err(error),
             Lookup::Absent if self.has_capacity(demand) && locked.reserve(key, bytes, demand, now) => {}
+            Lookup::Absent if demand == Demand::Current => {
+                drop(locked);
+                self.wake_later(wanted.segment.id.partition);
+                return Ok(None);
+            }
             Lookup::Absent | Lookup::Pending => return Ok(None),
         }
         drop(locked);
@@ -99,6 +109,23 @@ impl Downloads {
             }
         });
         Ok(None)
+    }
+
+    /// Makes the partition's consumers retry when the cache may have space, instead of when their fetches expire.
+    fn wake_later(self: &Arc<Self>, partition: TopicIdPartition) {
+        let mut deferred = self.deferred.lock();
+        if !deferred.insert(partition) || deferred.len() > 1 {
+            return;
+        }
+        drop(deferred);
+        let downloads = self.clone();
+        self.context.spawn(async move {
+            time::sleep(SERVED_PIN_TIME).await;
+            let deferred = std::mem::take(&mut *downloads.deferred.lock());
+            for replica in deferred.into_iter().filter_map(|id| downloads.context.replica(id)) {
+                replica.wake_consumers();
+            }
+        });
     }
 
     /// Runs a download of about `bytes` once the quota and a free slot allow it.

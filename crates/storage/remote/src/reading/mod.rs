@@ -78,9 +78,12 @@ impl Reader {
             let located = segments.locate(request.offset, &lineage);
             (located.is_some() || segments.locate(request.visible.start, &lineage).is_some()).then_some(located)
         };
-        let part = match self.context.log.segments(request.partition, locate).flatten() {
-            Some(Some(part)) => part,
-            Some(None) => return Ok(Some(RemoteRecords::Missing)),
+        let part = match self.context.log.segments(request.partition, locate) {
+            Some(Some(Some(part))) => part,
+            Some(missing) => {
+                self.context.check_metadata_is_complete(request.partition)?;
+                return Ok(missing.map(|_| RemoteRecords::Missing));
+            }
             None => return Ok(None),
         };
         let end = part.offsets.end.min(request.visible.end);
@@ -102,6 +105,8 @@ impl Reader {
         }
         if next_offset >= block.next_offset().min(part.offsets.end) {
             self.blocks.mark_finished(&part.segment, &block);
+        } else {
+            self.blocks.mark_served(&part.segment, &block);
         }
         let mut overlapping = Vec::new();
         collect_aborted_txns(&aborted, request.offset, next_offset, &mut overlapping);
@@ -182,7 +187,7 @@ impl RemoteTier for Reader {
             // The caller limits the time. Until then, wait for the store and for the metadata, as a fetch does.
             let mut backoff = self.context.backoff();
             loop {
-                match self.downloads.run(0, search::run(&self.context, &query)).await {
+                match search::run(&self.downloads, &query).await {
                     Err(error) if !error.is_permanent() => time::sleep(backoff.next_delay()).await,
                     outcome => return outcome.map_err(|error| RemoteError(error.to_string())),
                 }

@@ -5,25 +5,36 @@ use std::sync::Arc;
 
 use klamm_log::{ListedOffset, SegmentIndexes};
 use klamm_records::{Batches, DecompressionLimits, RecordError};
-use klamm_remote_metadata::Coverage;
+use klamm_remote_metadata::{Coverage, PartitionSegments};
 use klamm_replica::TimeQuery;
 use klamm_types::Timestamp;
 
 use super::blocks::open_ended;
+use super::downloads::Downloads;
 use crate::context::Context;
 use crate::error::{Result, TieringError};
 use crate::storage::{Block, BlockReader, IndexKind};
 
-pub(super) async fn run(context: &Context, query: &TimeQuery) -> Result<Option<ListedOffset>> {
-    let lineage = open_ended(&query.epochs);
-    let parts = context.log.segments(query.partition, |segments| {
-        let chain = segments.chain(query.offsets.clone(), &lineage);
-        let is_candidate = |part: &Coverage| part.segment.max_timestamp >= query.timestamp.unwrap_or(Timestamp(0));
-        chain.filter(is_candidate).collect::<Vec<_>>()
-    });
-    let mut parts =
-        parts.ok_or_else(|| TieringError::Cluster("the remote log metadata is being replayed".to_owned()))?;
-    if let Some(timestamp) = query.timestamp {
+pub(super) async fn run(downloads: &Downloads, query: &TimeQuery) -> Result<Option<ListedOffset>> {
+    let (context, lineage) = (&*downloads.context, open_ended(&query.epochs));
+    let chain = |segments: &PartitionSegments| segments.chain(query.offsets.clone(), &lineage).collect::<Vec<_>>();
+    let parts = context.log.segments(query.partition, chain);
+    let mut parts = parts.ok_or_else(TieringError::replaying)?;
+    let covered: i64 = parts.iter().map(|part| part.offsets.end - part.offsets.start).sum();
+    if covered < query.offsets.end - query.offsets.start && !query.wants_largest {
+        context.check_metadata_is_complete(query.partition)?;
+    }
+    parts.retain(|part| part.segment.max_timestamp >= query.timestamp);
+    // During an outage, downloads may occupy all slots.
+    if parts.is_empty() {
+        return Ok(None);
+    }
+    downloads.run(0, search_parts(context, query, parts)).await
+}
+
+async fn search_parts(context: &Context, query: &TimeQuery, mut parts: Vec<Coverage>) -> Result<Option<ListedOffset>> {
+    let timestamp = query.timestamp;
+    if !query.wants_largest {
         for part in parts {
             if let Some(found) = search(context, &part, timestamp, true).await? {
                 return Ok(Some(found));
@@ -42,7 +53,7 @@ pub(super) async fn run(context: &Context, query: &TimeQuery) -> Result<Option<L
         }
         let mut found = search(context, &part, limit, true).await?;
         if found.is_none() {
-            found = search(context, &part, Timestamp(0), false).await?;
+            found = search(context, &part, timestamp, false).await?;
         }
         best = best.into_iter().chain(found).max_by_key(rank);
     }

@@ -2,31 +2,26 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_io::metrics::{Counter, Gauge};
+use klamm_io::metrics::Counter;
 use klamm_io::object_store::{ObjectInfo, ObjectStore, StoreError, StoreErrorKind, StoreFuture};
-use klamm_io::{Backoff, Io, LogRateLimiter, time};
+use klamm_io::{Backoff, Io, time};
 
-use crate::metrics::{STORE_ERRORS, STORE_FAILING, STORE_REQUESTS};
+use super::health::{Operation, StoreHealth};
+use crate::metrics::{STORE_ERRORS, STORE_REQUESTS};
 
 #[derive(Debug)]
 pub(super) struct Bucket {
     io: Io,
     pub(super) store: Arc<dyn ObjectStore>,
-    name: String,
     timeout: Duration,
     /// The number of times that a failed request is repeated.
     pub(super) retries: u32,
     requests: Counter,
     errors: Counter,
-    failing: Gauge,
-    /// Whether the current outage has been logged.
-    is_reported: AtomicBool,
-    /// Limits the messages if requests fail and succeed alternately.
-    reports: LogRateLimiter,
+    pub(super) health: StoreHealth,
 }
 
 impl Bucket {
@@ -34,19 +29,17 @@ impl Bucket {
         Self {
             io: io.clone(),
             store,
-            name,
             timeout,
             retries: 1,
             requests: io.metrics.counter(&STORE_REQUESTS, Vec::new()),
             errors: io.metrics.counter(&STORE_ERRORS, Vec::new()),
-            failing: io.metrics.gauge(&STORE_FAILING, Vec::new()),
-            is_reported: AtomicBool::new(false),
-            reports: LogRateLimiter::new(),
+            health: StoreHealth::new(io, name),
         }
     }
 
     pub(super) async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
-        self.retry(|| self.store.get(key, None)).await
+        self.run(Operation::Read, self.timeout, || self.store.get(key, None))
+            .await
     }
 
     /// Reads exactly `range`.
@@ -66,7 +59,7 @@ impl Bucket {
                 Err(StoreError::unavailable(reason))
             })
         };
-        self.retry(get).await
+        self.run(Operation::Read, self.timeout, get).await
     }
 
     pub(super) async fn put(&self, key: &str, mut pieces: Vec<Bytes>) -> Result<(), StoreError> {
@@ -76,13 +69,22 @@ impl Bucket {
     }
 
     pub(super) async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        self.retry(|| self.store.delete(key)).await
+        self.run(Operation::Delete, self.timeout, || self.store.delete(key))
+            .await
     }
 
     /// Lists all objects below `directory`, which takes one request for each thousand objects.
     pub(super) async fn list(&self, directory: &str) -> Result<Vec<ObjectInfo>, StoreError> {
         let list = || self.store.list(directory, usize::MAX);
-        self.retry_with_timeout(self.timeout * LIST_TIMEOUT_FACTOR, list).await
+        self.run(Operation::Read, self.timeout * LIST_TIMEOUT_FACTOR, list)
+            .await
+    }
+
+    /// Lists the directory of one partition. The timeout is shorter than for a bucket, because the partition's uploads wait.
+    pub(super) async fn list_partition(&self, directory: &str) -> Result<Vec<ObjectInfo>, StoreError> {
+        let list = || self.store.list(directory, usize::MAX);
+        self.run(Operation::Read, self.timeout * PARTITION_TIMEOUT_FACTOR, list)
+            .await
     }
 
     /// Checks that the bucket exists and accepts the credentials, without changing it or logging.
@@ -91,22 +93,35 @@ impl Bucket {
         listed.map_err(|_| timed_out(self.timeout))?.map(drop)
     }
 
-    pub(super) fn outage(&self) -> Option<String> {
-        (self.failing.get() > 0).then(|| format!("requests to the remote storage {} fail", self.name))
+    /// Probes the bucket and records the outcome in its health.
+    pub(super) async fn update_health(&self, directory: &str) {
+        let _ = self
+            .run(Operation::Probe, self.timeout, || self.store.list(directory, 1))
+            .await;
     }
 
-    /// Runs a request that cannot be repeated.
+    /// Returns whether an object of a directory store exists, even while the mount check fails.
+    pub(super) async fn exists(&self, key: &str) -> Result<bool, StoreError> {
+        match self.attempt(self.timeout, self.store.get(key, Some(0..1))).await {
+            Err(error) if error.kind == StoreErrorKind::NotFound => Ok(false),
+            outcome => outcome.map(|_| true),
+        }
+    }
+
+    /// Runs a write that cannot be repeated.
     pub(super) async fn once<T>(&self, request: StoreFuture<'_, T>) -> Result<T, StoreError> {
         let outcome = self.attempt(self.timeout, request).await;
-        self.report(outcome)
+        self.report(Operation::Write, outcome)
     }
 
+    /// Runs a write that can be repeated.
     pub(super) async fn retry<'a, T>(&self, request: impl Fn() -> StoreFuture<'a, T>) -> Result<T, StoreError> {
-        self.retry_with_timeout(self.timeout, request).await
+        self.run(Operation::Write, self.timeout, request).await
     }
 
-    async fn retry_with_timeout<'a, T>(
+    async fn run<'a, T>(
         &self,
+        operation: Operation,
         timeout: Duration,
         request: impl Fn() -> StoreFuture<'a, T>,
     ) -> Result<T, StoreError> {
@@ -114,12 +129,12 @@ impl Bucket {
         for _ in 0..self.retries {
             match self.attempt(timeout, request()).await {
                 Err(error) if error.kind == StoreErrorKind::Unavailable => {}
-                outcome => return self.report(outcome),
+                outcome => return self.report(operation, outcome),
             }
             backoff.wait().await;
         }
         let outcome = self.attempt(timeout, request()).await;
-        self.report(outcome)
+        self.report(operation, outcome)
     }
 
     async fn attempt<T>(&self, timeout: Duration, request: StoreFuture<'_, T>) -> Result<T, StoreError> {
@@ -136,30 +151,10 @@ impl Bucket {
         outcome
     }
 
-    /// Logs the start and the end of an outage. A missing object is left to the caller.
-    fn report<T>(&self, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
-        let store = &self.name;
-        match &outcome {
-            Err(error) if error.kind == StoreErrorKind::NotFound => {}
-            Err(error) => {
-                self.failing.set(1);
-                if !self.is_reported.load(Ordering::Relaxed) && self.reports.is_due(self.io.clock.monotonic()) {
-                    self.is_reported.store(true, Ordering::Relaxed);
-                    tracing::warn!(
-                        store, %error,
-                        "requests to remote storage fail and are retried; until they succeed, segments stay on disk and \
-                         consumers of remote records wait"
-                    );
-                }
-            }
-            Ok(_) => {
-                self.failing.set(0);
-                if self.is_reported.swap(false, Ordering::Relaxed) {
-                    tracing::info!(store, "requests to remote storage succeed again");
-                }
-            }
-        }
-        outcome
+    fn report<T>(&self, operation: Operation, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
+        // An object that is missing from an unmounted directory is not lost.
+        let outcome = outcome.map_err(|error| self.health.mount_error().unwrap_or(error));
+        self.health.record(operation, outcome)
     }
 }
 
@@ -171,3 +166,4 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The timeout for listing a whole bucket, as a multiple of the timeout for one request.
 const LIST_TIMEOUT_FACTOR: u32 = 60;
+const PARTITION_TIMEOUT_FACTOR: u32 = 3;

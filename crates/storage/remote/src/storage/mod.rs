@@ -9,26 +9,31 @@ mod blocks;
 mod bucket;
 mod chunks;
 mod encryption;
+mod health;
 mod inventory;
 mod keys;
 mod manifest;
+mod mount;
 mod object_writer;
 mod stored_segment;
 #[cfg(test)]
 mod tests;
 mod writer;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_io::object_store::{DirectoryStore, ObjectStore};
 use klamm_io::{DiskThreads, Io};
-use klamm_remote_metadata::RemoteSegment;
+use klamm_remote_metadata::{RemoteSegment, SegmentId};
+use klamm_types::{Offset, TopicIdPartition, TopicName, Uuid};
 
 pub(crate) use self::blocks::{Block, BlockReader};
 use self::bucket::Bucket;
 use self::encryption::KeyRing;
 pub(crate) use self::inventory::SegmentObjects;
 use self::keys::KeyScheme;
+pub(crate) use self::mount::MountCheck;
 pub(crate) use self::object_writer::WRITER_BYTES_MAX;
 pub(crate) use self::stored_segment::{IndexKind, StoredSegment};
 pub(crate) use self::writer::SegmentWriter;
@@ -88,7 +93,35 @@ impl SegmentStorage {
 
     /// Describes the current outage of the store, or returns `None` if requests succeed.
     pub(crate) fn outage(&self) -> Option<String> {
-        self.bucket.outage()
+        self.bucket.health.outage()
+    }
+
+    /// Probes the store, so that [`Self::outage`] is current on an idle broker too.
+    pub(crate) async fn update_health(&self) {
+        self.bucket.update_health(self.keys.directory()).await;
+    }
+
+    /// Lists the uploads of one partition, by start offset.
+    pub(crate) async fn list_partition(
+        &self,
+        topic: &TopicName,
+        partition: TopicIdPartition,
+    ) -> Result<Vec<SegmentObjects>> {
+        let (topic, id) = (topic.clone(), Uuid::ZERO);
+        let stem = self.keys.stem(&SegmentId { topic, partition, id }, Offset::ZERO);
+        let directory = stem.trim_end_matches(|c| c != '/');
+        let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for object in self.bucket.list_partition(directory).await? {
+            if let Some((id, start_offset)) = self.keys.parse(&object.key) {
+                found.entry((start_offset, id)).or_default().push(object);
+            }
+        }
+        let uploads = found.into_iter().map(|((start_offset, id), objects)| SegmentObjects {
+            id,
+            start_offset,
+            objects,
+        });
+        Ok(uploads.collect())
     }
 
     /// Creates the directory for the layout of `LocalTieredStorage`. Blocks on disk I/O.

@@ -19,6 +19,8 @@ pub struct TieredReplica(pub Arc<Partition>);
 #[derive(Clone, Debug)]
 pub struct ReplicaView {
     pub log: LogView,
+    /// The log start offset that survives a crash.
+    pub checkpointed_start: Offset,
     pub leader_epoch: LeaderEpoch,
     pub is_leader: bool,
 }
@@ -43,8 +45,10 @@ impl TieredReplica {
     /// Returns `None` while the log is offline.
     pub fn view(&self) -> Option<ReplicaView> {
         let state = self.0.state.lock();
+        let log = LogView::of(state.log.as_ref()?);
         Some(ReplicaView {
-            log: LogView::of(state.log.as_ref()?),
+            checkpointed_start: state.checkpointed_start.min(log.log_start_offset),
+            log,
             leader_epoch: state.role.epoch(),
             is_leader: state.role.is_leader(),
         })
@@ -124,7 +128,7 @@ impl TieredReplica {
         let _parked = self.0.park(&wake, Events::OF_CONSUMER);
         let downloaded = async {
             while self.is_remote(offset) && self.0.read(request).is_ok_and(|read| read.remote_wait_ms > 0) {
-                // A download that could not start wakes no request.
+                // The end of a backoff or of the metadata replay wakes no request.
                 let _ = time::timeout(DOWNLOAD_POLL_INTERVAL, wake.woken()).await;
             }
         };
@@ -139,9 +143,13 @@ impl TieredReplica {
         isolation: Isolation,
         local: Option<ListedOffset>,
     ) -> Result<Option<ListedOffset>, PartitionError> {
-        let timestamp = match query {
-            OffsetQuery::At(timestamp) => Some(timestamp),
-            OffsetQuery::MaxTimestamp => None,
+        let (timestamp, wants_largest) = match query {
+            OffsetQuery::At(timestamp) => (timestamp, false),
+            // Kafka searches only the local records, so the store is needed only if it has a newer record.
+            OffsetQuery::MaxTimestamp => (
+                Timestamp(local.map_or(0, |local| local.timestamp.0.saturating_add(1).max(0))),
+                true,
+            ),
             _ => return Ok(local),
         };
         let search = {
@@ -153,15 +161,13 @@ impl TieredReplica {
             let query = TimeQuery {
                 partition: self.id(),
                 timestamp,
+                wants_largest,
                 offsets: log.log_start_offset()..log.local_start_offset().min(state.visible_end(isolation)?),
                 epochs: log.epoch_entries().to_vec(),
             };
             remote_tier(&state)?.search(query)
         };
-        let is_better = |remote: &ListedOffset| {
-            timestamp.is_some() || local.is_none_or(|local| remote.timestamp >= local.timestamp)
-        };
-        Ok(search.await?.filter(is_better).or(local))
+        Ok(search.await?.or(local))
     }
 }
 
