@@ -2,6 +2,7 @@
 //! names the bug of Apache Kafka that a test rules out.
 
 mod commands;
+mod missing_information;
 mod reads;
 mod replication;
 mod retention;

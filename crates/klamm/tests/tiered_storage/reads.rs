@@ -261,6 +261,34 @@ fn the_fetch_quota_slows_down_remote_reads() {
     });
 }
 
+#[test]
+fn the_largest_timestamp_needs_no_store_if_it_is_on_disk() {
+    sim::run(10, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.tier(&[1]).await;
+        cluster.set_outage(true);
+        assert_eq!(cluster.offset("t", -3).await, 39);
+    });
+}
+
+#[test]
+fn single_fetches_do_not_block_a_small_cache() {
+    sim::run(11, |simulation| async move {
+        let (cluster, topics) = (
+            Cluster::start(&simulation, 1, "klamm.remote.cache.bytes=1000").await,
+            ["a", "b", "c"],
+        );
+        for topic in topics {
+            cluster.create(topic, &[1], &TIERED).await;
+            cluster.produce(topic, 8).await;
+            cluster.until_remote(topic, 6).await;
+        }
+        for topic in topics {
+            assert!(size(&fetch(&cluster, &[topic], 1).await[0]) > 0, "{topic}");
+        }
+    });
+}
+
 /// Fetches the topics from offset 0 on broker 1.
 async fn fetch(cluster: &Cluster, topics: &[&str], max_bytes: i32) -> Vec<PartitionData> {
     let described = cluster.client.metadata(None).await.unwrap().topics;

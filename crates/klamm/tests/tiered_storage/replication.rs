@@ -1,6 +1,7 @@
 //! Followers, elections and moves of partitions whose older records are in remote storage.
 
 use klamm_io::{Disk, sim};
+use klamm_log::EpochEntry;
 use klamm_types::TopicPartition;
 
 use super::simulated_cluster::{Cluster, EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, TIERED, sleep_seconds, until};
@@ -187,4 +188,44 @@ fn the_balancer_counts_only_the_local_bytes_of_a_partition() {
         let bytes = |topic| snapshot.partition(&TopicPartition::new(topic, 0)).unwrap().copy_bytes();
         assert!(bytes("t") * 3 < bytes("local"), "{snapshot:?}");
     });
+}
+
+#[test]
+fn replicas_whose_epochs_start_at_different_compacted_offsets_delete_uploaded_segments() {
+    for [leader, follower] in [[1, 2], [2, 1]] {
+        sim::run(8, |simulation| async move {
+            let mut cluster = Cluster::start(&simulation, 2, "transaction.state.log.replication.factor=2").await;
+            cluster
+                .create(
+                    "t",
+                    &[1],
+                    &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")],
+                )
+                .await;
+            let mut records = cluster.produce("t", 9).await;
+            cluster.stop(1).await;
+            cluster.start_node(1).await.unwrap();
+            // The second epoch starts with an aborted transaction, whose records compaction removes.
+            records.extend(cluster.produce_transactions("t").await);
+            sleep_seconds(5).await;
+            cluster.reassign(&[1, 2]).await;
+            let epochs = |id: usize| {
+                let entries = EpochEntry::read_all(&*cluster.hosts[id].io().disk, "/data/t-0".as_ref());
+                entries.unwrap()[1].start_offset
+            };
+            sleep_seconds(5).await;
+            assert!(epochs(1) < epochs(2));
+            cluster.stop(follower).await;
+            cluster.start_node(follower).await.unwrap();
+            cluster.alter("t", &[("cleanup.policy", "delete")]).await;
+            cluster.alter("t", &TIERED).await;
+            records.extend(cluster.produce("t", 20).await);
+            until("local retention", async || {
+                cluster.first_local_segment(follower) >= Some(80)
+            })
+            .await;
+            cluster.stop(leader).await;
+            assert_eq!(cluster.read("t").await, records);
+        });
+    }
 }

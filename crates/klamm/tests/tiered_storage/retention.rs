@@ -1,12 +1,9 @@
 //! Remote retention, and the deletion of records and topics.
 
-use klamm_client::Target;
+use klamm_client::resource_type;
 use klamm_io::sim;
-use klamm_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 
-use super::simulated_cluster::{Cluster, EARLIEST, LATEST_TIERED, sleep_seconds, until};
+use super::simulated_cluster::{Cluster, DISABLED, EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, sleep_seconds, until};
 
 /// KAFKA-20732. The log is within its limit, but would exceed it if its uploaded local segments were counted twice.
 #[test]
@@ -71,26 +68,9 @@ fn time_retention_empties_an_idle_topic_in_both_tiers() {
         assert_eq!(cluster.read("t").await, records);
         until("an empty bucket", async || cluster.bucket.keys().is_empty()).await;
         assert_eq!(cluster.offset("t", EARLIEST).await, 10);
+        assert!(cluster.metric(1, "klamm_remote_log_start_advances_total") >= 1);
+        assert_eq!(cluster.metric(1, "klamm_remote_deleted_segments_total"), 2);
     });
-}
-
-async fn delete_records(cluster: &Cluster, offset: i64) {
-    let partition = DeleteRecordsPartition {
-        offset,
-        ..Default::default()
-    };
-    let topic = DeleteRecordsTopic {
-        name: "t".to_owned(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = DeleteRecordsRequest {
-        topics: vec![topic],
-        timeout_ms: 10_000,
-        ..Default::default()
-    };
-    let response = cluster.client.send_once(Target::Node(1), &request).await.unwrap();
-    assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
 }
 
 #[test]
@@ -101,7 +81,7 @@ fn the_latest_tiered_offset_remains_after_all_remote_segments_are_deleted() {
         sleep_seconds(10).await;
         let latest_tiered = cluster.offset("t", LATEST_TIERED).await;
         assert!(latest_tiered > 0);
-        delete_records(&cluster, latest_tiered + 1).await;
+        cluster.delete_records("t", latest_tiered + 1).await;
         until("the deletion", async || cluster.bucket.keys().is_empty()).await;
         assert_eq!(cluster.offset("t", LATEST_TIERED).await, latest_tiered);
     });
@@ -112,7 +92,7 @@ fn delete_records_moves_the_start_into_a_remote_segment() {
     sim::run(4, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 2, "").await;
         let records = cluster.tier(&[1, 2]).await;
-        delete_records(&cluster, 15).await;
+        cluster.delete_records("t", 15).await;
         let is_first = |key: &String| key.contains("/00000000000000000000-");
         until("the deletion", async || !cluster.bucket.keys().iter().any(is_first)).await;
         cluster.stop(1).await;
@@ -136,5 +116,44 @@ fn a_deleted_topic_leaves_no_objects_even_if_its_leader_and_the_store_were_down(
             cluster.set_outage(false);
             until("an empty bucket", async || cluster.bucket.keys().is_empty()).await;
         }
+    });
+}
+
+#[test]
+fn disabling_deletes_the_objects_even_if_its_overrides_are_removed_before_the_next_round() {
+    sim::run(6, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "remote.log.manager.task.interval.ms=30000").await;
+        let mut records = cluster.tier(&[1]).await;
+        // These segments are in both tiers.
+        cluster.alter("t", &[("local.retention.bytes", "-2")]).await;
+        records.extend(cluster.produce("t", 20).await);
+        until("the uploads", async || cluster.offset("t", LATEST_TIERED).await >= 53).await;
+        sleep_seconds(1).await;
+        let local_start = cluster.offset("t", EARLIEST_LOCAL).await as usize;
+        cluster.alter("t", &DISABLED).await;
+        sleep_seconds(3).await;
+        let removals = DISABLED.map(|(key, _)| (key.to_owned(), None));
+        cluster
+            .admin
+            .alter_configs(resource_type::TOPIC, "t", &removals)
+            .await
+            .unwrap();
+        assert!(!cluster.bucket.keys().is_empty());
+        until("an empty bucket", async || cluster.bucket.keys().is_empty()).await;
+        assert_eq!(cluster.read("t").await, records[local_start..]);
+    });
+}
+
+#[test]
+fn the_deletion_of_a_topic_continues_after_a_restart() {
+    sim::run(7, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 1, "remote.log.manager.task.interval.ms=30000").await;
+        cluster.tier(&[1]).await;
+        cluster.admin.delete_topics(&["t".to_owned()]).await.unwrap();
+        sleep_seconds(1).await;
+        cluster.stop(1).await;
+        assert!(!cluster.bucket.keys().is_empty());
+        cluster.start_node(1).await.unwrap();
+        until("an empty bucket", async || cluster.bucket.keys().is_empty()).await;
     });
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use klamm::{Node, NodeOptions};
 use klamm_client::{
     Admin, Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, IsolationLevel, PartitionConsumer, Producer,
-    ProducerConfig, ProducerRecord, StartOffset, new_topic, resource_type,
+    ProducerConfig, ProducerRecord, StartOffset, Target, new_topic, resource_type,
 };
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::metrics::Reading;
@@ -16,6 +16,9 @@ use klamm_io::object_store::StoreErrorKind;
 use klamm_io::sim::{BucketBehavior, SimBucket, SimHost, Simulation};
 use klamm_io::{Disk, TaskKind, time};
 use klamm_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+use klamm_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use klamm_quorum::FormatOptions;
 use klamm_remote::{SegmentStorage, StorageSettings, tools};
 use klamm_types::{NodeId, TopicPartition};
@@ -27,6 +30,11 @@ pub(super) const EARLIEST_LOCAL: i64 = -4;
 pub(super) const LATEST_TIERED: i64 = -5;
 /// The configs of a topic that keeps only its active segment on disk.
 pub(super) const TIERED: [(&str, &str); 2] = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
+/// The configs that disable tiering and delete the remote records.
+pub(super) const DISABLED: [(&str, &str); 2] = [
+    ("remote.storage.enable", "false"),
+    ("remote.log.delete.on.disable", "true"),
+];
 
 /// The offsets and values of records.
 pub(super) type Records = Vec<(i64, String)>;
@@ -158,6 +166,26 @@ impl Cluster {
             .alter_configs(resource_type::TOPIC, topic, &changes)
             .await
             .unwrap();
+    }
+
+    /// Deletes the records below `offset` from the first partition of a topic, which broker 1 must lead.
+    pub(super) async fn delete_records(&self, topic: &str, offset: i64) {
+        let partition = DeleteRecordsPartition {
+            offset,
+            ..Default::default()
+        };
+        let topic = DeleteRecordsTopic {
+            name: topic.to_owned(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = DeleteRecordsRequest {
+            topics: vec![topic],
+            timeout_ms: 10_000,
+            ..Default::default()
+        };
+        let response = self.client.send_once(Target::Node(1), &request).await.unwrap();
+        assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
     }
 
     /// Moves the topic `t` to these brokers, and waits until the reassignment is complete.

@@ -246,3 +246,15 @@ fn a_running_broker_preserves_its_segments_if_the_metadata_topic_is_lost() {
         assert_eq!(cluster.read("t").await, records);
     });
 }
+
+#[test]
+fn an_idle_broker_detects_the_start_and_the_end_of_an_outage() {
+    sim::run(11, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        for is_down in [false, true, false] {
+            cluster.set_outage(is_down);
+            sleep_seconds(3).await;
+            assert_eq!(cluster.metric(1, "klamm_remote_store_failing"), i64::from(is_down));
+        }
+    });
+}
