@@ -6,6 +6,7 @@ mod missing_information;
 mod reads;
 mod replication;
 mod retention;
+mod reverted_settings;
 mod simulated_cluster;
 mod tools;
 mod uploads;
