@@ -2,9 +2,11 @@
 //! names the bug of Apache Kafka that a test rules out.
 
 mod commands;
+mod missing_information;
 mod reads;
 mod replication;
 mod retention;
+mod reverted_settings;
 mod simulated_cluster;
 mod tools;
 mod uploads;

@@ -26,6 +26,10 @@ pub trait RemoteTier: Debug + Send + Sync {
 
     /// Returns the recent usage of each topic that has remote segments or waits for an upload.
     fn usage(&self) -> BTreeMap<TopicName, RemoteUsage>;
+
+    /// Describes the current problems of tiered storage on this broker, such as an outage of the store. Each is one line
+    /// without secrets. Performs no I/O.
+    fn problems(&self) -> Vec<String>;
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,8 +88,10 @@ pub struct StateQuery {
 #[derive(Clone, Debug)]
 pub struct TimeQuery {
     pub partition: TopicIdPartition,
-    /// The search finds the first record at or after this timestamp, or for `None` the record with the largest timestamp.
-    pub timestamp: Option<Timestamp>,
+    /// The search considers the records at or after this timestamp.
+    pub timestamp: Timestamp,
+    /// Whether it finds the record with the largest timestamp instead of the first record.
+    pub wants_largest: bool,
     pub offsets: Range<Offset>,
     pub epochs: Vec<EpochEntry>,
 }
