@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
-use klamm_remote::tools::{self, Orphan, OrphanFilter};
+use anyhow::{Context, bail};
+use klamm_remote::tools::{self, Orphan, OrphanFilter, Verdict};
 use klamm_types::Uuid;
 
 use super::{Connection, Session, format_size, plural};
@@ -24,22 +24,30 @@ pub(crate) struct GcOptions {
     /// Delete the objects, instead of only listing them
     #[arg(long)]
     execute: bool,
-    /// Skip the objects that were written more recently
+    /// Skip the objects that were written more recently, and reject a --topic-id that has any
     #[arg(long, value_name = "HOURS", default_value_t = 24)]
     min_age_hours: u32,
-    /// Also delete all objects of this topic of a former cluster, for example after a restore
+    /// Also delete all objects of this topic of a former cluster, after its restore has finished
     #[arg(long = "topic-id", value_name = "ID", allow_hyphen_values = true)]
     topic_ids: Vec<Uuid>,
+    /// Delete those topics even if no restore has copied their records. For a topic that the cluster has, delete its segments
+    /// without metadata
+    #[arg(long, requires = "topic_ids")]
+    discard: bool,
 }
 
 pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow::Result<()> {
-    let found = tools::verify(&session.client, &session.storage, options.deep).await?;
-    for problem in &found.problems {
-        let (partition, first, last) = (&problem.partition, problem.first_offset, problem.last_offset);
-        session.print(&format!(
-            "{partition}, offsets {first} to {last}: {}",
-            problem.description
-        ));
+    let found = tools::verify(&session.client, &session.storage, options.deep)
+        .await
+        .context(UNKNOWN)?;
+    for problem in found.problems.iter().chain(&found.discarded) {
+        session.print(&problem.to_string());
+    }
+    for copy in &found.unfinished_restores {
+        session.print(&format!("The {copy} is unfinished. Run klamm remote restore again."));
+    }
+    for (partition, cause) in &found.unknowns {
+        session.print(&format!("{partition}: {cause}"));
     }
     for (id, name) in &found.unknown_topics {
         session.print(&format!(
@@ -48,7 +56,7 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
     }
     if !found.orphans.is_empty() {
         session.print(&format!(
-            "{} have no metadata; klamm remote gc deletes them.",
+            "{} are unused; klamm remote gc deletes them.",
             summarize(&found.orphans)
         ));
     }
@@ -57,13 +65,17 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
         "Checked {segments} ({size}) in {}.",
         session.storage.settings().describe()
     ));
-    if !found.problems.is_empty() {
-        bail!(
+    match found.verdict() {
+        Verdict::Complete => session.print("No records are missing."),
+        Verdict::Incomplete => bail!(
             "Found {}. Consumers cannot read the listed offsets.",
-            plural(found.problems.len(), "problem")
-        );
+            plural(found.problem_count(), "problem")
+        ),
+        Verdict::Unknown => bail!(
+            "{UNKNOWN} in the {} listed above.",
+            plural(found.unknowns.len(), "partition")
+        ),
     }
-    session.print("No records are missing.");
     Ok(())
 }
 
@@ -71,10 +83,14 @@ pub(super) async fn collect(session: &Session, options: &GcOptions) -> anyhow::R
     let filter = OrphanFilter {
         age_min: Duration::from_secs(u64::from(options.min_age_hours) * 3600),
         foreign_topics: options.topic_ids.iter().copied().collect(),
+        discards_records: options.discard,
     };
     let orphans = tools::find_orphans(&session.client, &session.storage, &filter).await?;
-    for object in orphans.iter().flat_map(|orphan| &orphan.objects) {
-        session.print(&object.key);
+    for group in orphans.chunk_by(|a, b| a.reason() == b.reason()) {
+        session.print(&format!("These objects are unused, because {}:", group[0].reason()));
+        for object in group.iter().flat_map(Orphan::objects) {
+            session.print(&object.key);
+        }
     }
     if orphans.is_empty() {
         session.print("Found no orphaned objects.");
@@ -95,7 +111,9 @@ pub(super) async fn collect(session: &Session, options: &GcOptions) -> anyhow::R
 }
 
 fn summarize(orphans: &[Orphan]) -> String {
-    let objects = || orphans.iter().flat_map(|orphan| &orphan.objects);
+    let objects = || orphans.iter().flat_map(Orphan::objects);
     let bytes = objects().map(|object| object.size_bytes).sum();
     format!("{} ({})", plural(objects().count(), "object"), format_size(bytes))
 }
+
+const UNKNOWN: &str = "Cannot determine whether records are missing";

@@ -2,9 +2,11 @@
 
 mod audit;
 mod restore;
+mod restore_report;
+mod restore_selection;
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
@@ -26,9 +28,9 @@ struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum RemoteCommand {
-    /// Compare the remote log metadata with the bucket; exits with 1 if records are missing or corrupt
+    /// Compare the remote log metadata with the bucket; exits with 1 if records are missing or corrupt, or if that is unknown
     Verify(audit::VerifyOptions),
-    /// List or delete the objects that no remote log metadata refers to
+    /// List or delete the objects that are certainly unused
     Gc(audit::GcOptions),
     /// Recreate topics from the segments in a bucket
     Restore(restore::RestoreCommand),
@@ -95,7 +97,12 @@ async fn dispatch(io: &Io, command: &RemoteCommand, output: Output) -> anyhow::R
 
 impl Session {
     async fn open(io: &Io, connection: &Connection, output: Output) -> anyhow::Result<Self> {
-        let config = read_config(LocalSource::new(io), connection)?;
+        let url = connection
+            .url
+            .iter()
+            .map(|url| (keys::KLAMM_REMOTE_STORAGE_URL.name().to_owned(), url.clone()));
+        let overrides: Vec<_> = connection.overrides.iter().cloned().chain(url).collect();
+        let config = read_config(io, connection.file.as_deref(), &overrides)?;
         let settings = StorageSettings::of_node(&config)?;
         let settings = settings.context("No bucket is configured. Pass a broker's properties file, or --url.")?;
         let cluster = ClusterProbe::new(io, &connection.bootstrap_server, connection.command_config.as_deref());
@@ -120,14 +127,10 @@ async fn open_bucket(io: &Io, settings: StorageSettings) -> anyhow::Result<Arc<S
     Ok(Arc::new(storage.with_persistent_retries()))
 }
 
-fn read_config(source: LocalSource<'_>, connection: &Connection) -> anyhow::Result<NodeConfig> {
-    let url = connection
-        .url
-        .iter()
-        .map(|url| (keys::KLAMM_REMOTE_STORAGE_URL.name().to_owned(), url.clone()));
-    let overrides: Vec<_> = connection.overrides.iter().cloned().chain(url).collect();
-    let resolved = match &connection.file {
-        Some(file) => read_node_properties(source, file, &overrides)?,
+fn read_config(io: &Io, file: Option<&Path>, overrides: &[(String, String)]) -> anyhow::Result<NodeConfig> {
+    let source = LocalSource::new(io);
+    let resolved = match file {
+        Some(file) => read_node_properties(source, file, overrides)?,
         None => {
             let variables = source
                 .environment
@@ -136,7 +139,7 @@ fn read_config(source: LocalSource<'_>, connection: &Connection) -> anyhow::Resu
             resolve_node_properties(
                 source,
                 Environment::from_variables(variables, &source)?.properties,
-                &overrides,
+                overrides,
             )?
         }
     };

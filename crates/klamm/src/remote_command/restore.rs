@@ -1,14 +1,16 @@
-//! `klamm remote restore`: selects the topics in a bucket, prints what the bucket has of them, and restores them.
+//! `klamm remote restore`: starts the restores of all selected topics, and then finishes them. One failure does not stop the others.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::bail;
-use klamm_client::Admin;
-use klamm_remote::tools::{self, RestoreOptions, RestoredPartition, StoredTopic, TopicPlan};
+use anyhow::{Context, bail};
+use klamm_remote::tools::{self, LineageChoice, RestoreOptions, RestoreStatus, Restorer};
 use klamm_remote::{SegmentStorage, StorageSettings};
-use klamm_types::{TopicName, Uuid};
+use klamm_types::PartitionId;
 
-use super::{Connection, Session, format_size, open_bucket, plural};
+use super::restore_report::{print_plan, print_result};
+use super::restore_selection::{Job, Selection};
+use super::{Connection, Session, open_bucket, plural, read_config};
 use crate::server::parse_override;
 
 #[derive(Debug, clap::Args)]
@@ -18,15 +20,18 @@ pub(crate) struct RestoreCommand {
     /// The bucket to read [default: the cluster's bucket]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
-    /// Restore this topic [default: all topics in the bucket that the cluster does not have]
-    #[arg(long = "topic", value_name = "NAME")]
-    topics: Vec<String>,
-    /// Restore the topic with this ID, if the bucket has several topics of one name
-    #[arg(long = "topic-id", value_name = "ID", allow_hyphen_values = true)]
-    topic_ids: Vec<Uuid>,
-    /// The name of the restored topic [default: its former name]
-    #[arg(long, value_name = "NAME")]
-    rename: Option<String>,
+    /// A properties file with the bucket to read and its key prefix, endpoint, credentials and encryption keys, such as a former
+    /// broker's [default: the cluster's settings]
+    #[arg(long, value_name = "FILE")]
+    from_config: Option<PathBuf>,
+    #[command(flatten)]
+    selection: Selection,
+    /// The lineage to restore where a partition's segments conflict, by its number in the listing
+    #[arg(long = "lineage", value_name = "[PARTITION:]NUMBER", value_parser = parse_lineage)]
+    lineages: Vec<(Option<i32>, usize)>,
+    /// Leave out the offsets of missing and corrupt segments, instead of failing
+    #[arg(long)]
+    skip_corrupt: bool,
     /// The former number of partitions, if the last ones had uploaded nothing
     #[arg(long, value_name = "COUNT", default_value_t = 1, hide_default_value = true)]
     partitions: i32,
@@ -42,155 +47,146 @@ pub(crate) struct RestoreCommand {
 }
 
 impl RestoreCommand {
-    fn selects_all(&self) -> bool {
-        self.topics.is_empty() && self.topic_ids.is_empty()
+    fn options(&self, job: &Job<'_>) -> RestoreOptions {
+        let mut lineages = LineageChoice::default();
+        for &(partition, number) in &self.lineages {
+            match partition {
+                Some(partition) => lineages.by_partition.extend([(PartitionId(partition), number)]),
+                None => lineages.default = Some(number),
+            }
+        }
+        RestoreOptions {
+            topic: job.target.clone(),
+            partitions: self.partitions,
+            replication_factor: self.replication_factor.unwrap_or(-1),
+            configs: self.configs.clone(),
+            lineages,
+            skips_corrupt: self.skip_corrupt,
+        }
     }
 }
 
 pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::Result<()> {
-    let source = match &command.from {
-        Some(url) => open_bucket(session.client.io(), StorageSettings::new(&session.config, Some(url))?).await?,
-        None => session.storage.clone(),
-    };
-    let existing = session.client.metadata(None).await?.topics;
-    let is_existing = |topic: &StoredTopic| existing.iter().any(|existing| existing.topic_id == topic.id);
-    let (admin, mut topics) = (Admin::new(session.client.clone()), Vec::new());
-    let stored = tools::list_topics(&source).await?;
+    let source = open_source(session, command).await?;
+    let mut stored = tools::list_topics(&source).await?;
+    let mut restorer = Restorer::new(&session.client, [&source, &session.storage]).await?;
+    restorer.add_former_sources(&mut stored);
     if stored.is_empty() {
         let url = source.settings().describe();
         bail!("The bucket has no topic in {url}. Check the URL, which must end with the former cluster's prefix.");
     }
-    for topic in stored {
-        // An interrupted command may have restored some topics already, and they have new IDs.
-        let is_name_taken = existing
-            .iter()
-            .any(|existing| existing.name.as_deref() == Some(topic.name.as_str()));
-        let may_skip = command.selects_all() && command.rename.is_none() && is_name_taken && !is_existing(&topic);
-        if may_skip && !tools::is_being_restored(&admin, &topic.name).await? {
-            session.print(&format!(
-                "Skipping the topic {} with ID {}, because the cluster has a topic with that name. If that is not its \
-                 restored copy, pass --topic-id and --rename.",
-                topic.name, topic.id
-            ));
-        } else {
-            topics.push(topic);
+    let jobs = command.selection.select(session, &stored, restorer.state())?;
+    let (mut started, mut pending_count, mut failures) = (Vec::new(), 0_usize, Vec::new());
+    let mut fail = |job: &Job<'_>, error: anyhow::Error| {
+        let message = format!("Cannot restore {}: {error}", job.topic.name);
+        session.print(&message);
+        failures.push(message);
+    };
+    // All intents are stored before the first copy, so that other commands see every topic that is still to be restored.
+    for job in &jobs {
+        match start(session, &source, &mut restorer, job, command).await {
+            Ok(RestoreStatus::Unfinished { target_id }) if command.execute => started.push((job, target_id)),
+            Ok(RestoreStatus::Finished { .. }) => {}
+            Ok(_) => pending_count += 1,
+            Err(error) if command.execute => fail(job, error),
+            Err(error) => return Err(error),
         }
     }
-    let topics = select(topics, command, is_existing)?;
-    for topic in &topics {
-        let plan = topic.plan(&source).await?;
-        print_plan(session, topic, &plan);
-        if command.execute {
-            restore(session, &source, topic, &plan, command).await?;
+    for (job, target_id) in started {
+        match restorer.finish(job.topic, target_id, &command.options(job)).await {
+            Ok(restored) => print_result(session, &job.target, &restored),
+            Err(error) => fail(job, error.into()),
         }
     }
-    if !command.execute {
-        session.print(&format!("Add --execute to restore {}.", plural(topics.len(), "topic")));
+    if let Some(first) = failures.first() {
+        bail!(
+            "{} of {} failed. {}",
+            failures.len(),
+            plural(jobs.len(), "topic"),
+            first.replace(char::is_control, " ")
+        );
+    }
+    if pending_count > 0 {
+        session.print(&format!("Add --execute to restore {}.", plural(pending_count, "topic")));
     }
     Ok(())
 }
 
-/// Returns the requested topics. A topic that the cluster still has is selected only by its ID.
-fn select(
-    mut topics: Vec<StoredTopic>,
-    command: &RestoreCommand,
-    is_existing: impl Fn(&StoredTopic) -> bool,
-) -> anyhow::Result<Vec<StoredTopic>> {
-    let is_all = command.selects_all();
-    let is_named = |topic: &StoredTopic| is_all || command.topics.iter().any(|name| *name == *topic.name);
-    topics.retain(|topic| command.topic_ids.contains(&topic.id) || (is_named(topic) && !is_existing(topic)));
-    if let Some(name) = command
-        .topics
-        .iter()
-        .find(|name| topics.iter().all(|topic| **name != *topic.name))
-    {
-        bail!("The bucket has no complete segment of a topic {name} that the cluster does not have.");
-    }
-    if let Some(id) = command
-        .topic_ids
-        .iter()
-        .find(|id| topics.iter().all(|topic| topic.id != **id))
-    {
-        bail!("The bucket has no complete segment of a topic with ID {id}.");
-    }
-    if topics.is_empty() {
-        bail!("The bucket has no topic that the cluster does not have.");
-    }
-    let same_name = topics.windows(2).find(|pair| pair[0].name == pair[1].name);
-    if let Some([first, second]) = same_name.filter(|_| command.execute) {
-        let (name, first, second) = (&first.name, first.id, second.id);
-        bail!("The bucket has several topics named {name}, such as {first} and {second}. Select one with --topic-id.");
-    }
-    if command.rename.is_some() && topics.len() > 1 {
-        bail!("--rename requires a single topic. Select one with --topic or --topic-id.");
-    }
-    Ok(topics)
-}
-
-fn print_plan(session: &Session, topic: &StoredTopic, plan: &TopicPlan) {
-    session.print(&format!("Topic {} with ID {}:", topic.name, topic.id));
-    for (partition, planned) in &plan.partitions {
-        let (offsets, size) = (planned.offsets(), format_size(planned.size_bytes()));
-        session.print(&format!(
-            "  partition {partition}: offsets {} to {} ({size})",
-            offsets.start,
-            offsets.end - 1
-        ));
-        for gap in planned.gaps() {
-            session.print(&format!(
-                "  partition {partition}: offsets {} to {} are missing",
-                gap.start,
-                gap.end - 1
-            ));
+async fn open_source(session: &Session, command: &RestoreCommand) -> anyhow::Result<Arc<SegmentStorage>> {
+    let io = session.client.io();
+    let config = command
+        .from_config
+        .as_deref()
+        .map(|file| read_config(io, Some(file), &[]))
+        .transpose()?;
+    let settings = match (&command.from, &config) {
+        (Some(url), _) => StorageSettings::new(config.as_ref().unwrap_or(&session.config), Some(url))?,
+        (None, Some(config)) => {
+            StorageSettings::of_node(config)?.context("The file of --from-config names no bucket. Add --from URL.")?
         }
-    }
-    for error in &plan.skipped {
-        session.print(&format!("  skipped: {error}"));
-    }
+        (None, None) => return Ok(session.storage.clone()),
+    };
+    open_bucket(io, settings).await
 }
 
-async fn restore(
+/// Prints the state or the plan of a restore. With `--execute`, also stores the intent of a new one.
+async fn start(
     session: &Session,
     source: &Arc<SegmentStorage>,
-    topic: &StoredTopic,
-    plan: &TopicPlan,
+    restorer: &mut Restorer<'_>,
+    job: &Job<'_>,
     command: &RestoreCommand,
-) -> anyhow::Result<()> {
-    let options = RestoreOptions {
-        topic: command
-            .rename
-            .as_deref()
-            .map_or_else(|| topic.name.clone(), TopicName::new),
-        partitions: command.partitions,
-        replication_factor: command.replication_factor.unwrap_or(-1),
-        configs: command.configs.clone(),
-    };
-    let restored = tools::restore(&session.client, [source, &session.storage], plan, &options).await?;
-    session.print(&format!("Restored as {}:", options.topic));
-    for partition in &restored {
-        session.print(&describe_tail(partition));
+) -> anyhow::Result<RestoreStatus> {
+    let (topic, target, options) = (job.topic, &job.target, command.options(job));
+    session.print(&format!("Topic {} with ID {}:", topic.name, topic.id));
+    let status = restorer.status(topic, &options);
+    if let Ok(RestoreStatus::Finished { uncopied_segments }) = status {
+        session.print(&format!("  already restored as {target}"));
+        if uncopied_segments > 0 {
+            let segments = plural(uncopied_segments, "segment");
+            session.print(&format!(
+                "  the copy lacks {segments}: uploaded later, corrupt, or of another lineage"
+            ));
+        }
+        return Ok(status?);
+    }
+    if restorer.state().has_topic(topic.id) {
+        session.print("  the cluster has this topic; deleting it deletes these segments");
+    }
+    if let Ok(RestoreStatus::Unfinished { .. }) = status {
+        session.print(&format!(
+            "  its restore as {target} is unfinished, and resumes with the segments that it first selected"
+        ));
+        return Ok(status?);
+    }
+    let plan = topic.plan(source).await?;
+    print_plan(session, topic, &plan);
+    let checked = check_name(job).and_then(|()| Ok(status.and_then(|_| plan.check(&options))?));
+    if command.execute {
+        checked?;
+        let target_id = restorer.start(topic, &plan, &options).await?;
+        return Ok(RestoreStatus::Unfinished { target_id });
+    }
+    if let Err(error) = checked {
+        session.print(&format!("  {error}"));
+    }
+    Ok(RestoreStatus::NotStarted)
+}
+
+fn check_name(job: &Job<'_>) -> anyhow::Result<()> {
+    let (name, first) = (&job.topic.name, job.topic.id);
+    if let Some(second) = job.competitor {
+        bail!("The bucket has several topics named {name}, such as {first} and {second}. Select one with --topic-id.");
     }
     Ok(())
 }
 
-/// Describes where the restored records end, because the bucket cannot tell how many records followed.
-fn describe_tail(restored: &RestoredPartition) -> String {
-    let RestoredPartition {
-        partition,
-        offsets,
-        log_end_offset,
-        last_timestamp,
-    } = restored;
-    let time = jiff::Timestamp::from_millisecond(last_timestamp.0)
-        .ok()
-        .filter(|_| last_timestamp.0 >= 0);
-    let time = time.map_or_else(String::new, |time| format!(" (written after about {time})"));
-    let aborted = match log_end_offset.0 - offsets.end.0 {
-        0 => String::new(),
-        count => format!("; aborted {}", plural(count, "open transaction")),
-    };
-    format!(
-        "  partition {partition}: any records from offset {}{time} had not been uploaded{aborted}",
-        offsets.end
-    )
+fn parse_lineage(text: &str) -> Result<(Option<i32>, usize), String> {
+    let (partition, number) = text
+        .split_once(':')
+        .map_or((None, text), |(partition, number)| (Some(partition), number));
+    match (partition.map(str::parse::<i32>).transpose(), number.parse::<usize>()) {
+        (Ok(partition), Ok(number @ 1..)) => Ok((partition, number)),
+        _ => Err("expected a lineage's number from the listing, such as 2, or 0:2 for partition 0".to_owned()),
+    }
 }

@@ -42,6 +42,15 @@ fn first_entry(dir: &Path) -> PathBuf {
         .unwrap()
 }
 
+/// Returns the directory of the only topic named `t`.
+fn topic_directory(bucket: &Path) -> PathBuf {
+    let mut entries = std::fs::read_dir(bucket).unwrap().map(Result::unwrap);
+    entries
+        .find(|entry| entry.file_name().to_string_lossy().starts_with("t-"))
+        .unwrap()
+        .path()
+}
+
 #[test]
 fn a_development_node_is_tiered_verified_lost_and_restored() {
     let (dir, server) = (
@@ -81,7 +90,7 @@ fn a_development_node_is_tiered_verified_lost_and_restored() {
 
     node.kill();
     std::fs::remove_dir_all(&data).unwrap();
-    let old_topic = first_entry(&bucket);
+    let old_topic = topic_directory(&bucket);
     let old_id = &old_topic.file_name().unwrap().to_str().unwrap()["t-".len()..];
     let _node = start(&data, &server);
     check(&remote("restore"), true, "partition 0: offsets 0 to 99");
@@ -106,7 +115,7 @@ fn a_development_node_is_tiered_verified_lost_and_restored() {
     check_collection(&remote, old_id);
 
     std::fs::remove_dir_all(&old_topic).unwrap();
-    std::fs::remove_file(first_entry(&first_entry(&bucket).join("0"))).unwrap();
+    std::fs::remove_file(first_entry(&topic_directory(&bucket).join("0"))).unwrap();
     check(&remote("verify"), false, ".indexes is missing");
 }
 
@@ -136,8 +145,8 @@ fn check_collection(remote: &impl Fn(&str) -> String, old_id: &str) {
     );
     check(
         &remote(&format!("gc --topic-id {old_id} --execute")),
-        true,
-        "Found no orphaned objects.\nObjects newer than 24 hours are skipped",
+        false,
+        "is newer than --min-age-hours",
     );
     check(
         &remote(&format!("gc --topic-id {old_id} --min-age-hours 0")),

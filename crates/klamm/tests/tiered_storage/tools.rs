@@ -1,14 +1,17 @@
 //! Verification, garbage collection and restore.
 
-use std::time::Duration;
+mod corruption;
+mod drills;
+mod interruptions;
+mod lineages;
+mod operator;
 
-use klamm_io::sim::{self, BucketBehavior};
-use klamm_io::time;
+use klamm_io::sim;
 use klamm_remote::TieringError;
-use klamm_remote::tools::{self, OrphanFilter, RestoreOptions, RestoredPartition};
-use klamm_types::TopicName;
+use klamm_remote::tools::{self, OrphanFilter};
 
-use super::simulated_cluster::{Cluster, LATEST, LATEST_TIERED, TIERED, sleep_seconds, until};
+use self::operator::{fails, interrupt, succeeds};
+use super::simulated_cluster::{Cluster, LATEST, LATEST_TIERED, TIERED, sleep_seconds};
 
 #[test]
 fn verify_finds_missing_and_corrupt_objects() {
@@ -51,6 +54,17 @@ fn verify_finds_missing_and_corrupt_objects() {
 }
 
 #[test]
+fn verify_has_no_verdict_for_a_partition_without_a_leader() {
+    sim::run(4, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 2, "").await;
+        cluster.tier(&[2]).await;
+        succeeds(&cluster, "verify", "No records are missing.").await;
+        cluster.stop(2).await;
+        fails(&cluster, "verify", "Cannot determine whether records are missing").await;
+    });
+}
+
+#[test]
 fn gc_deletes_only_the_objects_that_are_certainly_unused() {
     sim::run(2, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 1, "").await;
@@ -77,12 +91,15 @@ fn gc_deletes_only_the_objects_that_are_certainly_unused() {
         assert_eq!(collect(&cluster, &OrphanFilter::default()).await.unwrap(), 1);
         assert_eq!((cluster.bucket.keys(), cluster.read("t").await), (kept, records));
 
-        let of_topic = |id: &str| OrphanFilter {
-            foreign_topics: [id.parse().unwrap()].into(),
-            ..OrphanFilter::default()
-        };
-        assert!(collect(&cluster, &of_topic(topic_id)).await.is_err());
-        assert_eq!(collect(&cluster, &of_topic("8ibg_dI7TvyTHbS7aoOHwA")).await.unwrap(), 1);
+        fails(
+            &cluster,
+            &format!("gc --topic-id {topic_id}"),
+            "belongs to this cluster",
+        )
+        .await;
+        let foreign = "gc --topic-id 8ibg_dI7TvyTHbS7aoOHwA --execute";
+        fails(&cluster, foreign, "No finished restore").await;
+        succeeds(&cluster, &format!("{foreign} --discard"), "Deleted 1 object ").await;
 
         // After the loss of the metadata topic, the bucket has the only copy of the older records.
         cluster
@@ -92,6 +109,7 @@ fn gc_deletes_only_the_objects_that_are_certainly_unused() {
             .unwrap();
         cluster.stop(1).await;
         cluster.start_node(1).await.unwrap();
+        fails(&cluster, "verify", "t-0, offsets 0 to ").await;
         cluster.produce("t", 20).await;
         cluster.until_remote("t", 54).await;
         assert_eq!(collect(&cluster, &OrphanFilter::default()).await.unwrap(), 0);
@@ -133,30 +151,17 @@ fn a_topic_is_restored_after_the_loss_of_all_disks() {
         lost.kill(0).await;
 
         let mut cluster = Cluster::start_named(&simulation, "second", 2, "").await;
-        // The first attempt is interrupted.
-        cluster.bucket.set_behavior(BucketBehavior {
-            latency: Duration::from_secs(1),
-            ..BucketBehavior::default()
-        });
-        let count = cluster.bucket.keys().len();
-        tokio::select! {
-            biased;
-            _ = restore(&cluster) => panic!("the restore was not interrupted"),
-            () = until("some copies", async || cluster.bucket.keys().len() > count + 7) => cluster.set_outage(false),
-        }
-        let restored = restore(&cluster).await.unwrap().remove(0);
-        assert_eq!(
-            (restored.offsets.end.0, restored.log_end_offset.0),
-            (uploaded_end, uploaded_end + 1)
-        );
+        let restore = "restore --replication-factor 2 --execute";
+        interrupt(&cluster, restore, 8).await;
+        succeeds(&cluster, restore, "aborted 1 open transaction").await;
+        assert_eq!(cluster.offset("t", LATEST).await, uploaded_end + 1);
         assert_eq!(cluster.read("t").await, committed);
 
         committed.extend(cluster.produce_transactions("t").await);
         cluster.stop(1).await;
         assert_eq!(cluster.read("t").await, committed);
         assert_eq!(cluster.verify().await.problems, []);
-        let repeated = time::timeout(Duration::from_secs(60), restore(&cluster)).await.unwrap();
-        assert!(repeated.unwrap_err().to_string().contains("already exists"));
+        succeeds(&cluster, restore, "already restored as t").await;
     });
 }
 
@@ -164,26 +169,4 @@ async fn collect(cluster: &Cluster, filter: &OrphanFilter) -> Result<usize, Tier
     let orphans = tools::find_orphans(&cluster.client, &cluster.storage(), filter).await?;
     tools::delete_orphans(&cluster.storage(), &orphans).await?;
     Ok(orphans.len())
-}
-
-/// Restores the bucket's topic that the cluster does not have.
-async fn restore(cluster: &Cluster) -> Result<Vec<RestoredPartition>, TieringError> {
-    let (storage, existing) = (cluster.storage(), cluster.client.metadata(None).await?.topics);
-    let mut topics = tools::list_topics(&storage).await?.into_iter();
-    let topic = topics
-        .find(|topic| existing.iter().all(|existing| existing.topic_id != topic.id))
-        .unwrap();
-    let options = RestoreOptions {
-        topic: TopicName::new("t"),
-        partitions: 1,
-        replication_factor: 2,
-        configs: Vec::new(),
-    };
-    tools::restore(
-        &cluster.client,
-        [&storage, &storage],
-        &topic.plan(&storage).await?,
-        &options,
-    )
-    .await
 }

@@ -16,6 +16,7 @@
 
 mod context;
 mod error;
+mod heartbeat;
 mod limits;
 mod maintenance;
 mod manager;

@@ -94,6 +94,7 @@ impl RemoteLogManager {
         let Self {
             context, reader, tasks, ..
         } = self;
+        context.spawn(crate::heartbeat::run(context.clone()));
         tasks.spawn(
             TaskKind::RemoteStorage,
             metadata_log::run(context.log.clone(), tasks.clone()),

@@ -1,8 +1,11 @@
-//! Lists the segments of a bucket, and recovers their metadata from the objects alone.
+//! Lists the segments of a bucket, and recovers their metadata from the objects alone. Also accesses the side objects:
+//! Klamm's own objects under the prefix, which Kafka's plugins never read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_io::object_store::ObjectInfo;
 use klamm_log::SegmentIndexes;
 use klamm_records::Batches;
@@ -11,7 +14,7 @@ use klamm_types::{NodeId, Offset, Timestamp};
 
 use super::keys::{LOCAL_INDEXES, LOG, MANIFEST};
 use super::manifest::Manifest;
-use super::{BlockReader, IndexKind, SegmentStorage};
+use super::{BlockReader, IndexKind, SegmentStorage, StoredSegment};
 use crate::context::epoch_starts;
 use crate::error::{Result, TieringError};
 
@@ -24,7 +27,7 @@ pub(crate) struct SegmentObjects {
 }
 
 impl SegmentStorage {
-    /// Lists the segments under the prefix. Ignores all other objects, including those of a cluster with a longer prefix.
+    /// Lists the segments under the prefix. Ignores all other objects, including those of a cluster with an overlapping prefix.
     pub(crate) async fn list(&self) -> Result<Vec<SegmentObjects>> {
         let mut found: BTreeMap<_, Vec<ObjectInfo>> = BTreeMap::new();
         for object in self.bucket.list(self.keys.directory()).await? {
@@ -37,7 +40,63 @@ impl SegmentStorage {
             start_offset,
             objects,
         });
-        Ok(segments.collect())
+        let mut topics: BTreeMap<_, Vec<SegmentObjects>> = BTreeMap::new();
+        for upload in segments {
+            let topic = (upload.id.topic.clone(), upload.id.partition.topic_id);
+            topics.entry(topic).or_default().push(upload);
+        }
+        let mut checks = Vec::new();
+        for uploads in topics.into_values() {
+            checks.push(self.filter_by_prefix(uploads));
+        }
+        stream::iter(checks).buffered(CONCURRENT_REQUESTS).try_concat().await
+    }
+
+    /// Returns the uploads of one topic, or none if they were written under another prefix. The key `prod-eu-orders-…` may belong to
+    /// `eu-orders` under `prod-` or to `orders` under `prod-eu-`, and only a manifest has the name.
+    async fn filter_by_prefix(&self, mut uploads: Vec<SegmentObjects>) -> Result<Vec<SegmentObjects>> {
+        for upload in uploads.iter().rev() {
+            let Some(manifest) = upload.object(MANIFEST) else {
+                continue;
+            };
+            if let Some(name) = self
+                .get_object(&manifest.key)
+                .await?
+                .and_then(|bytes| Manifest::decode_topic(&bytes))
+            {
+                // Any other difference is corruption, which must not hide the topic.
+                let parsed = upload.id.topic.as_str();
+                if name != parsed && (name.ends_with(parsed) || parsed.ends_with(&name)) {
+                    uploads.clear();
+                }
+                break;
+            }
+        }
+        Ok(uploads)
+    }
+
+    /// Lists the side objects below `directory`, each with its key relative to that directory.
+    pub(crate) async fn list_side_objects(&self, directory: &str) -> Result<Vec<(String, ObjectInfo)>> {
+        let directory = format!("{}{directory}", self.keys.prefix);
+        let objects = self.bucket.list(&directory).await?.into_iter();
+        Ok(objects
+            .filter_map(|object| Some((object.key.strip_prefix(&directory)?.to_owned(), object)))
+            .collect())
+    }
+
+    /// Writes a side object, and returns its key. `name` is relative to the prefix.
+    pub(crate) async fn put_side_object(&self, name: &str, contents: String) -> Result<String> {
+        let key = format!("{}{name}", self.keys.prefix);
+        self.bucket.put(&key, vec![contents.into()]).await?;
+        Ok(key)
+    }
+
+    /// Reads an object. Returns `None` if it does not exist.
+    pub(crate) async fn get_object(&self, key: &str) -> Result<Option<Bytes>> {
+        match self.bucket.get(key).await.map_err(TieringError::from) {
+            Err(error) if error.is_not_found() => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     /// Returns the keys that a complete upload has and `found` lacks.
@@ -60,8 +119,74 @@ impl SegmentStorage {
 impl SegmentObjects {
     /// Returns the size of the object with the records.
     pub(crate) fn log_bytes(&self) -> Option<u64> {
-        let log = self.objects.iter().find(|object| object.key.ends_with(LOG));
-        log.map(|log| log.size_bytes)
+        self.object(LOG).map(|log| log.size_bytes)
+    }
+
+    fn object(&self, suffix: &str) -> Option<&ObjectInfo> {
+        self.objects.iter().find(|object| object.key.ends_with(suffix))
+    }
+
+    /// Returns the time of the last write, by the store's clock.
+    pub(crate) fn modified(&self) -> Timestamp {
+        self.objects
+            .iter()
+            .map(|object| object.modified)
+            .max()
+            .unwrap_or(Timestamp::NONE)
+    }
+
+    /// Returns whether the object that is written last and deleted first exists. In a directory, a crash can leave it empty.
+    pub(crate) fn is_finished(&self, storage: &SegmentStorage) -> bool {
+        self.object(storage.keys.suffixes()[0])
+            .is_some_and(|last| last.size_bytes > 0)
+    }
+
+    /// Checks the listed sizes, because a read cannot distinguish a truncated object from a broken connection.
+    pub(crate) fn check_sizes(&self, expected_sizes: &[(String, u64)]) -> Result<()> {
+        for (key, expected) in expected_sizes {
+            let object = self.objects.iter().find(|object| object.key == *key);
+            if let Some(actual) = object
+                .map(|object| object.size_bytes)
+                .filter(|actual| actual != expected)
+            {
+                return Err(TieringError::corrupt(
+                    key,
+                    format!("it has {actual} instead of {expected} bytes"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the records. Reports a truncated or unlisted object as corrupt.
+    pub(crate) async fn open(&self, storage: &Arc<SegmentStorage>, segment: Arc<RemoteSegment>) -> Result<BlockReader> {
+        let stored = StoredSegment::open(storage, segment.clone()).await?;
+        if self.log_bytes().is_none() {
+            return Err(TieringError::corrupt(&stored.key(), "it is missing"));
+        }
+        self.check_sizes(&[(stored.key(), stored.stored_bytes())])?;
+        let opened = BlockReader::open(storage, segment).await;
+        opened.map_err(|error| self.check_sizes(&stored.expected_sizes()).err().unwrap_or(error))
+    }
+
+    /// Reads an index. Returns `None` if its object is missing or corrupt.
+    pub(crate) async fn read_index(
+        &self,
+        storage: &Arc<SegmentStorage>,
+        segment: Arc<RemoteSegment>,
+        kind: IndexKind,
+    ) -> Result<Option<Bytes>> {
+        let read = async {
+            let stored = StoredSegment::open(storage, segment).await?;
+            let mut sizes = stored.expected_sizes();
+            sizes.retain(|(key, _)| !key.ends_with(LOG));
+            self.check_sizes(&sizes)?;
+            stored.index(kind).await
+        };
+        match read.await {
+            Err(error) if error.is_not_found() || matches!(error, TieringError::Corrupt { .. }) => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     /// Recovers the metadata of a complete upload.
@@ -111,3 +236,5 @@ impl SegmentObjects {
         Ok(segment)
     }
 }
+
+const CONCURRENT_REQUESTS: usize = 16;

@@ -97,7 +97,11 @@ impl KeyScheme {
             }
         }
         let stem = format!("{prefix}{rest}");
-        let is_within_root = stem.split('/').all(|name| !["", ".", ".."].contains(&name));
+        let relative = stem
+            .strip_prefix('/')
+            .filter(|_| self.prefix.starts_with('/'))
+            .unwrap_or(&stem);
+        let is_within_root = relative.split('/').all(|name| !["", ".", ".."].contains(&name));
         is_within_root.then_some(stem)
     }
 }
@@ -191,6 +195,12 @@ mod tests {
             scheme("new/", true).recorded_stem("new/other", &custom).unwrap(),
             "p/key"
         );
+        let absolute = scheme("/p/", true).custom_metadata(&[1], "/p/key", 0).unwrap();
+        assert_eq!(
+            scheme("/q/", true).recorded_stem("/q/key", &absolute).unwrap(),
+            "/p/key"
+        );
+        assert_eq!(scheme("q/", true).recorded_stem("q/key", &absolute), None);
         let escaping = scheme("../", true).custom_metadata(&[1], "../key", 0).unwrap();
         assert_eq!(scheme("p/", true).recorded_stem("p/key", &escaping), None);
     }

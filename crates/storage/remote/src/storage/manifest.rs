@@ -174,6 +174,13 @@ impl Manifest {
         })
     }
 
+    /// Returns the name of the segment's topic.
+    pub(super) fn decode_topic(bytes: &[u8]) -> Option<String> {
+        let json: Value = serde_json::from_slice(bytes).ok()?;
+        let partition = &json[METADATA]["remoteLogSegmentId"]["topicIdPartition"]["topicPartition"];
+        partition["topic"].as_str().map(str::to_owned)
+    }
+
     /// Returns the metadata that a manifest repeats about its segment, as a finished upload.
     pub(super) fn decode_segment(bytes: &[u8], id: SegmentId) -> Option<RemoteSegment> {
         let json: Value = serde_json::from_slice(bytes).ok()?;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::{Client, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP, PartitionClient};
 use klamm_io::time;
 use klamm_protocol::Records;
-use klamm_remote_metadata::{Catalog, RemoteRecord, ReplayPosition, SegmentState, TOPIC};
-use klamm_types::{ErrorCode, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
+use klamm_remote_metadata::{Catalog, RemoteRecord, RemoteSegment, ReplayPosition, SegmentId, SegmentState, TOPIC};
+use klamm_types::{ErrorCode, NodeId, Offset, PartitionId, TopicIdPartition, TopicPartition, Uuid};
 
 use super::provenance::RestoredTopic;
 use crate::error::{Result, TieringError};
@@ -65,6 +65,20 @@ impl History {
         Ok(())
     }
 
+    /// Returns whether this cluster has ever recorded a segment of the topic.
+    pub(super) fn mentions(&self, topic_id: Uuid) -> bool {
+        let partition = PartitionId(0);
+        let mut later = self.first_offsets.range(TopicIdPartition { topic_id, partition }..);
+        later.next().is_some_and(|(next, _)| next.topic_id == topic_id)
+    }
+
+    pub(super) fn segment(&self, id: &SegmentId) -> Option<&RemoteSegment> {
+        self.catalog
+            .partition(id.partition)
+            .get(id.id)
+            .map(|segment| &**segment)
+    }
+
     fn apply(&mut self, record: RemoteRecord) {
         if let RemoteRecord::Segment(segment) = &record {
             let first = self
@@ -111,7 +125,7 @@ pub(super) async fn append(client: &Client, records: &[RemoteRecord]) -> Result<
 }
 
 /// Looks up an offset in each partition.
-pub(super) async fn list_offsets(
+async fn list_offsets(
     client: &Client,
     partitions: impl Iterator<Item = TopicPartition>,
     timestamp: i64,
@@ -128,12 +142,6 @@ pub(super) async fn list_offsets(
         ))),
     };
     listed.into_iter().map(offset).collect()
-}
-
-/// Returns the IDs of the cluster's topics that the client may see, with their names.
-pub(super) async fn topic_ids(client: &Client) -> Result<BTreeMap<Uuid, String>> {
-    let topics = client.metadata(None).await?.topics.into_iter();
-    Ok(topics.filter_map(|topic| Some((topic.topic_id, topic.name?))).collect())
 }
 
 /// Returns the ID of the metadata topic and the leader of each of its partitions.

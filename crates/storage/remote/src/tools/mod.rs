@@ -1,14 +1,25 @@
 //! The logic of `klamm remote`. The tools are ordinary clients of the cluster and of the bucket, so they also work while the
 //! brokers are Apache Kafka.
 
-mod audit;
+mod cluster_state;
+mod gc;
 mod history;
+mod journal;
+mod lineages;
+mod log_check;
+mod lost_offsets;
 mod provenance;
 mod restore;
 mod restore_copy;
 mod restore_plan;
+mod verify;
 
-pub use audit::{Orphan, OrphanFilter, Problem, Verification, delete_orphans, find_orphans, verify};
+pub use cluster_state::{ClusterState, TopicCopy};
+pub use gc::{DeletionReason, Orphan, OrphanFilter, delete_orphans, find_orphans};
+pub use lineages::StoredLineage;
 pub use provenance::{RestoredTopic, restored_topics};
-pub use restore::{RestoreOptions, RestoredPartition, is_being_restored, restore};
-pub use restore_plan::{PartitionPlan, StoredTopic, TopicPlan, list_topics};
+pub use restore::{RestoreOptions, RestoreStatus, RestoredPartition, Restorer};
+pub use restore_plan::{LineageChoice, PartitionPlan, StoredTopic, TopicPlan, list_topics};
+pub use verify::{Problem, Verdict, Verification, verify};
+
+const CONCURRENT_REQUESTS: usize = 16;

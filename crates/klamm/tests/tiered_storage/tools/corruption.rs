@@ -1,0 +1,105 @@
+//! Restores from a bucket with missing and corrupt objects.
+
+use klamm_io::sim;
+
+use super::operator::{fails, gc_line, keys_of, lose, lose_topic, succeeds, topic_id, uploaded};
+use crate::tiered_storage::simulated_cluster::{Cluster, LATEST, TIERED};
+
+#[test]
+fn a_corrupt_segment_blocks_neither_other_topics_nor_other_offsets() {
+    sim::run(1, |simulation| async move {
+        let lost = Cluster::start(&simulation, 1, "").await;
+        lost.create("a", &[1], &TIERED).await;
+        let mut first = uploaded(&lost, "a", lost.produce("a", 40).await).await;
+        let second = uploaded(&lost, "t", lost.tier(&[1]).await).await;
+        let id = topic_id(&lost, "a").await;
+        lose(lost).await;
+        let cluster = Cluster::start_named(&simulation, "second", 1, "").await;
+        let logs = keys_of(&cluster, id, ".log");
+        let mut bytes = cluster.bucket.object(&logs[3]).unwrap().to_vec();
+        *bytes.last_mut().unwrap() ^= 1;
+        cluster.bucket.set_object(&logs[3], Some(bytes.into()));
+        for _ in 0..2 {
+            fails(&cluster, "restore --execute", "add --skip-corrupt").await;
+            assert_eq!(cluster.read("t").await, second);
+        }
+        let (offset, _) = first.remove(start_offset(&logs[4]) as usize - 1);
+        succeeds(
+            &cluster,
+            "restore --skip-corrupt --execute",
+            &format!("skipped offsets {offset} to {offset}"),
+        )
+        .await;
+        assert_eq!(cluster.read("a").await, first);
+        succeeds(&cluster, "verify --deep", "No records are missing.").await;
+        fails(&cluster, &gc_line(id), "No finished restore has copied all").await;
+    });
+}
+
+#[test]
+fn transactions_keep_their_outcomes_around_any_corrupt_segment() {
+    sim::run(2, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.create("t", &[1], &TIERED).await;
+        let committed = [cluster.produce_transactions("t").await, cluster.produce("t", 15).await].concat();
+        let committed = uploaded(&cluster, "t", committed).await;
+        let (logs, end) = (
+            keys_of(&cluster, topic_id(&cluster, "t").await, ".log"),
+            committed.last().unwrap().0 + 1,
+        );
+        for (index, key) in logs.iter().enumerate() {
+            let (intact, name) = (cluster.bucket.object(key).unwrap(), format!("r{index}"));
+            let variants = [None, Some(intact.slice(1..)), Some(vec![0; intact.len()].into())];
+            cluster.bucket.set_object(key, variants[index % 3].clone());
+            succeeds(
+                &cluster,
+                &format!("restore --topic t --rename {name} --skip-corrupt --execute"),
+                "skipped",
+            )
+            .await;
+            cluster.bucket.set_object(key, Some(intact));
+            let lost = start_offset(key)..logs.get(index + 1).map_or(end, |next| start_offset(next));
+            let expected: Vec<_> = committed
+                .iter()
+                .filter(|(offset, _)| !lost.contains(offset))
+                .cloned()
+                .collect();
+            assert_eq!(
+                (cluster.read(&name).await, cluster.offset(&name, LATEST).await),
+                (expected, end),
+                "{lost:?}"
+            );
+        }
+    });
+}
+
+#[test]
+fn corrupt_indexes_cost_no_records_and_a_corrupt_manifest_only_its_own() {
+    sim::run(3, |simulation| async move {
+        let (id, mut records) = lose_topic(&simulation, "lost", "").await;
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        let mut indexes = keys_of(&cluster, id, ".indexes");
+        cluster.bucket.set_object(&indexes.pop().unwrap(), Some("short".into()));
+        cluster.bucket.set_object(&indexes.pop().unwrap(), None);
+        succeeds(&cluster, "restore --rename all --execute", "Restored").await;
+        assert_eq!(cluster.read("all").await, records);
+
+        let manifests = keys_of(&cluster, id, ".rsm-manifest");
+        cluster.bucket.set_object(&manifests[1], None);
+        fails(
+            &cluster,
+            "restore --topic t --execute",
+            "partly uploaded or partly deleted",
+        )
+        .await;
+        cluster.bucket.set_object(&manifests[1], Some("{".into()));
+        fails(&cluster, "restore --topic t --execute", "add --skip-corrupt").await;
+        succeeds(&cluster, "restore --topic t --skip-corrupt --execute", "skipped").await;
+        records.drain(start_offset(&manifests[1]) as usize..start_offset(&manifests[2]) as usize);
+        assert_eq!(cluster.read("t").await, records);
+    });
+}
+
+fn start_offset(key: &str) -> i64 {
+    key.rsplit('/').next().unwrap()[..20].parse().unwrap()
+}
