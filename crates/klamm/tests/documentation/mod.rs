@@ -7,6 +7,7 @@
 mod extraction;
 mod load;
 mod recipe;
+mod recovery;
 mod securing;
 mod shell;
 
@@ -36,7 +37,7 @@ fn every_command_works_as_written() {
     let mut count = 0;
     for document in Document::all(&root()) {
         let blocks = document.blocks();
-        if document.path == recipe::DOCUMENT {
+        if [recipe::DOCUMENT, recovery::DOCUMENT].contains(&document.path.as_str()) {
             continue;
         }
         for block in blocks {
@@ -68,7 +69,7 @@ fn every_command_in_inline_code_exists() {
             }
             ("klamm", Some(word)) => {
                 word.starts_with("--")
-                    || ["dev", "server", "check", "remote", "completions", "container"].contains(&word)
+                    || ["dev", "server", "check", "remote", "quorum", "completions", "container"].contains(&word)
                     || Tool::find(word).is_some()
             }
             (script, _) if script.ends_with(".sh") && (script.starts_with("kafka-") || script.starts_with("bin/")) => {
