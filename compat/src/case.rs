@@ -450,6 +450,11 @@ pub(crate) const CASES: &[Case] = &[
         steps: Steps::Standalone(&[Implementation::Klamm], crate::object_stores::s3),
     },
     Case {
+        name: "runbooks",
+        required_tools: &[Tool::SeaweedFs, Kcat],
+        steps: Steps::Standalone(&[Implementation::Klamm], replication::runbooks),
+    },
+    Case {
         name: "tiered-azure",
         required_tools: &[Tool::Azurite],
         steps: Steps::Standalone(&[Implementation::Klamm], crate::object_stores::azure),

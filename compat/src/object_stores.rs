@@ -26,69 +26,86 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const SEGMENT_BYTES: &str = "12000000";
 const RECORDS: u8 = 60;
 
+/// A running SeaweedFS with an empty bucket named `bucket`.
+pub(crate) struct S3Server {
+    endpoint: String,
+    _process: Process,
+}
+
+impl S3Server {
+    pub(crate) fn start(directory: &Path) -> Result<Self> {
+        let identity = json!({
+            "name": "test", "credentials": [{"accessKey": "test", "secretKey": "testsecret"}],
+            "actions": ["Admin", "Read", "Write", "List"]
+        });
+        fs::write(directory.join("s3.json"), json!({"identities": [identity]}).to_string())?;
+        let ports: [u16; 8] = free_ports()?;
+        let port_options =
+            ["s3", "master", "volume", "filer"].map(|part| [format!("-{part}.port"), format!("-{part}.port.grpc")]);
+        let mut weed = Command::new(seaweedfs());
+        weed.args([
+            "server",
+            "-dir=.",
+            "-ip=127.0.0.1",
+            "-ip.bind=127.0.0.1",
+            "-master.telemetry=false",
+            "-master.peers=none",
+        ])
+        .args([
+            "-s3",
+            "-s3.port.iceberg=0",
+            "-s3.config=s3.json",
+            "-master.volumeSizeLimitMB=256",
+            "-volume.max=64",
+        ])
+        .args(
+            port_options
+                .iter()
+                .flatten()
+                .zip(ports)
+                .map(|(option, port)| format!("{option}={port}")),
+        );
+        let process = spawn(&mut weed, directory)?;
+        let endpoint = format!("http://127.0.0.1:{}", ports[0]);
+        let create = [
+            "-fsS",
+            "--noproxy",
+            "*",
+            "-X",
+            "PUT",
+            "--aws-sigv4",
+            "aws:amz:us-east-1:s3",
+            "--user",
+            "test:testsecret",
+        ];
+        wait_for("the bucket", || {
+            Program::new("curl", &create)
+                .arguments(&[&format!("{endpoint}/bucket")])
+                .run_checked()
+        })?;
+        Ok(Self {
+            endpoint,
+            _process: process,
+        })
+    }
+
+    /// Returns a node's properties for this server. The last one is the secret key.
+    pub(crate) fn properties(&self) -> [(&str, &str); 4] {
+        [
+            ("rsm.config.storage.s3.endpoint.url", self.endpoint.as_str()),
+            ("rsm.config.storage.s3.region", "us-east-1"),
+            ("rsm.config.storage.aws.access.key.id", "test"),
+            ("rsm.config.storage.aws.secret.access.key", "testsecret"),
+        ]
+    }
+}
+
 pub(crate) fn s3(context: &CaseContext<'_>) -> Result<()> {
-    let identity = json!({
-        "name": "test", "credentials": [{"accessKey": "test", "secretKey": "testsecret"}],
-        "actions": ["Admin", "Read", "Write", "List"]
-    });
-    fs::write(
-        context.directory.join("s3.json"),
-        json!({"identities": [identity]}).to_string(),
-    )?;
-    let ports: [u16; 8] = free_ports()?;
-    let port_options =
-        ["s3", "master", "volume", "filer"].map(|part| [format!("-{part}.port"), format!("-{part}.port.grpc")]);
-    let mut weed = Command::new(seaweedfs());
-    weed.args([
-        "server",
-        "-dir=.",
-        "-ip=127.0.0.1",
-        "-ip.bind=127.0.0.1",
-        "-master.telemetry=false",
-        "-master.peers=none",
-    ])
-    .args([
-        "-s3",
-        "-s3.port.iceberg=0",
-        "-s3.config=s3.json",
-        "-master.volumeSizeLimitMB=256",
-        "-volume.max=64",
-    ])
-    .args(
-        port_options
-            .iter()
-            .flatten()
-            .zip(ports)
-            .map(|(option, port)| format!("{option}={port}")),
-    );
-    let _store = spawn(&mut weed, context.directory)?;
-    let endpoint = format!("http://127.0.0.1:{}", ports[0]);
-    let create = [
-        "-fsS",
-        "--noproxy",
-        "*",
-        "-X",
-        "PUT",
-        "--aws-sigv4",
-        "aws:amz:us-east-1:s3",
-        "--user",
-        "test:testsecret",
-    ];
-    wait_for("the bucket", || {
-        Program::new("curl", &create)
-            .arguments(&[&format!("{endpoint}/bucket")])
-            .run_checked()
-    })?;
-    let properties = Properties::default()
-        .with("klamm.remote.storage.url", "s3://bucket/cluster")
-        .with("rsm.config.storage.s3.endpoint.url", &endpoint)
-        .with("rsm.config.storage.s3.region", "us-east-1")
-        .with("rsm.config.storage.aws.access.key.id", "test");
-    check(
-        context,
-        properties,
-        ("rsm.config.storage.aws.secret.access.key", "testsecret"),
-    )
+    let store = S3Server::start(context.directory)?;
+    let [others @ .., secret] = store.properties();
+    let url = Properties::default().with("klamm.remote.storage.url", "s3://bucket/cluster");
+    let properties = others.into_iter().fold(url, |all, (key, value)| all.with(key, value));
+    check(context, properties, secret)
 }
 
 pub(crate) fn azure(context: &CaseContext<'_>) -> Result<()> {

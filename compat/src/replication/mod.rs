@@ -13,6 +13,7 @@ mod mixed_transactions;
 mod power_loss;
 mod resizing;
 mod rolling_replacement;
+mod runbooks;
 mod tiered_replacement;
 
 pub(crate) use faults::{disk_faults, network_faults, network_faults_inside};
@@ -22,4 +23,5 @@ pub(crate) use mixed_transactions::check as mixed_transactions;
 pub(crate) use power_loss::check as power_loss;
 pub(crate) use resizing::{klamm_only as resize, mixed as resize_mixed};
 pub(crate) use rolling_replacement::{combined, dedicated, secured};
+pub(crate) use runbooks::check as runbooks;
 pub(crate) use tiered_replacement::check as tiered;
