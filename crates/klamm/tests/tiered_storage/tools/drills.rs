@@ -2,7 +2,7 @@
 
 use klamm_io::sim;
 
-use super::operator::{fails, gc_line, lose_topic, succeeds, topic_id};
+use super::operator::{age_segments, fails, gc_line, lose_topic, succeeds, topic_id};
 use crate::tiered_storage::simulated_cluster::{Cluster, sleep_seconds};
 
 #[test]
@@ -38,14 +38,19 @@ fn a_drill_on_the_same_prefix_deletes_nothing_of_a_running_original() {
 #[test]
 fn the_heartbeat_of_an_idle_original_protects_its_objects() {
     sim::run(2, |simulation| async move {
-        let slow = "remote.log.manager.task.interval.ms=30000\nlog.retention.check.interval.ms=30000\nlog.cleaner.backoff.ms=60000";
-        let original = Cluster::start(&simulation, 1, slow).await;
+        let original = Cluster::start(&simulation, 1, "").await;
         original.tier(&[1]).await;
+        let id = topic_id(&original, "t").await;
+        sleep_seconds(5).await;
+        // Paused nodes make the hour cheap to simulate.
+        original.hosts.iter().for_each(|host| host.pause());
         sleep_seconds(3600).await;
+        original.hosts[1].resume();
+        sleep_seconds(1).await;
         age_segments(&original);
         let drill = Cluster::start_named(&simulation, "drill", 1, "").await;
         succeeds(&drill, "restore --execute", "Restored as t").await;
-        let gc = format!("gc --topic-id {} --execute", topic_id(&original, "t").await);
+        let gc = format!("gc --topic-id {id} --execute");
         fails(&drill, &gc, "may still be running: prefix/klamm-clusters/").await;
     });
 }
@@ -85,11 +90,4 @@ fn a_source_has_its_own_settings_and_excludes_overlapping_prefixes() {
         }
         assert_eq!(other.keys(), keys);
     });
-}
-
-/// Makes the segments of the topics named `t` older than any minimum age.
-fn age_segments(cluster: &Cluster) {
-    for key in cluster.bucket.keys().iter().filter(|key| key.starts_with("prefix/t-")) {
-        cluster.bucket.set_object(key, cluster.bucket.object(key));
-    }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use klamm_io::Disk;
 use klamm_io::sim;
 
-use super::operator::{fails, gc_line, keys_of, lose, succeeds, topic_id, uploaded};
+use super::operator::{age_segments, fails, gc_line, keys_of, lose, succeeds, topic_id, uploaded};
 use crate::tiered_storage::simulated_cluster::{Cluster, sleep_seconds};
 
 #[test]
@@ -89,6 +89,7 @@ fn a_rollback_to_a_backup_does_not_mix_two_logs_with_the_same_epoch() {
             let kept = uploaded(&cluster, "t", [shared, cluster.produce("t", count).await].concat()).await;
             fails(&cluster, "verify", "segments without metadata").await;
 
+            age_segments(&cluster);
             let second = Cluster::start_named(&simulation, "second", 1, "").await;
             fails(&second, "restore --execute", "The 2 lineages of partition 0 conflict").await;
             succeeds(&second, "restore --lineage 1 --execute", "Restored as t").await;

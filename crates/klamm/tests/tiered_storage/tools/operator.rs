@@ -87,6 +87,15 @@ pub(super) async fn lose_topic(simulation: &Simulation, name: &'static str, prop
 pub(super) async fn lose(mut cluster: Cluster) {
     cluster.kill(1).await;
     cluster.kill(0).await;
+    age_segments(&cluster);
+}
+
+/// Makes all segments older than any later write. The simulated bucket uses the writer's clock, and the clock of a new host starts
+/// at the same time as that of the first one did.
+pub(super) fn age_segments(cluster: &Cluster) {
+    for key in cluster.bucket.keys().iter().filter(|key| !key.contains("/klamm-")) {
+        cluster.bucket.set_object(key, cluster.bucket.object(key));
+    }
 }
 
 /// Returns the keys of a topic's objects with this suffix, by offset.
