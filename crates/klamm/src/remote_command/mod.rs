@@ -2,9 +2,11 @@
 
 mod audit;
 mod restore;
+mod restore_report;
+mod restore_selection;
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
@@ -17,11 +19,18 @@ use klamm_tools::ClusterProbe;
 
 use crate::server::parse_override;
 
+#[derive(Debug, clap::Parser)]
+#[command(no_binary_name = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: RemoteCommand,
+}
+
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum RemoteCommand {
-    /// Compare the remote log metadata with the bucket; exits with 1 if records are missing or corrupt
+    /// Compare the remote log metadata with the bucket; exits with 1 if records are missing or corrupt, or if that is unknown
     Verify(audit::VerifyOptions),
-    /// List or delete the objects that no remote log metadata refers to
+    /// List or delete the objects that are certainly unused
     Gc(audit::GcOptions),
     /// Recreate topics from the segments in a bucket
     Restore(restore::RestoreCommand),
@@ -53,28 +62,47 @@ struct Session {
     config: NodeConfig,
     /// The cluster's bucket.
     storage: Arc<SegmentStorage>,
+    output: Output,
 }
+
+/// The receiver of the lines of standard output.
+type Output = Box<dyn Fn(&str) + Send + Sync>;
 
 pub(crate) fn run(command: &RemoteCommand) -> anyhow::Result<()> {
     let io = Io::real(1)?;
-    block_on(async {
-        match command {
-            RemoteCommand::Verify(options) => {
-                audit::verify(&Session::open(&io, &options.connection).await?, options).await
-            }
-            RemoteCommand::Gc(options) => {
-                audit::collect(&Session::open(&io, &options.connection).await?, options).await
-            }
-            RemoteCommand::Restore(options) => {
-                restore::run(&Session::open(&io, &options.connection).await?, options).await
-            }
-        }
-    })?
+    // Ignore a write error, so that a closed pipe does not interrupt a deletion or a restore.
+    let output = |line: &str| drop(writeln!(std::io::stdout(), "{line}"));
+    block_on(dispatch(&io, command, Box::new(output)))?
+}
+
+/// Runs `klamm remote` with the arguments after `remote`, and passes each line of standard output to `print`.
+pub async fn execute(io: &Io, args: &[String], print: Box<dyn Fn(&str) + Send + Sync>) -> anyhow::Result<()> {
+    let arguments = <Arguments as clap::Parser>::try_parse_from(args)?;
+    dispatch(io, &arguments.command, print).await
+}
+
+async fn dispatch(io: &Io, command: &RemoteCommand, output: Output) -> anyhow::Result<()> {
+    let connection = match command {
+        RemoteCommand::Verify(options) => &options.connection,
+        RemoteCommand::Gc(options) => &options.connection,
+        RemoteCommand::Restore(options) => &options.connection,
+    };
+    let session = Session::open(io, connection, output).await?;
+    match command {
+        RemoteCommand::Verify(options) => audit::verify(&session, options).await,
+        RemoteCommand::Gc(options) => audit::collect(&session, options).await,
+        RemoteCommand::Restore(options) => restore::run(&session, options).await,
+    }
 }
 
 impl Session {
-    async fn open(io: &Io, connection: &Connection) -> anyhow::Result<Self> {
-        let config = read_config(LocalSource::new(io), connection)?;
+    async fn open(io: &Io, connection: &Connection, output: Output) -> anyhow::Result<Self> {
+        let url = connection
+            .url
+            .iter()
+            .map(|url| (keys::KLAMM_REMOTE_STORAGE_URL.name().to_owned(), url.clone()));
+        let overrides: Vec<_> = connection.overrides.iter().cloned().chain(url).collect();
+        let config = read_config(io, connection.file.as_deref(), &overrides)?;
         let settings = StorageSettings::of_node(&config)?;
         let settings = settings.context("No bucket is configured. Pass a broker's properties file, or --url.")?;
         let cluster = ClusterProbe::new(io, &connection.bootstrap_server, connection.command_config.as_deref());
@@ -82,7 +110,13 @@ impl Session {
             client: cluster.map_err(|reason| anyhow!(reason))?.client(),
             storage: open_bucket(io, settings).await?,
             config,
+            output,
         })
+    }
+
+    /// Prints a line. Control characters are replaced, because a terminal would interpret them in the keys of a bucket.
+    fn print(&self, line: &str) {
+        (self.output)(&line.replace(char::is_control, " "));
     }
 }
 
@@ -93,14 +127,10 @@ async fn open_bucket(io: &Io, settings: StorageSettings) -> anyhow::Result<Arc<S
     Ok(Arc::new(storage.with_persistent_retries()))
 }
 
-fn read_config(source: LocalSource<'_>, connection: &Connection) -> anyhow::Result<NodeConfig> {
-    let url = connection
-        .url
-        .iter()
-        .map(|url| (keys::KLAMM_REMOTE_STORAGE_URL.name().to_owned(), url.clone()));
-    let overrides: Vec<_> = connection.overrides.iter().cloned().chain(url).collect();
-    let resolved = match &connection.file {
-        Some(file) => read_node_properties(source, file, &overrides)?,
+fn read_config(io: &Io, file: Option<&Path>, overrides: &[(String, String)]) -> anyhow::Result<NodeConfig> {
+    let source = LocalSource::new(io);
+    let resolved = match file {
+        Some(file) => read_node_properties(source, file, overrides)?,
         None => {
             let variables = source
                 .environment
@@ -109,7 +139,7 @@ fn read_config(source: LocalSource<'_>, connection: &Connection) -> anyhow::Resu
             resolve_node_properties(
                 source,
                 Environment::from_variables(variables, &source)?.properties,
-                &overrides,
+                overrides,
             )?
         }
     };
@@ -125,12 +155,6 @@ fn with_identity(mut properties: Properties) -> Properties {
         properties.set(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS.name(), "localhost:9093");
     }
     properties
-}
-
-/// Prints a line. Control characters are replaced, because a terminal would interpret them in the keys of a bucket.
-fn print(line: &str) {
-    // Ignore a write error, so that a closed pipe does not interrupt a deletion or a restore.
-    let _ = writeln!(std::io::stdout(), "{}", line.replace(char::is_control, " "));
 }
 
 fn plural(count: impl TryInto<u64>, noun: &str) -> String {

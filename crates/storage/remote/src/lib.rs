@@ -17,6 +17,7 @@
 
 mod context;
 mod error;
+mod heartbeat;
 mod limits;
 mod lost_metadata;
 mod maintenance;
