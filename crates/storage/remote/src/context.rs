@@ -54,6 +54,11 @@ impl Context {
         )
     }
 
+    /// Implements [`klamm_replica::RemoteTier::problems`].
+    pub(crate) fn problems(&self) -> Vec<String> {
+        self.storage.outage().into_iter().collect()
+    }
+
     /// Logs a failure that will be retried. A failure usually affects many partitions, so the messages are rate-limited.
     pub(crate) fn warn(&self, action: &str, topic: &TopicName, partition: TopicIdPartition, error: &TieringError) {
         let partition = format!("{topic}-{}", partition.partition);

@@ -26,6 +26,10 @@ pub trait RemoteTier: Debug + Send + Sync {
 
     /// Returns the recent usage of each topic that has remote segments or waits for an upload.
     fn usage(&self) -> BTreeMap<TopicName, RemoteUsage>;
+
+    /// Describes the current problems of tiered storage on this broker, such as an outage of the store. Each is one line
+    /// without secrets. Performs no I/O.
+    fn problems(&self) -> Vec<String>;
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

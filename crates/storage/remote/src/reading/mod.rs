@@ -139,6 +139,10 @@ impl RemoteTier for Reader {
         self.context.metrics.usage()
     }
 
+    fn problems(&self) -> Vec<String> {
+        self.context.problems()
+    }
+
     fn read(self: Arc<Self>, request: &RemoteRead) -> std::result::Result<RemoteRecords, RemoteError> {
         let records = self.try_read(request).map_err(|error| RemoteError(error.to_string()))?;
         Ok(records.unwrap_or_else(|| RemoteRecords::Pending {

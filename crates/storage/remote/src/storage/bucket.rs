@@ -91,6 +91,10 @@ impl Bucket {
         listed.map_err(|_| timed_out(self.timeout))?.map(drop)
     }
 
+    pub(super) fn outage(&self) -> Option<String> {
+        (self.failing.get() > 0).then(|| format!("requests to the remote storage {} fail", self.name))
+    }
+
     /// Runs a request that cannot be repeated.
     pub(super) async fn once<T>(&self, request: StoreFuture<'_, T>) -> Result<T, StoreError> {
         let outcome = self.attempt(self.timeout, request).await;

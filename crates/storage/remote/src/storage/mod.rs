@@ -86,6 +86,11 @@ impl SegmentStorage {
         }
     }
 
+    /// Describes the current outage of the store, or returns `None` if requests succeed.
+    pub(crate) fn outage(&self) -> Option<String> {
+        self.bucket.outage()
+    }
+
     /// Creates the directory for the layout of `LocalTieredStorage`. Blocks on disk I/O.
     pub(crate) fn create_directory(&self) -> Result<()> {
         let (Location::Directory(root), false) = (&self.settings.location, self.keys.is_aiven) else {
