@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
-use klamm_client::ClientSecurity;
+use klamm_client::{ClientSecurity, Connection, ConnectionConfig};
 use klamm_metadata::{ClusterImage, MetadataDelta};
 use klamm_types::{BrokerEpoch, NodeId, Uuid};
 
@@ -60,6 +60,18 @@ impl ClusterView {
         let cluster = self.cluster.load_full();
         let endpoint = cluster.broker(broker)?.listener(listener)?;
         Some((endpoint.host.clone(), endpoint.port))
+    }
+
+    /// Opens a connection for a maintenance task, which `purpose` names in the client ID. The error is a message for the log.
+    pub(crate) async fn connect(&self, broker: NodeId, purpose: &str) -> Result<Connection, String> {
+        let (host, port) = self.address_of(broker).ok_or("the broker is not registered")?;
+        let config = ConnectionConfig {
+            client_id: format!("broker-{}-{purpose}", self.context.node_id),
+            security: self.client_security(),
+            ..ConnectionConfig::default()
+        };
+        let connection = Connection::open(&self.context.io, &host, port, config).await;
+        connection.map_err(|error| error.to_string())
     }
 
     /// Returns the name of the inter-broker listener if `broker` is registered without it.

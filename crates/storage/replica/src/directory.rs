@@ -58,6 +58,8 @@ struct StartupState {
     futures: Vec<(TopicPartition, PathBuf)>,
     /// Directories that were renamed for deletion but not yet removed at shutdown.
     deleted: Vec<PathBuf>,
+    /// Stray directories that have not been measured yet.
+    strays: Vec<PathBuf>,
     recovery_points: Offsets,
     log_starts: Offsets,
     high_watermarks: Offsets,
@@ -70,6 +72,7 @@ impl Directory {
     pub fn open(log_dir: Arc<LogDir>, id: Uuid) -> Result<Self, LogError> {
         let clean = log_dir.clean_shutdown()?;
         let (mut partitions, mut futures, mut deleted) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut strays = Vec::new();
         for entry in log_dir.entries()? {
             match entry.name.kind {
                 DirKind::Current => {
@@ -77,7 +80,7 @@ impl Directory {
                 }
                 DirKind::Future => futures.push((entry.name.topic_partition, entry.path)),
                 DirKind::Delete => deleted.push(entry.path),
-                DirKind::Stray => {}
+                DirKind::Stray => strays.push(entry.path),
             }
         }
         let mut found = StartupState {
@@ -89,6 +92,7 @@ impl Directory {
             partitions,
             futures,
             deleted,
+            strays,
             ..StartupState::default()
         };
         found.find_missing_logs(&log_dir);
@@ -378,6 +382,15 @@ impl Directory {
     /// Takes the directories that were renamed for deletion before shutdown. The caller must remove them.
     pub(crate) fn take_deleted(&self) -> Vec<PathBuf> {
         std::mem::take(&mut self.found.lock().deleted)
+    }
+
+    pub(crate) fn add_stray(&self, path: PathBuf) {
+        self.found.lock().strays.push(path);
+    }
+
+    /// Takes the stray directories that were found at startup or added since the last call.
+    pub(crate) fn take_strays(&self) -> Vec<PathBuf> {
+        std::mem::take(&mut self.found.lock().strays)
     }
 
     /// Drops the startup state of a future log that is open or gone, so that a recreated topic does not inherit its

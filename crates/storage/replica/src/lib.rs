@@ -16,6 +16,7 @@ mod copy_budget;
 mod corrupt_segments;
 mod directory;
 mod disk_guard;
+mod epoch_query;
 mod failures;
 mod fetcher;
 mod fetcher_table;
@@ -45,6 +46,7 @@ pub use assignments::NewPartitions;
 pub use directory::Directory;
 pub use isr::{FetchDecision, IsrTracker};
 pub use loading::LoadingStatus;
+pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{

@@ -126,10 +126,12 @@ impl StrayDirectories {
         let from = directory.log_dir().partition_dir(name);
         let to = marked_dir_name(name, DirKind::Stray, self.context.io.random.uuid());
         tracing::warn!(target: "kafka.log.LogManager", "Found stray log dir {}; renaming it to {to}", from.display());
-        if let Err(e) = self.context.io.disk.rename(&from, &directory.log_dir().path().join(to)) {
+        let to = directory.log_dir().path().join(to);
+        if let Err(e) = self.context.io.disk.rename(&from, &to) {
             self.failures
                 .fail_directory(directory.id(), &format!("cannot rename a stray log directory: {e}"));
         }
+        directory.add_stray(to);
         directory.clear_startup_state(name);
     }
 }

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use klamm_client::Connection;
 use klamm_log::RemoteState;
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use klamm_protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
+use crate::epoch_query::EpochQuery;
 use crate::partition::{Partition, id_of};
 use crate::remote_tier::{RemoteTier, StateQuery};
 
@@ -102,24 +100,12 @@ impl LeaderOffsets<'_> {
 
     /// Returns the largest epoch up to `epoch`, and its end offset.
     async fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        let name = self.partition.name();
-        let request = OffsetForLeaderEpochRequest {
-            replica_id: self.node_id.0,
-            topics: vec![OffsetForLeaderTopic {
-                topic: name.topic.to_string(),
-                partitions: vec![OffsetForLeaderPartition {
-                    partition: name.partition.0,
-                    current_leader_epoch: self.leader_epoch.0,
-                    leader_epoch: epoch.0,
-                    ..OffsetForLeaderPartition::default()
-                }],
-                ..OffsetForLeaderTopic::default()
-            }],
-            ..OffsetForLeaderEpochRequest::default()
+        let query = EpochQuery {
+            node_id: self.node_id,
+            name: self.partition.name(),
+            leader_epoch: self.leader_epoch,
         };
-        let response = self.connection?.send(&request).await.ok()?;
-        let response = response.topics.first()?.partitions.first()?;
-        (response.error_code == 0).then_some((LeaderEpoch(response.leader_epoch), Offset(response.end_offset)))
+        query.end_of(epoch, self.connection?).await
     }
 }
 

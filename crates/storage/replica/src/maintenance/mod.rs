@@ -13,6 +13,7 @@ mod retention;
 mod schedule;
 mod scrubber;
 mod slow_disks;
+mod stray_collector;
 mod topic_ids;
 mod writeback;
 
@@ -26,5 +27,7 @@ pub(crate) use retention::Retention;
 pub(crate) use schedule::{Schedule, Scheduler};
 pub(crate) use scrubber::Scrubber;
 pub(crate) use slow_disks::SlowDiskMonitor;
+pub(crate) use stray_collector::StrayCollector;
+pub use stray_collector::StrayUsage;
 pub(crate) use topic_ids::TopicIdSyncer;
 pub(crate) use writeback::WritebackPacer;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use klamm_client::{Connection, ConnectionConfig};
+use klamm_client::Connection;
 use klamm_config::keys;
 use klamm_io::LogRateLimiter;
 use klamm_log::{CleanedSegment, Corruption, LogError, PartitionLog, Repair};
@@ -136,14 +136,7 @@ impl SegmentRepairer {
         partition: &Arc<Partition>,
         damage: &Corruption,
     ) -> Result<bool, RepairError> {
-        let (host, port) = self.cluster.address_of(replica).ok_or("the broker is not registered")?;
-        let config = ConnectionConfig {
-            client_id: format!("broker-{}-repair", self.context.node_id),
-            security: self.cluster.client_security(),
-            ..ConnectionConfig::default()
-        };
-        let connection = Connection::open(&self.context.io, &host, port, config).await;
-        let connection = connection.map_err(|e| e.to_string())?;
+        let connection = self.cluster.connect(replica, "repair").await?;
         let (target, segment) = (partition.clone(), damage.segment);
         let started = self
             .context

@@ -186,6 +186,7 @@ impl DirectoryMoves {
             path.display(), to.display()
         );
         self.rename(path, &to)?;
+        directory.add_stray(to);
         self.failures.sync_renames(directory);
         Ok(())
     }

@@ -8,7 +8,7 @@ use klamm_io::TaskKind;
 
 use crate::maintenance::{
     Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Schedule, Scheduler, Scrubber,
-    SlowDiskMonitor, TopicIdSyncer, WritebackPacer,
+    SlowDiskMonitor, StrayCollector, TopicIdSyncer, WritebackPacer,
 };
 
 #[derive(Debug)]
@@ -22,6 +22,7 @@ pub(super) struct Maintenance {
     pub(super) scrubber: Arc<Scrubber>,
     pub(super) disk_space: Arc<DiskSpaceMonitor>,
     pub(super) slow_disks: Arc<SlowDiskMonitor>,
+    pub(super) stray_collector: Arc<StrayCollector>,
     pub(super) writeback: Arc<WritebackPacer>,
 }
 

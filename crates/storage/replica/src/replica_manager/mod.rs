@@ -31,7 +31,7 @@ use crate::fetcher_table::FetcherTable;
 use crate::isr::IsrTracker;
 use crate::loading::LoadingStatus;
 use crate::log_directories::LogDirectories;
-use crate::maintenance::Scheduler;
+use crate::maintenance::{Scheduler, StrayUsage};
 use crate::metadata_state::MetadataState;
 use crate::move_table::MoveTable;
 use crate::moves::DirectoryMoves;
@@ -158,6 +158,11 @@ impl ReplicaManager {
         self.directories.unusable()
     }
 
+    /// Returns the log directories that have stray directories, without disk I/O.
+    pub fn stray_usage(&self) -> Vec<StrayUsage> {
+        self.maintenance.stray_collector.usage()
+    }
+
     pub fn isr(&self) -> &IsrTracker {
         &self.isr
     }
@@ -241,6 +246,7 @@ impl ReplicaManager {
         maintenance.cleaner.start(tasks, config);
         maintenance.scrubber.start(tasks);
         maintenance.slow_disks.start(tasks);
+        maintenance.stray_collector.start(tasks);
         maintenance.writeback.start(tasks);
     }
 
@@ -272,9 +278,11 @@ impl ReplicaManager {
         self.release_partitions(free);
         self.wait_for_disk_work().await;
         let (incomplete_logs, moves) = (self.opener.incomplete_logs.clone(), self.moves.clone());
+        let stray_collector = self.maintenance.stray_collector.clone();
         let finish = move || {
             incomplete_logs.end_verification();
             moves.resume_moves();
+            stray_collector.measure();
         };
         disk_threads.run(finish).await;
     }

@@ -22,7 +22,7 @@ use crate::loading::LoadingStatus;
 use crate::log_directories::LogDirectories;
 use crate::maintenance::{
     Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Scrubber, SegmentRepairer,
-    SlowDiskMonitor, TopicIdSyncer, WritebackPacer,
+    SlowDiskMonitor, StrayCollector, TopicIdSyncer, WritebackPacer,
 };
 use crate::metadata_state::MetadataState;
 use crate::move_table::MoveTable;
@@ -169,6 +169,7 @@ impl SharedState {
             topic_ids: TopicIdSyncer::new(context, directories, failures),
             disk_space: DiskSpaceMonitor::new(context, directories, &retention, &deleter, failures),
             slow_disks: SlowDiskMonitor::new(context, directories, &self.readiness),
+            stray_collector: StrayCollector::new(context, directories, &self.metadata, &self.cluster, &deleter),
             writeback: WritebackPacer::new(context, directories, failures),
             checkpointer,
             flusher,
