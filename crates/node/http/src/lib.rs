@@ -4,6 +4,7 @@
 
 mod group_lags;
 mod listener;
+mod metadata_progress;
 mod metrics;
 mod monitoring;
 mod node_metrics;

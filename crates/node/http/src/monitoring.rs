@@ -1,7 +1,8 @@
 //! The monitoring endpoints: `/metrics`, `/health/live` and `/health/ready`.
 //!
 //! A node is live as long as it responds, including during log recovery, because a node that cannot continue exits by
-//! itself. It is ready while it serves requests. Consumer lag is refreshed for each metrics request.
+//! itself. It is ready while it serves requests and applies the metadata that the quorum commits. Consumer lag is
+//! refreshed for each metrics request.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,14 +10,16 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode};
-use klamm_config::NodeConfig;
 use klamm_config::strimzi::MetricsReporterConfig;
+use klamm_config::{NodeConfig, keys};
 use klamm_io::Io;
 use klamm_lifecycle::{BrokerLifecycle, BrokerState};
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_types::NodeId;
+use parking_lot::Mutex;
 
 use crate::group_lags::GroupLags;
+use crate::metadata_progress::MetadataProgress;
 use crate::{prometheus, strimzi_reporter};
 
 /// Handles monitoring requests. Clones share the state.
@@ -24,6 +27,7 @@ use crate::{prometheus, strimzi_reporter};
 pub struct Monitoring {
     io: Io,
     started: Arc<OnceLock<Readiness>>,
+    progress: Arc<Mutex<MetadataProgress>>,
     /// The settings from the properties file, if this handler serves the listener of Strimzi's metrics reporter.
     reporter: Option<MetricsReporterConfig>,
 }
@@ -45,6 +49,7 @@ impl Monitoring {
         Self {
             io: io.clone(),
             started: Arc::default(),
+            progress: Arc::default(),
             reporter: None,
         }
     }
@@ -71,7 +76,7 @@ impl Monitoring {
             ),
             "/metrics" => (StatusCode::OK, self.metrics_text().await),
             "/health/live" => (StatusCode::OK, "live\n".to_owned()),
-            "/health/ready" => match self.started.get().map_or(Some(STARTING), Readiness::unready_reason) {
+            "/health/ready" => match self.unready_reason() {
                 None => (StatusCode::OK, "ready\n".to_owned()),
                 Some(unready_reason) => (
                     StatusCode::SERVICE_UNAVAILABLE,
@@ -91,6 +96,29 @@ impl Monitoring {
             headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         }
         response
+    }
+
+    fn unready_reason(&self) -> Option<&'static str> {
+        let Some(node) = self.started.get() else {
+            return Some(STARTING);
+        };
+        node.unready_reason().or_else(|| self.stale_reason(node))
+    }
+
+    /// Returns the reason why the node's metadata has been stale for a whole session timeout, or `None` if it has not.
+    /// A stale broker cannot see in its own metadata that it is fenced.
+    fn stale_reason(&self, node: &Readiness) -> Option<&'static str> {
+        let (now, quorum) = (self.io.clock.monotonic(), node.quorum.status());
+        let timeout = (node.config)().duration(keys::BROKER_SESSION_TIMEOUT_MS);
+        if quorum.stale_since().is_some_and(|since| now.since(since) >= timeout) {
+            return Some("the metadata is stale, because the disk of the metadata log is full or stalled");
+        }
+        let applied = node.metadata.last_offset();
+        let delay = self
+            .progress
+            .lock()
+            .observe(now, applied, quorum.reported_high_watermark);
+        (delay > timeout).then_some("the metadata is stale, because the node has not applied the committed records")
     }
 
     async fn metrics_text(&self) -> String {
