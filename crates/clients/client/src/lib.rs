@@ -33,6 +33,7 @@ mod security;
 mod sender;
 mod share_consumer;
 mod software_version;
+mod storage_report;
 mod transaction;
 mod unread;
 mod view;
@@ -69,5 +70,6 @@ pub use share_consumer::{
     ShareConsumer,
 };
 pub use software_version::{read_software_version, software_version_field, software_version_request};
+pub use storage_report::{StorageReport, StrayData};
 pub use unread::{BrokerSender, ReadPosition, UnreadByPosition, UnreadRecords, find_unread, list_at_leader};
 pub use view::{ClusterView, CurrentBroker, LeaderCheck, UnknownView};

@@ -19,6 +19,8 @@ use crate::options::{Opt, Options, flag, text};
 use crate::properties;
 use crate::terminal::Terminal;
 
+pub(crate) use explain::describe_strays;
+
 pub(crate) const OPTIONS: &[Opt] = &[
     text(
         "bootstrap-server",

@@ -16,8 +16,8 @@ use klamm_types::NodeId;
 
 pub(crate) struct SimulatedCluster {
     nodes: Vec<(SimHost, Node)>,
-    tools: SimHost,
-    net: SimNet,
+    pub(crate) tools: SimHost,
+    pub(crate) net: SimNet,
 }
 
 /// A tool's output and exit code.
@@ -39,14 +39,21 @@ pub(crate) fn with_log_dirs<F: Future<Output = ()>>(
     test: impl FnOnce(SimulatedCluster) -> F,
 ) {
     sim::run(1, |simulation| async move {
-        test(SimulatedCluster::start(&simulation, log_dirs).await).await
+        test(SimulatedCluster::start(&simulation, log_dirs, "").await).await
+    });
+}
+
+/// Runs a test against a cluster whose nodes have these additional properties.
+pub(crate) fn with_properties<F: Future<Output = ()>>(extra: &'static str, test: impl FnOnce(SimulatedCluster) -> F) {
+    sim::run(1, |simulation| async move {
+        test(SimulatedCluster::start(&simulation, &["/log"], extra).await).await
     });
 }
 
 impl SimulatedCluster {
-    async fn start(simulation: &Simulation, log_dirs: &[&str]) -> Self {
+    async fn start(simulation: &Simulation, log_dirs: &[&str], extra: &str) -> Self {
         let tools = simulation.host("tools");
-        let start = |id| start(simulation.host(&format!("n{id}")), id, log_dirs);
+        let start = |id| start(simulation.host(&format!("n{id}")), id, log_dirs, extra);
         let nodes = tokio::join!(start(1), start(2), start(3));
         let cluster = Self {
             nodes: vec![nodes.0, nodes.1, nodes.2],
@@ -110,6 +117,16 @@ impl SimulatedCluster {
         self.tools.io()
     }
 
+    pub(crate) fn host(&self, id: usize) -> &SimHost {
+        &self.nodes[id - 1].0
+    }
+
+    /// Starts a killed node again, with one log directory and no additional properties.
+    pub(crate) async fn restart(&mut self, id: usize) {
+        let config = config(id as i32, &["/log"], "");
+        self.nodes[id - 1].1 = Node::start(self.host(id).io(), NodeOptions { config }).await.unwrap();
+    }
+
     /// Blocks or unblocks the network traffic from the other nodes to the node `id`.
     pub(crate) fn block_inbound(&self, id: usize, is_blocked: bool) {
         let to = self.nodes[id - 1].0.ip;
@@ -164,18 +181,18 @@ impl ToolOutput {
     }
 }
 
-async fn start(host: SimHost, id: i32, log_dirs: &[&str]) -> (SimHost, Node) {
+async fn start(host: SimHost, id: i32, log_dirs: &[&str], extra: &str) -> (SimHost, Node) {
     format_disks(&host.io(), NodeId(id), log_dirs);
-    let config = config(id, log_dirs);
+    let config = config(id, log_dirs, extra);
     let node = Node::start(host.io(), NodeOptions { config }).await;
     (host, node.unwrap())
 }
 
-fn config(id: i32, log_dirs: &[&str]) -> Arc<NodeConfig> {
+fn config(id: i32, log_dirs: &[&str], extra: &str) -> Arc<NodeConfig> {
     let text = format!(
         "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters=1@n1:9093,2@n2:9093,3@n3:9093\n\
          listeners=PLAINTEXT://n{id}:9092,CONTROLLER://n{id}:9093\ncontroller.listener.names=CONTROLLER\n\
-         log.dirs={}\nklamm.scrub.interval.ms=10000\n",
+         log.dirs={}\nklamm.scrub.interval.ms=10000\n{extra}",
         log_dirs.join(",")
     );
     let properties = Properties::parse(text.as_bytes()).unwrap();

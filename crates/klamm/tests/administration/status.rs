@@ -1,11 +1,14 @@
 //! Tests `klamm status`: its report, and its decisions during a rolling restart.
 
+use std::path::Path;
 use std::time::Duration;
 
-use klamm_io::time;
+use klamm_io::object_store::StoreErrorKind;
+use klamm_io::sim::BucketBehavior;
+use klamm_io::{ConnectOptions, Disk, Part, time};
 use serde_json::{Value, json};
 
-use super::cluster::{SimulatedCluster, with_cluster};
+use super::cluster::{SimulatedCluster, with_cluster, with_properties};
 
 const REPLICATED: &str =
     "topics --create --topic t --partitions 6 --replication-factor 3 --config min.insync.replicas=2";
@@ -18,6 +21,24 @@ async fn check(cluster: &SimulatedCluster, options: &str, code: u8, expected: &[
     for expected in expected {
         assert!(text.contains(expected), "{options}: no `{expected}` in:\n{text}");
     }
+}
+
+/// Returns whether the cluster is healthy and whether `node` is safe to stop, with node 1 as the only bootstrap server.
+async fn verdicts(cluster: &SimulatedCluster, node: i32) -> [Value; 2] {
+    let line = format!("status --json --safe-to-stop {node}");
+    let status: Value = serde_json::from_str(&cluster.run_at("n1:9092", &line).await.out).unwrap();
+    [status["verdict"].clone(), status["safeToStop"]["verdict"].clone()]
+}
+
+async fn check_readiness(cluster: &SimulatedCluster, id: usize, expected: &str) {
+    let (net, address) = (cluster.io().net, (cluster.host(id).ip, 9404).into());
+    let mut stream = net.connect(address, &ConnectOptions::default()).await.unwrap();
+    let request = b"GET /health/ready HTTP/1.0\r\n\r\n";
+    stream.send(&[Part::Bytes(request)]).await.unwrap();
+    let mut response = Vec::with_capacity(4096);
+    while let Ok(1..) = stream.read_buf(&mut response).await {}
+    let response = String::from_utf8_lossy(&response);
+    assert!(response.contains(&format!("\r\n\r\n{expected}")), "{response}");
 }
 
 #[test]
@@ -37,7 +58,7 @@ fn a_healthy_cluster_is_reported_as_text_and_as_json() {
         assert_eq!((&status["healthy"], &status["problems"]), (&json!(true), &json!([])));
         assert_eq!(
             status["safeToStop"],
-            json!({"node": 1, "safe": true, "reasons": [], "unavoidable": []})
+            json!({"node": 1, "safe": true, "verdict": "yes", "reasons": [], "unavoidable": []})
         );
         assert_eq!(
             status["partitions"]["underReplicated"],
@@ -102,7 +123,8 @@ fn no_second_node_is_safe_to_stop_right_after_a_crash() {
         let lines = [
             "Cannot describe the quorum",
             "Broker 2 is unreachable",
-            "The state of the quorum is unknown",
+            "The health of the cluster is unknown:\n- The metadata of broker 1 may be stale",
+            "The verdict is unknown, so treat node 1 as not safe to stop",
         ];
         check(&cluster, "--safe-to-stop 1", 2, &lines).await;
         cluster.kill(1);
@@ -165,5 +187,150 @@ fn a_partition_without_replicas_to_spare_needs_accepted_downtime() {
         check(&cluster, "--wait-healthy --safe-to-stop 2", 2, &lines).await;
         check(&cluster, "--safe-to-stop 2 --accept-downtime", 0, &lines[..1]).await;
         check(&cluster, "--safe-to-stop 1", 0, &["Node 1 is safe to stop."]).await;
+    });
+}
+
+#[test]
+fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
+    with_properties("klamm.metrics.listeners=0.0.0.0:9404", |cluster| async move {
+        cluster.output(REPLICATED).await;
+        check_readiness(&cluster, 1, "ready").await;
+        let disk = &cluster.host(1).disk;
+        disk.set_capacity(Some(0));
+        time::sleep(Duration::from_secs(30)).await;
+        cluster
+            .output_from(2, "topics --create --topic newer --replica-assignment 2:3")
+            .await;
+        let stale = cluster.output_from(1, "topics --list").await;
+        assert_eq!(stale, "t\n");
+
+        let lines = [
+            "7 in 2 topics",
+            "Broker 1 is fenced",
+            "6 partitions would be below min.insync.replicas",
+        ];
+        check(&cluster, "--safe-to-stop 2", 2, &lines).await;
+        assert_eq!(verdicts(&cluster, 1).await, ["no", "yes"]);
+        check(&cluster, "--in-sync 1", 2, &["Node 1 is not in sync"]).await;
+        check_readiness(&cluster, 1, "not ready: the metadata is stale").await;
+        check_readiness(&cluster, 2, "ready").await;
+
+        for id in [2, 3] {
+            cluster.net.block(cluster.tools.ip, cluster.host(id).ip);
+        }
+        assert_eq!(verdicts(&cluster, 1).await, ["unknown"; 2]);
+        cluster.net.heal();
+        disk.set_capacity(None);
+        check(&cluster, "--wait-healthy --timeout 120 --safe-to-stop 2", 0, &[]).await;
+        check_readiness(&cluster, 1, "ready").await;
+    });
+}
+
+#[test]
+fn a_missing_permission_is_named_and_prevents_a_verdict() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                      allow.everyone.if.no.acl.found=true";
+    with_properties(authorizer, |cluster| async move {
+        cluster.output(REPLICATED).await;
+        cluster
+            .output("acls --add --allow-principal User:* --operation All --cluster --topic t")
+            .await;
+        assert_eq!(verdicts(&cluster, 2).await, ["yes"; 2]);
+        for (denied, permission) in [
+            ("DescribeConfigs --topic t", "DescribeConfigs on all topics"),
+            ("Describe --topic t", "Describe on all topics"),
+            ("DescribeConfigs --cluster", "DescribeConfigs on the cluster"),
+            ("Describe --cluster", "Describe on the cluster"),
+        ] {
+            let host = cluster.tools.ip;
+            cluster
+                .run(&format!(
+                    "acls --add --deny-principal User:* --deny-host {host} --operation {denied}"
+                ))
+                .await;
+            let started_at = cluster.now();
+            let lines = ["The verdict is unknown", permission];
+            check(&cluster, "--wait-healthy --safe-to-stop 2", 2, &lines).await;
+            assert!(cluster.now() - started_at < Duration::from_secs(30));
+        }
+        check(&cluster, "--in-sync 2", 2, &["so treat node 2 as not in sync"]).await;
+    });
+}
+
+#[test]
+fn maintenance_decommissioning_and_cordons_are_shown() {
+    with_cluster(|cluster| async move {
+        for line in [
+            "brokers decommission 3",
+            "brokers maintenance 2",
+            "configs --alter --entity-type brokers --entity-name 1 --add-config cordoned.log.dirs=/log",
+        ] {
+            let output = cluster.run(line).await;
+            assert_eq!(output.code, 0, "{line}: {output:?}");
+        }
+        let lines = [
+            "1       up,cordoned ",
+            "2       up,maintenance ",
+            "3       up,decommissioning",
+            "- Broker 1 is cordoned and accepts no new replicas in /log.",
+            "`klamm brokers maintenance 2 --end`",
+            "- Broker 3 is being decommissioned.",
+        ];
+        check(&cluster, "", 0, &lines).await;
+    });
+}
+
+#[test]
+fn stray_data_is_shown_with_its_size_and_remedy() {
+    with_cluster(|mut cluster| async move {
+        cluster.kill(3);
+        time::sleep(Duration::from_secs(15)).await;
+        let stray = Path::new("/log/gone-0.0123456789abcdef0123456789abcdef-stray");
+        let disk = &cluster.host(3).disk;
+        disk.create_dir_all(stray).unwrap();
+        disk.replace(&stray.join("00000000000000000000.log"), &[1; 5000])
+            .unwrap();
+        cluster.restart(3).await;
+        time::sleep(Duration::from_secs(70)).await;
+        let expected = "5 kB of stray data in 1 directory (/log/*-stray)";
+        check(
+            &cluster,
+            "",
+            0,
+            &[&format!("- Broker 3 has {expected}"), "recover or delete it"],
+        )
+        .await;
+        let explained = cluster.output("log-dirs --explain").await;
+        assert_eq!(explained.matches(expected).count(), 1, "{explained}");
+    });
+}
+
+#[test]
+fn an_outage_of_remote_storage_is_a_problem_until_it_ends() {
+    let tiered = "klamm.remote.storage.url=s3://bucket/prefix\nremote.log.manager.task.interval.ms=500\n\
+                  rlmm.config.remote.log.metadata.topic.num.partitions=1";
+    with_properties(tiered, |cluster| async move {
+        let create = "topics --create --topic t --replica-assignment 2:3 --config remote.storage.enable=true \
+                      --config segment.bytes=1048576";
+        cluster.output(create).await;
+        let bucket = cluster.net.bucket("bucket");
+        bucket.set_behavior(BucketBehavior {
+            outage: Some(StoreErrorKind::Unavailable),
+            ..BucketBehavior::default()
+        });
+        cluster
+            .output("producer-perf-test --topic t --num-records 15 --record-size 100000 --throughput -1")
+            .await;
+        time::sleep(Duration::from_secs(60)).await;
+        check(
+            &cluster,
+            "",
+            2,
+            &["- Tiered storage on broker 2: requests to the remote storage"],
+        )
+        .await;
+        check(&cluster, "--safe-to-stop 2", 0, &[]).await;
+        bucket.set_behavior(BucketBehavior::default());
+        check(&cluster, "--wait-healthy --timeout 120", 0, &[]).await;
     });
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, resource_type};
+use klamm_client::{Admin, StorageReport, Target, resource_type};
 use klamm_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 
 use crate::failure::{Failure, Outcome};
@@ -31,6 +31,11 @@ pub(super) async fn explain(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     for (broker, dirs) in described {
+        let response = admin
+            .client
+            .send_once(Target::Node(*broker), &StorageReport::request())
+            .await?;
+        let report = StorageReport::of(&response).unwrap_or_default();
         for dir in dirs {
             let (total, usable) = (bytes(dir.total_bytes), bytes(dir.usable_bytes));
             let percent = (usable * 100).checked_div(total).unwrap_or(0);
@@ -48,6 +53,13 @@ pub(super) async fn explain(
                     format_size(usage.bytes)
                 ))?;
             }
+            let strays = report.strays_in(&dir.log_dir);
+            if strays.directories > 0 {
+                terminal.line(format!(
+                    "  {}.",
+                    describe_strays(&dir.log_dir, strays.directories, strays.bytes)
+                ))?;
+            }
             match advise(admin, &largest).await? {
                 Some(advice) => terminal.line(format!(
                     "  To free the most space (about {}), run: kafka-configs.sh --bootstrap-server {servers} --alter \
@@ -63,6 +75,16 @@ pub(super) async fn explain(
         }
     }
     Ok(())
+}
+
+/// Describes the stray partition directories of a log directory, with the remedy.
+pub(crate) fn describe_strays(log_dir: &str, directories: u64, bytes: u64) -> String {
+    let noun = if directories == 1 { "directory" } else { "directories" };
+    format!(
+        "{} of stray data in {directories} {noun} ({log_dir}/*-stray). A stray that remains may be the only copy of its \
+         records: inspect it with `klamm dump-log`, then recover or delete it",
+        format_size(bytes)
+    )
 }
 
 /// Returns the topics in a directory, largest first. If `requested` is not empty, only those topics are included.

@@ -1,19 +1,23 @@
 //! Queries every broker directly for its version and its disks. A broker that has just crashed is still unfenced in the
-//! metadata, so only a direct request shows that it is down.
+//! metadata, so only a direct request shows that it is down. The same holds for a broker that has just stopped applying
+//! metadata.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_client::{Admin, ClientError, Endpoint, Target, read_software_version, software_version_request};
+use klamm_client::{
+    Admin, ClientError, Connection, Endpoint, StorageReport, read_software_version, software_version_request,
+};
 use klamm_io::time;
 use klamm_metadata::{METADATA_VERSION, MetadataVersion};
 use klamm_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use klamm_protocol::messages::{ApiVersionsResponse, DescribeClusterResponse, DescribeLogDirsRequest};
+use klamm_protocol::messages::{ApiVersionsResponse, DescribeClusterResponse};
 use serde::Serialize;
 
 use crate::java;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct BrokerStatus {
     pub(super) id: i32,
@@ -25,6 +29,13 @@ pub(super) struct BrokerStatus {
     pub(super) disks: Vec<DiskStatus>,
     /// The reason why the broker or its disks could not be queried.
     pub(super) error: Option<String>,
+    pub(super) maintenance: bool,
+    pub(super) decommissioning: bool,
+    /// The number of records that the broker has failed to apply although they were committed before this check, or
+    /// `None` if that is unknown.
+    pub(super) metadata_lag: Option<i64>,
+    /// The problems of remote storage, or `None` if the broker does not report them.
+    pub(super) remote_storage_problems: Option<Vec<String>>,
     #[serde(flatten)]
     pub(super) load: ReplicaCounts,
     /// The finalized feature levels as this broker reports them.
@@ -32,10 +43,11 @@ pub(super) struct BrokerStatus {
     pub(super) features: BTreeMap<String, i16>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum BrokerState {
     Up,
+    #[default]
     Fenced,
     /// The broker is not fenced, but did not respond.
     Unreachable,
@@ -49,15 +61,30 @@ pub(super) struct ReplicaCounts {
     pub(super) out_of_sync_replicas: u64,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct DiskStatus {
     pub(super) path: String,
     pub(super) online: bool,
     pub(super) cordoned: bool,
+    pub(super) decommissioning: bool,
     /// The size of the file system, or `None` if the broker does not report it.
     pub(super) total_bytes: Option<u64>,
     pub(super) free_bytes: Option<u64>,
+    /// The number of stray partition directories, or `None` if the broker does not report it.
+    pub(super) stray_directories: Option<u64>,
+    pub(super) stray_bytes: Option<u64>,
+}
+
+impl BrokerStatus {
+    pub(super) fn is_stale(&self) -> bool {
+        self.metadata_lag.is_some_and(|lag| lag > 0)
+    }
+
+    /// Returns whether the broker can take over a partition. A stale broker would not notice its election.
+    pub(super) fn is_live(&self) -> bool {
+        self.state == BrokerState::Up && !self.is_stale()
+    }
 }
 
 /// Describes the cluster. The fenced brokers are included if the cluster can list them, which needs Kafka 4.0.
@@ -70,62 +97,92 @@ pub(super) async fn describe_cluster(admin: &Admin) -> Result<DescribeClusterRes
     }
 }
 
-/// Queries all brokers concurrently, and returns them in the order of their IDs.
-pub(super) async fn query_all(admin: &Admin, registered: &[DescribeClusterBroker]) -> Vec<BrokerStatus> {
-    let mut brokers = join_all(registered.iter().map(|broker| query(admin, broker))).await;
+/// Queries all brokers concurrently, and returns them in the order of their IDs. `barrier` is the metadata offset that
+/// every broker must have applied, if one is proven.
+pub(super) async fn query_all(
+    admin: &Admin,
+    registered: &[DescribeClusterBroker],
+    barrier: Option<i64>,
+) -> Vec<BrokerStatus> {
+    let mut brokers = join_all(registered.iter().map(|broker| query(admin, broker, barrier))).await;
     brokers.sort_by_key(|broker| broker.id);
     brokers
 }
 
-async fn query(admin: &Admin, registered: &DescribeClusterBroker) -> BrokerStatus {
+async fn query(admin: &Admin, registered: &DescribeClusterBroker, barrier: Option<i64>) -> BrokerStatus {
+    let endpoint = Endpoint::new(&registered.host, u16::try_from(registered.port).unwrap_or(0));
     let mut broker = BrokerStatus {
         id: registered.broker_id,
-        address: Endpoint::new(&registered.host, u16::try_from(registered.port).unwrap_or(0)).to_string(),
+        address: endpoint.to_string(),
         rack: registered.rack.clone(),
         state: BrokerState::Fenced,
-        version: None,
-        disks: Vec::new(),
-        error: None,
-        load: ReplicaCounts::default(),
-        features: BTreeMap::new(),
+        ..BrokerStatus::default()
     };
     if !registered.is_fenced {
         broker.state = BrokerState::Unreachable;
         let timeout = admin.client.config().connection.request_timeout;
-        broker.error = match time::timeout(timeout, read_version_and_disks(admin, &mut broker)).await {
-            Ok(result) => result.err().map(|error| java::error_message(&error)),
-            Err(_) => Some(format!("no response within {} ms", timeout.as_millis())),
-        };
+        broker.error =
+            match time::timeout(timeout, read_version_and_disks(admin, &endpoint, &mut broker, barrier)).await {
+                Ok(result) => result.err().map(|error| java::error_message(&error)),
+                Err(_) => Some(format!("no response within {} ms", timeout.as_millis())),
+            };
     }
     broker
 }
 
-async fn read_version_and_disks(admin: &Admin, broker: &mut BrokerStatus) -> Result<(), ClientError> {
-    let connection = admin.client.connection(Target::Node(broker.id)).await?;
-    let versions = connection.send(&software_version_request()).await?;
-    ClientError::check(versions.error_code, None)?;
+async fn read_version_and_disks(
+    admin: &Admin,
+    endpoint: &Endpoint,
+    broker: &mut BrokerStatus,
+    barrier: Option<i64>,
+) -> Result<(), ClientError> {
+    // A separate connection keeps a hung disk from blocking the metadata requests to the same broker.
+    let config = admin.client.config().connection.clone();
+    let connection = Connection::open(admin.client.io(), &endpoint.host, endpoint.port, config).await?;
+    let versions = read_versions_at(admin, &connection, barrier).await?;
+    broker.metadata_lag = barrier.map(|barrier| barrier.saturating_sub(versions.finalized_features_epoch).max(0));
     broker.state = BrokerState::Up;
     broker.version = Some(describe_version(&versions));
     broker.features = finalized_levels(&versions);
-    // An empty list of topics selects only the directories, so the response stays small with any number of partitions.
-    let request = DescribeLogDirsRequest {
-        topics: Some(Vec::new()),
-        ..Default::default()
-    };
-    let response = connection.send(&request).await?;
+    let response = connection.send(&StorageReport::request()).await?;
     ClientError::check(response.error_code, None)?;
+    let report = StorageReport::of(&response);
+    broker.remote_storage_problems = report.as_ref().map(|report| report.remote_problems.clone());
     let disks = response.results.into_iter().map(|directory| {
         let total_bytes = u64::try_from(directory.total_bytes).ok().filter(|total| *total > 0);
+        let report = report.as_ref().filter(|_| directory.error_code == 0);
+        let strays = report.map(|report| report.strays_in(&directory.log_dir));
         DiskStatus {
             path: directory.log_dir,
             online: directory.error_code == 0,
             cordoned: directory.is_cordoned,
+            decommissioning: false,
             total_bytes,
             free_bytes: total_bytes.and(u64::try_from(directory.usable_bytes).ok()),
+            stray_directories: strays.map(|strays| strays.directories),
+            stray_bytes: strays.map(|strays| strays.bytes),
         }
     });
     broker.disks = disks.collect();
     Ok(())
+}
+
+/// Polls ApiVersions until the broker has applied the metadata up to `barrier`, for at most half the request timeout.
+async fn read_versions_at(
+    admin: &Admin,
+    connection: &Connection,
+    barrier: Option<i64>,
+) -> Result<ApiVersionsResponse, ClientError> {
+    let (clock, config) = (&admin.client.io().clock, admin.client.config());
+    let deadline = clock.monotonic().plus(config.connection.request_timeout / 2);
+    loop {
+        let versions = connection.send(&software_version_request()).await?;
+        ClientError::check(versions.error_code, None)?;
+        if barrier.is_none_or(|barrier| versions.finalized_features_epoch >= barrier) || clock.monotonic() >= deadline {
+            return Ok(versions);
+        }
+        time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 pub(super) fn finalized_levels(versions: &ApiVersionsResponse) -> BTreeMap<String, i16> {
@@ -150,6 +207,8 @@ fn describe_version(versions: &ApiVersionsResponse) -> String {
         None => format!("Kafka (metadata.version {})", feature.max_version),
     }
 }
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

@@ -1,14 +1,16 @@
 //! `klamm status`: reports the health of a cluster, waits for it, and decides whether a node can be stopped.
 //!
-//! Kafka has no such tool. It uses only Kafka's APIs, so it also works with Apache Kafka and mixed clusters. State that
-//! cannot be read counts as a problem, so a script never continues because of missing information.
+//! Kafka has no such tool. It uses only Kafka's APIs, so it also works with Apache Kafka and mixed clusters. Without
+//! current and complete metadata a verdict is unknown, so a script never continues because of missing information.
 
 mod brokers;
+mod notes;
 mod partitions;
 mod probe;
 mod quorum;
 mod report;
 mod screen;
+mod verdict;
 
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use klamm_config::Properties;
 use klamm_io::{Io, time};
 
 use self::report::{ClusterStatus, StopRequest};
+use self::verdict::Verdict;
 use crate::failure::{Failure, Outcome};
 use crate::options::{Opt, Options, flag, integer, text};
 use crate::terminal::{Terminal, printable};
@@ -58,7 +61,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
 ];
 
 const ABOUT: &str = "Shows the brokers, the quorum, the partitions and the disks of a cluster. Exits with 0 if the cluster \
-                     is healthy or the node is safe to stop, with 2 if not, and with 1 after an error.";
+                     is healthy or the node is safe to stop, with 2 if not or if that is unknown, and with 1 after an error.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let options = Options::parse(OPTIONS, args)?;
@@ -120,10 +123,12 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn report_in_sync(status: &ClusterStatus, node: i32, terminal: &mut Terminal<'_>) -> Outcome {
-    let Some(reason) = status.out_of_sync_reason(node) else {
-        return Ok(());
+    let line = match status.in_sync_verdict(node) {
+        (Verdict::Yes, _) => return Ok(()),
+        (Verdict::No, reason) => format!("Node {node} is not in sync: {reason}."),
+        (Verdict::Unknown, cause) => format!("The verdict is unknown, so treat node {node} as not in sync. {cause}."),
     };
-    terminal.error_line(format!("Node {node} is not in sync: {reason}."))?;
+    terminal.error_line(printable(&line))?;
     Err(Failure::Exit(NOT_HEALTHY))
 }
 
@@ -183,7 +188,7 @@ async fn wait_until_healthy(
     }
 }
 
-/// The exit code for a cluster that is not healthy, or for a node that is not safe to stop.
+/// The exit code for a cluster that is not healthy, a node that is not safe to stop, and an unknown verdict.
 const NOT_HEALTHY: u8 = 2;
 const WAIT_SECONDS: u64 = 600;
 const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Admin, ClientError, Reassignment};
-use klamm_types::TopicPartition;
+use klamm_client::{Admin, ClientError, ClusterView, Reassignment};
+use klamm_types::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
 use super::brokers::ReplicaCounts;
+use super::verdict::Unknowns;
 use crate::config_overrides::read_min_isr;
 use crate::topic_scan::{PartitionState, TopicScan};
 
@@ -32,9 +33,9 @@ pub(super) struct PartitionSummary {
     /// The effect of the stop on partitions whose replicas are all in sync.
     #[serde(skip)]
     pub(super) stop_when_in_sync: StopImpact,
-    /// A topic that the client is not authorized to describe.
+    /// The unavailable partitions that the node to stop has a replica of, and could restore by catching up.
     #[serde(skip)]
-    pub(super) hidden_topic: Option<String>,
+    pub(super) stop_delays_recovery: PartitionGroup,
 }
 
 /// A number of partitions, and the names of the first few.
@@ -61,29 +62,63 @@ pub(super) struct PartitionContext {
 }
 
 impl PartitionSummary {
-    pub(super) async fn read(admin: &Admin, context: &PartitionContext) -> Result<Self, ClientError> {
+    /// Reads all partitions, and adds to `unknowns` whatever is missing. `admin` belongs to `view`, if there is one.
+    pub(super) async fn read(
+        admin: &Admin,
+        view: Option<&ClusterView>,
+        context: &PartitionContext,
+        unknowns: &mut Unknowns,
+    ) -> Self {
         let mut summary = Self {
             reassigning: context.reassignments.len(),
             ..Self::default()
         };
         let mut scan = TopicScan::new(admin);
+        if let Err(error) = summary.add_pages(admin, &mut scan, context, unknowns).await {
+            unknowns.add_failed_request("describe all partitions", &error);
+        } else if let Some(view) = view
+            && let Err(unknown) = scan.prove_complete(view).await
+        {
+            unknowns.add_failed_proof(&unknown);
+        }
+        summary.topics = scan.topic_count();
+        summary
+    }
+
+    async fn add_pages(
+        &mut self,
+        admin: &Admin,
+        scan: &mut TopicScan<'_>,
+        context: &PartitionContext,
+        unknowns: &mut Unknowns,
+    ) -> Result<(), ClientError> {
         while let Some(page) = scan.next_page().await? {
-            let at_risk = page.iter().filter(|topic| {
-                let mut partitions = topic.partitions.iter();
-                partitions.any(|partition| context.needs_min_isr(partition))
-            });
-            let names: Vec<&str> = at_risk.map(|topic| topic.name.as_str()).collect();
-            let min_isr = read_min_isr(admin, &names).await?;
+            let mut at_risk = Vec::new();
             for topic in &page {
+                if topic
+                    .partitions
+                    .iter()
+                    .any(|partition| context.needs_min_isr(partition))
+                {
+                    at_risk.push(topic.name.as_str());
+                }
+            }
+            let min_isr = match read_min_isr(admin, &at_risk).await {
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                    unknowns.add_denial("read min.insync.replicas", "DescribeConfigs on all topics");
+                    BTreeMap::new()
+                }
+                result => result?,
+            };
+            for topic in &page {
+                // The minimum is missing only if it is irrelevant, if the topic was deleted, or after the denial above.
                 let min_isr = min_isr.get(&topic.name).copied().unwrap_or(1);
                 for partition in &topic.partitions {
-                    summary.add(&topic.name, partition, min_isr, context);
+                    self.add(&topic.name, partition, min_isr, context);
                 }
             }
         }
-        summary.topics = scan.topic_count();
-        summary.hidden_topic = scan.find_hidden_topic().await?;
-        Ok(summary)
+        Ok(())
     }
 
     fn add(&mut self, topic: &str, partition: &PartitionState, min_isr: usize, context: &PartitionContext) {
@@ -103,7 +138,8 @@ impl PartitionSummary {
         }
         // Brokers limit the minimum to the replication factor.
         let min_isr = min_isr.min(partition.replicas.len());
-        if partition.leader.is_none() || in_sync == 0 {
+        let is_offline = partition.leader.is_none() || in_sync == 0;
+        if is_offline {
             self.offline.add(topic, partition);
         } else if in_sync < min_isr {
             self.under_min_isr.add(topic, partition);
@@ -125,6 +161,12 @@ impl PartitionSummary {
             } else if remaining < min_isr {
                 impact.under_min_isr.add(topic, partition);
             }
+        } else if (is_offline || in_sync < min_isr)
+            && context
+                .node_to_stop
+                .is_some_and(|node| partition.replicas.contains(&node))
+        {
+            self.stop_delays_recovery.add(topic, partition);
         }
     }
 }
@@ -212,6 +254,7 @@ mod tests {
             ("under-replicated", &summary.under_replicated),
             ("stop: offline", &summary.stop_when_degraded.offline),
             ("stop: under min ISR", &summary.stop_when_degraded.under_min_isr),
+            ("stop: delays", &summary.stop_delays_recovery),
             ("always: offline", &summary.stop_when_in_sync.offline),
             ("always: under min ISR", &summary.stop_when_in_sync.under_min_isr),
         ];
@@ -231,7 +274,7 @@ mod tests {
             2,
             &["under min ISR", "under-replicated", "stop: offline"],
         );
-        check(&[1, 2, 3], &[], 2, &["offline", "under-replicated"]);
+        check(&[1, 2, 3], &[], 2, &["offline", "under-replicated", "stop: delays"]);
         check(&[1, 2], &[1, 2], 2, &["always: under min ISR"]);
         check(&[1], &[1], 2, &["always: offline"]);
     }
@@ -240,6 +283,14 @@ mod tests {
     fn a_broker_that_does_not_respond_is_not_in_sync() {
         check(&[1, 2, 4], &[1, 2, 4], 2, &["under-replicated", "stop: under min ISR"]);
         check(&[4], &[4], 1, &["offline", "under-replicated"]);
+    }
+
+    #[test]
+    fn a_replica_that_can_end_an_outage_is_needed_while_it_catches_up() {
+        let outage = ["under min ISR", "under-replicated", "stop: delays"];
+        check_stop(2, &[1, 2, 4], &[1], 2, &outage);
+        check_stop(3, &[1, 2, 4], &[1], 2, &outage[..2]);
+        check_stop(2, &[1, 2, 4], &[1], 1, &["under-replicated"]);
     }
 
     #[test]

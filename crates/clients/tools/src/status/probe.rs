@@ -65,6 +65,7 @@ impl ClusterProbe {
         let status = status.map_err(|error| java::error_message(&error))?;
         let verdicts = status.safe_to_stop.into_iter();
         let outages = verdicts.flat_map(|verdict| verdict.reasons.into_iter().chain(verdict.unavoidable));
+        let outages = outages.filter(|outage| !status.unknown.causes.contains(outage));
         let outages = outages.map(|outage| format!("If node {node} stops now: {outage}"));
         Ok(status.problems.into_iter().chain(outages).collect())
     }

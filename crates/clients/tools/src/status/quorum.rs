@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use klamm_client::Admin;
+use klamm_client::{Admin, QuorumDescription};
 use klamm_io::time;
-use klamm_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
+use klamm_protocol::messages::describe_quorum_response::ReplicaState;
 use serde::Serialize;
 
 use crate::java;
@@ -42,7 +42,7 @@ impl QuorumStatus {
             }
             time::sleep(POLL_INTERVAL).await;
             let current = describe(admin).await?;
-            if current.leader_epoch != baseline.leader_epoch {
+            if current.partition.leader_epoch != baseline.partition.leader_epoch {
                 baseline = current.clone();
             }
             status = Self::compare(&baseline, &current);
@@ -50,14 +50,17 @@ impl QuorumStatus {
         Ok(status)
     }
 
-    /// Evaluates `current` against an earlier response of the same leader.
-    fn compare(baseline: &PartitionData, current: &PartitionData) -> Self {
-        let started_at = leader_state(baseline).map_or(i64::MAX, |leader| leader.last_fetch_timestamp);
-        let leader_end = leader_state(current).map_or(current.high_watermark, |leader| leader.log_end_offset);
+    /// Evaluates `latest` against an earlier response of the same leader.
+    fn compare(baseline: &QuorumDescription, latest: &QuorumDescription) -> Self {
+        let current = &latest.partition;
+        let leader_end = latest
+            .leader_state()
+            .map_or(current.high_watermark, |leader| leader.log_end_offset);
         let voter_status = |voter: &ReplicaState| VoterStatus {
             id: voter.replica_id,
             in_sync: voter.replica_id == current.leader_id
-                || voter.last_fetch_timestamp > started_at && voter.log_end_offset >= baseline.high_watermark,
+                || latest.has_fetched_since(voter, baseline)
+                    && voter.log_end_offset >= baseline.partition.high_watermark,
             lag: (voter.log_end_offset >= 0).then(|| leader_end.saturating_sub(voter.log_end_offset).max(0)),
         };
         let mut voters: Vec<VoterStatus> = current.current_voters.iter().map(voter_status).collect();
@@ -75,18 +78,11 @@ impl QuorumStatus {
     }
 }
 
-/// Returns the leader's own entry, whose fetch timestamp is the time of the response. A leader that is being removed from
-/// the voters is an observer.
-fn leader_state(quorum: &PartitionData) -> Option<&ReplicaState> {
-    let mut replicas = quorum.current_voters.iter().chain(&quorum.observers);
-    replicas.find(|replica| replica.replica_id == quorum.leader_id)
-}
-
-async fn describe(admin: &Admin) -> Result<PartitionData, String> {
+async fn describe(admin: &Admin) -> Result<QuorumDescription, String> {
     // A broker holds the request for a minute while the quorum has no leader.
     let timeout = admin.client.config().connection.request_timeout;
     match time::timeout(timeout, admin.describe_quorum()).await {
-        Ok(Ok(Some(quorum))) => Ok(quorum.partition),
+        Ok(Ok(Some(quorum))) => Ok(quorum),
         Ok(Ok(None)) => Err("the response has no metadata partition".to_owned()),
         Ok(Err(error)) => Err(java::error_message(&error)),
         Err(_) => Err(format!("no leader responded within {} ms", timeout.as_millis())),
@@ -99,22 +95,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
+    use klamm_protocol::messages::describe_quorum_response::PartitionData;
+
     use super::*;
 
     /// Builds a response from the log end offset and the last fetch time of each voter. Voter 1 is the leader.
-    fn response(high_watermark: i64, voters: &[(i64, i64)]) -> PartitionData {
+    fn response(high_watermark: i64, voters: &[(i64, i64)]) -> QuorumDescription {
         let state = |(replica_id, &(log_end_offset, last_fetch_timestamp)): (i32, &(i64, i64))| ReplicaState {
             replica_id,
             log_end_offset,
             last_fetch_timestamp,
             ..Default::default()
         };
-        PartitionData {
+        let partition = PartitionData {
             leader_id: 1,
             high_watermark,
             current_voters: (1..).zip(voters).map(state).collect(),
             ..Default::default()
-        }
+        };
+        let nodes = Vec::new();
+        QuorumDescription { partition, nodes }
     }
 
     #[test]

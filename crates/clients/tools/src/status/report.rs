@@ -4,20 +4,27 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, Client, ClientConfig, ClientError};
+use klamm_client::{Admin, Client, ClientConfig, ClientError, ClusterView, UnknownView};
 use klamm_io::Io;
 use serde::Serialize;
 
 use super::brokers::{self, BrokerState, BrokerStatus};
+use super::notes;
 use super::partitions::{PartitionContext, PartitionSummary, StopImpact};
 use super::quorum::QuorumStatus;
+use super::verdict::{Unknowns, Verdict};
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ClusterStatus {
     pub(super) cluster_id: String,
     pub(super) healthy: bool,
+    pub(super) verdict: Verdict,
+    /// The causes in `unknown`, followed by the problems that were found.
     pub(super) problems: Vec<String>,
+    pub(super) unknown: Unknowns,
+    /// The states that need no repair, such as maintenance.
+    pub(super) notes: Vec<String>,
     pub(super) features: BTreeMap<String, i16>,
     pub(super) brokers: Vec<BrokerStatus>,
     /// The quorum, or `None` if it could not be described.
@@ -39,6 +46,7 @@ pub(super) struct StopRequest {
 pub(super) struct StopVerdict {
     pub(super) node: i32,
     pub(super) safe: bool,
+    pub(super) verdict: Verdict,
     /// The outages that the stop would cause because other replicas or voters are not in sync, and missing information.
     pub(super) reasons: Vec<String>,
     /// The outages that the stop causes even in a healthy cluster, because there are too few replicas or voters.
@@ -46,39 +54,56 @@ pub(super) struct StopVerdict {
 }
 
 impl ClusterStatus {
-    /// Reads the status over new connections, so that a broker that hangs affects only the requests for that broker.
+    /// Reads the status over new connections. If no broker can be proven current, the status shows the metadata of any
+    /// broker, and all verdicts are unknown. Fails only if no broker responds.
     pub(super) async fn read(io: &Io, config: &ClientConfig, stop: Option<StopRequest>) -> Result<Self, ClientError> {
-        let connect = || Admin::new(Client::new(io.clone(), config.clone()));
-        // Requests for the controller use their own connections, because they block a connection while there is no leader.
-        let (admin, controller) = (connect(), connect());
-        let cluster = brokers::describe_cluster(&admin).await?;
-        let quorum = QuorumStatus::read(&controller).await;
+        let mut admin = Admin::new(Client::new(io.clone(), config.clone()));
+        let mut cluster = brokers::describe_cluster(&admin).await?;
+        let mut unknown = Unknowns::default();
+        let view = admin.client.current_view().await;
+        match &view {
+            Ok(view) => (admin, cluster) = (view.admin(), view.broker().cluster.clone()),
+            Err(cause) => {
+                unknown.may_be_stale = true;
+                unknown.add_failed_proof(cause);
+            }
+        }
+        let quorum = read_quorum(&admin, &view, &mut unknown).await;
+        let view = view.ok();
         let mut context = PartitionContext {
             node_to_stop: stop.map(|stop| stop.node),
             ..PartitionContext::default()
         };
-        if quorum.is_ok() {
+        if quorum.is_some() {
             // Without the reassignments, the replicas that they add count as out of sync, which errs on the safe side.
-            context.reassignments = controller.reassignments(None).await.unwrap_or_default();
+            context.reassignments = admin.reassignments(None).await.unwrap_or_default();
         }
-        let mut brokers = brokers::query_all(&connect(), &cluster.brokers).await;
-        let live = brokers.iter().filter(|broker| broker.state == BrokerState::Up);
-        context.live_brokers = live.map(|broker| broker.id).collect();
-        let partitions = PartitionSummary::read(&admin, &context).await?;
+        let barrier = view.as_ref().map(|view| view.broker().metadata_offset);
+        let mut brokers = brokers::query_all(&admin, &cluster.brokers, barrier).await;
+        context.live_brokers = brokers
+            .iter()
+            .filter(|broker| broker.is_live())
+            .map(|broker| broker.id)
+            .collect();
+        let notes = notes::read(&admin, &mut brokers).await;
+        let partitions = PartitionSummary::read(&admin, view.as_ref(), &context, &mut unknown).await;
         for broker in &mut brokers {
             broker.load = partitions.by_broker.get(&broker.id).copied().unwrap_or_default();
         }
-        let mut problems = partition_problems(&partitions);
-        problems.extend(quorum_problems(&quorum));
-        problems.extend(brokers.iter().flat_map(broker_problems));
-        let responding = brokers.iter().find(|broker| broker.state == BrokerState::Up);
-        let quorum = quorum.ok();
+        let mut found = partition_problems(&partitions);
+        found.extend(quorum.iter().flat_map(quorum_problems));
+        found.extend(brokers.iter().flat_map(broker_problems));
+        let verdict = unknown.verdict(!found.is_empty());
+        let responding = brokers.iter().find(|broker| broker.is_live());
         Ok(Self {
             cluster_id: cluster.cluster_id,
-            healthy: problems.is_empty(),
-            problems,
+            healthy: verdict == Verdict::Yes,
+            verdict,
+            problems: [unknown.causes.clone(), found].concat(),
             features: responding.map(|broker| broker.features.clone()).unwrap_or_default(),
-            safe_to_stop: stop.map(|stop| StopVerdict::new(stop, quorum.as_ref(), &partitions)),
+            safe_to_stop: stop.map(|stop| StopVerdict::new(stop, quorum.as_ref(), &partitions, &unknown)),
+            unknown,
+            notes,
             brokers,
             quorum,
             partitions,
@@ -90,11 +115,17 @@ impl ClusterStatus {
         self.safe_to_stop.as_ref().is_none_or(|verdict| verdict.safe)
     }
 
-    /// Returns the reason why a node has not caught up as a broker and as a voter, or `None` if it has.
-    pub(super) fn out_of_sync_reason(&self, node: i32) -> Option<String> {
-        let Some(quorum) = &self.quorum else {
-            return Some("the state of the quorum is unknown".to_owned());
-        };
+    /// Returns whether a node has caught up as a broker and as a voter, with the reason unless the verdict is yes.
+    pub(super) fn in_sync_verdict(&self, node: i32) -> (Verdict, String) {
+        let quorum = self.quorum.as_ref();
+        let reason = quorum.and_then(|quorum| self.out_of_sync_reason(quorum, node));
+        match self.unknown.verdict(reason.is_some()) {
+            Verdict::Unknown => (Verdict::Unknown, self.unknown.causes.join(". ")),
+            verdict => (verdict, reason.unwrap_or_default()),
+        }
+    }
+
+    fn out_of_sync_reason(&self, quorum: &QuorumStatus, node: i32) -> Option<String> {
         let voter = quorum.voters.iter().find(|voter| voter.id == node);
         if voter.is_some_and(|voter| !voter.in_sync) {
             return Some("it has not caught up with the quorum leader".to_owned());
@@ -106,15 +137,20 @@ impl ClusterStatus {
         };
         match broker.load.out_of_sync_replicas {
             _ if broker.state != BrokerState::Up => Some("it is fenced or unreachable".to_owned()),
-            0 => hidden_topic_problem(&self.partitions),
+            _ if broker.is_stale() => Some("its metadata is stale".to_owned()),
+            0 => None,
             count => Some(format!("{count} of its replicas are out of sync")),
         }
     }
 
-    /// Returns the first problem that waiting can resolve, or `None` if there is none.
+    /// Returns the first problem that waiting can resolve, or `None` if there is none or if a permission is missing.
     pub(super) fn pending_problem(&self) -> Option<&String> {
         let reasons = self.safe_to_stop.iter().flat_map(|verdict| &verdict.reasons);
-        self.problems.iter().chain(reasons).next()
+        self.problems
+            .iter()
+            .chain(reasons)
+            .next()
+            .filter(|_| !self.unknown.is_denied)
     }
 
     /// Returns whether the node to stop is not part of the cluster, which usually means that its ID is mistyped.
@@ -125,22 +161,24 @@ impl ClusterStatus {
         let brokers = self.brokers.iter().map(|broker| broker.id);
         let voters = quorum.voters.iter().map(|voter| voter.id);
         let others = quorum.observers.iter().chain(self.partitions.by_broker.keys());
-        !brokers
-            .chain(voters)
-            .chain(others.copied())
-            .any(|id| id == verdict.node)
+        let mut members = brokers.chain(voters).chain(others.copied());
+        !self.unknown.may_be_stale && !members.any(|id| id == verdict.node)
     }
 }
 
 impl StopVerdict {
-    fn new(stop: StopRequest, quorum: Option<&QuorumStatus>, partitions: &PartitionSummary) -> Self {
+    fn new(
+        stop: StopRequest,
+        quorum: Option<&QuorumStatus>,
+        partitions: &PartitionSummary,
+        unknowns: &Unknowns,
+    ) -> Self {
         let mut reasons = describe_impact(&partitions.stop_when_degraded);
         let mut unavoidable = describe_impact(&partitions.stop_when_in_sync);
-        reasons.extend(hidden_topic_problem(partitions));
+        let delayed = &partitions.stop_delays_recovery;
+        reasons.extend(delayed.describe("would stay offline or below min.insync.replicas"));
         let voters = quorum.map_or(&[][..], |quorum| &quorum.voters);
-        if quorum.is_none() {
-            reasons.push("The state of the quorum is unknown".to_owned());
-        } else if voters.iter().any(|voter| voter.id == stop.node) {
+        if voters.iter().any(|voter| voter.id == stop.node) {
             // A voter that is still catching up may be the one that gives the leader its majority.
             let remaining = voters.iter().filter(|voter| voter.in_sync && voter.id != stop.node);
             let (remaining, total) = (remaining.count(), voters.len());
@@ -153,13 +191,34 @@ impl StopVerdict {
                 }
             }
         }
+        let is_accepted = unavoidable.is_empty() || stop.accepts_downtime;
+        let verdict = unknowns.verdict(!reasons.is_empty() || !is_accepted);
+        reasons.extend(unknowns.causes.iter().cloned());
         Self {
             node: stop.node,
-            safe: reasons.is_empty() && (unavoidable.is_empty() || stop.accepts_downtime),
+            safe: verdict == Verdict::Yes,
+            verdict,
             reasons,
             unavoidable,
         }
     }
+}
+
+/// Reads the quorum. Returns `None` only together with a cause in `unknowns`.
+async fn read_quorum(
+    admin: &Admin,
+    view: &Result<ClusterView, UnknownView>,
+    unknowns: &mut Unknowns,
+) -> Option<QuorumStatus> {
+    let result = match view {
+        // Another request would only wait for its timeout again.
+        Err(UnknownView::NoQuorum { reason, .. }) => Err(reason.clone()),
+        _ => QuorumStatus::read(admin).await,
+    };
+    if let Err(reason) = &result {
+        unknowns.causes.push(format!("Cannot describe the quorum: {reason}"));
+    }
+    result.ok()
 }
 
 fn describe_impact(impact: &StopImpact) -> Vec<String> {
@@ -173,27 +232,14 @@ fn partition_problems(partitions: &PartitionSummary) -> Vec<String> {
         partitions.offline.describe("offline"),
         partitions.under_min_isr.describe("below min.insync.replicas"),
         partitions.under_replicated.describe("under-replicated"),
-        hidden_topic_problem(partitions),
     ];
     problems.into_iter().flatten().collect()
 }
 
-fn hidden_topic_problem(partitions: &PartitionSummary) -> Option<String> {
-    let topic = partitions.hidden_topic.as_ref()?;
-    Some(format!(
-        "This client is not authorized to describe all topics, for example {topic}, so their state is unknown"
-    ))
-}
-
-fn quorum_problems(quorum: &Result<QuorumStatus, String>) -> Vec<String> {
-    match quorum {
-        Ok(quorum) => {
-            let lagging = quorum.voters.iter().filter(|voter| !voter.in_sync);
-            let problems = lagging.map(|voter| format!("Voter {} is not in sync with the quorum leader", voter.id));
-            problems.collect()
-        }
-        Err(reason) => vec![format!("Cannot describe the quorum: {reason}")],
-    }
+fn quorum_problems(quorum: &QuorumStatus) -> Vec<String> {
+    let lagging = quorum.voters.iter().filter(|voter| !voter.in_sync);
+    let problems = lagging.map(|voter| format!("Voter {} is not in sync with the quorum leader", voter.id));
+    problems.collect()
 }
 
 fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
@@ -208,7 +254,12 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     };
     let offline = broker.disks.iter().filter(|disk| !disk.online);
     let offline = offline.map(|disk| format!("The log directory {} of broker {id} is offline", disk.path));
-    state.into_iter().chain(offline).collect()
+    let stale = broker.is_stale().then(|| {
+        format!("Broker {id} has stale metadata. Check its metadata disk and its connection to the controllers")
+    });
+    let remote = broker.remote_storage_problems.iter().flatten();
+    let remote = remote.map(|problem| format!("Tiered storage on broker {id}: {problem}"));
+    state.into_iter().chain(stale).chain(offline).chain(remote).collect()
 }
 
 #[cfg(test)]
@@ -227,13 +278,12 @@ mod tests {
             voters: (1..).zip(in_sync).map(voter).collect(),
             observers: Vec::new(),
         };
-        let quorum = Some(&quorum).filter(|_| !in_sync.is_empty());
         let is_safe = |accepts_downtime| {
             let stop = StopRequest {
                 node: 1,
                 accepts_downtime,
             };
-            StopVerdict::new(stop, quorum, &PartitionSummary::default()).safe
+            StopVerdict::new(stop, Some(&quorum), &PartitionSummary::default(), &Unknowns::default()).safe
         };
         assert_eq!([false, true].map(is_safe), expected);
     }
@@ -248,10 +298,5 @@ mod tests {
         check(&[true, true, true, true, false], [true, true]);
         check(&[true, true], [false, true]);
         check(&[true], [false, true]);
-    }
-
-    #[test]
-    fn no_node_is_safe_to_stop_while_the_quorum_is_unknown() {
-        check(&[], [false, false]);
     }
 }

@@ -5,6 +5,7 @@ use klamm_metadata::{METADATA_VERSION, MetadataVersion};
 use super::brokers::{BrokerState, BrokerStatus, DiskStatus};
 use super::quorum::{QuorumStatus, VoterStatus};
 use super::report::{ClusterStatus, StopVerdict};
+use super::verdict::Verdict;
 use crate::terminal::printable;
 
 pub(super) fn render(status: &ClusterStatus) -> String {
@@ -36,12 +37,18 @@ pub(super) fn render(status: &ClusterStatus) -> String {
     ];
     lines.extend(broker_table(&status.brokers));
     lines.push(String::new());
-    if status.healthy {
-        lines.push("The cluster is healthy.".to_owned());
-    } else {
-        lines.push("The cluster is not healthy:".to_owned());
-        lines.extend(list(&status.problems));
+    if !status.notes.is_empty() {
+        lines.push("Notes:".to_owned());
+        lines.extend(list(&status.notes));
+        lines.push(String::new());
     }
+    let heading = match status.verdict {
+        Verdict::Yes => "The cluster is healthy.",
+        Verdict::No => "The cluster is not healthy:",
+        Verdict::Unknown => "The health of the cluster is unknown:",
+    };
+    lines.push(heading.to_owned());
+    lines.extend(list(&status.problems));
     lines.extend(status.safe_to_stop.iter().flat_map(describe_verdict));
     lines.iter().map(|line| printable(line) + "\n").collect()
 }
@@ -63,10 +70,11 @@ fn describe_quorum(quorum: &QuorumStatus) -> String {
 
 fn describe_verdict(verdict: &StopVerdict) -> Vec<String> {
     let node = verdict.node;
-    let mut lines = vec![match (verdict.safe, verdict.unavoidable.is_empty()) {
-        (true, true) => format!("Node {node} is safe to stop."),
-        (true, false) => format!("Node {node} can be stopped, with this downtime:"),
-        (false, _) => format!("Node {node} is not safe to stop:"),
+    let mut lines = vec![match (verdict.verdict, verdict.unavoidable.is_empty()) {
+        (Verdict::Yes, true) => format!("Node {node} is safe to stop."),
+        (Verdict::Yes, false) => format!("Node {node} can be stopped, with this downtime:"),
+        (Verdict::No, _) => format!("Node {node} is not safe to stop:"),
+        (Verdict::Unknown, _) => format!("The verdict is unknown, so treat node {node} as not safe to stop:"),
     }];
     lines.extend(list(&verdict.reasons));
     lines.extend(list(&verdict.unavoidable));
@@ -92,6 +100,7 @@ fn broker_table(brokers: &[BrokerStatus]) -> Vec<String> {
         let used = broker.disks.iter().filter_map(used_percent).max();
         (
             has_disks && broker.load.out_of_sync_replicas == 0,
+            remarks(broker).is_empty(),
             std::cmp::Reverse(used),
         )
     });
@@ -122,7 +131,7 @@ fn broker_row(broker: &BrokerStatus) -> [String; COLUMNS.len()] {
     let or_dash = |text: Option<&str>| text.unwrap_or("-").chars().take(CELL_CHARS_MAX).collect::<String>();
     [
         broker.id.to_string(),
-        state.to_owned(),
+        [vec![state], remarks(broker)].concat().join(","),
         or_dash(broker.version.as_deref()),
         or_dash(Some(&broker.address)),
         or_dash(broker.rack.as_deref()),
@@ -131,6 +140,20 @@ fn broker_row(broker: &BrokerStatus) -> [String; COLUMNS.len()] {
         broker.load.out_of_sync_replicas.to_string(),
         describe_disks(&broker.disks),
     ]
+}
+
+/// Returns the words that follow a broker's state in the table.
+fn remarks(broker: &BrokerStatus) -> Vec<&'static str> {
+    let remarks = [
+        (broker.is_stale(), "stale"),
+        (broker.maintenance, "maintenance"),
+        (broker.decommissioning, "decommissioning"),
+        (broker.disks.iter().any(|disk| disk.cordoned), "cordoned"),
+    ];
+    remarks
+        .into_iter()
+        .filter_map(|(applies, word)| applies.then_some(word))
+        .collect()
 }
 
 /// Describes the fullest disk, and the number of offline disks.
@@ -181,20 +204,16 @@ mod tests {
         let disk = |free: &Option<u64>| DiskStatus {
             path: "/data".to_owned(),
             online: free.is_some(),
-            cordoned: false,
             total_bytes: free.map(|_| 100_000_000_000),
             free_bytes: free.map(|free| free * 1_000_000_000),
+            ..DiskStatus::default()
         };
         BrokerStatus {
             id,
             address: "host:9092".to_owned(),
-            rack: None,
             state: BrokerState::Up,
-            version: None,
             disks: free_gigabytes.iter().map(disk).collect(),
-            error: None,
-            load: Default::default(),
-            features: Default::default(),
+            ..BrokerStatus::default()
         }
     }
 

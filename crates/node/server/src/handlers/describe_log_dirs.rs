@@ -2,13 +2,14 @@
 //!
 //! Version 3 adds a top-level error, version 4 adds disk sizes, and version 5 reports whether a directory is cordoned. As
 //! an extension to Kafka, a broker that sends the tag of [`Activity`], [`ClientList`] or [`TelemetryQuery`] also receives
-//! this broker's activity, clients or client telemetry. The balancer requests a [`LoadReport`] in the same way.
+//! this broker's activity, clients or client telemetry. The balancer requests a [`LoadReport`] in the same way,
+//! and the tools request a [`StorageReport`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_client::{LoadQuery, LoadReport};
+use klamm_client::{LoadQuery, LoadReport, StorageReport, StrayData};
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{
@@ -61,6 +62,10 @@ pub(crate) fn handle(
                     let report = load_report(&broker, &replicas, query);
                     response.unknown_tagged_fields.push(report.to_tagged_field());
                 }
+                if StorageReport::is_requested(&request) {
+                    let report = storage_report(&broker, &replicas);
+                    response.unknown_tagged_fields.push(report.to_tagged_field());
+                }
                 response
             }
         };
@@ -75,6 +80,17 @@ fn load_report(broker: &Broker, replicas: &ReplicaManager, query: LoadQuery) -> 
             LoadQuery::Latency => Vec::new(),
             LoadQuery::LatencyAndTraffic => replicas.client_bytes_by_partition(),
         },
+    }
+}
+
+fn storage_report(broker: &Broker, replicas: &ReplicaManager) -> StorageReport {
+    let strays = replicas.stray_usage().into_iter().map(|usage| {
+        let (directories, bytes) = (usage.directories as u64, usage.bytes);
+        (absolute(broker, &usage.log_dir), StrayData { directories, bytes })
+    });
+    StorageReport {
+        remote_problems: replicas.remote_tier().map(|tier| tier.problems()).unwrap_or_default(),
+        strays: strays.collect(),
     }
 }
 
