@@ -197,7 +197,7 @@ fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
         check_readiness(&cluster, 1, "ready").await;
         let disk = &cluster.host(1).disk;
         disk.set_capacity(Some(0));
-        time::sleep(Duration::from_secs(30)).await;
+        time::sleep(Duration::from_secs(60)).await;
         cluster
             .output_from(2, "topics --create --topic newer --replica-assignment 2:3")
             .await;
@@ -229,7 +229,12 @@ fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
 #[test]
 fn a_missing_permission_is_named_and_prevents_a_verdict() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-                      allow.everyone.if.no.acl.found=true";
+                      allow.everyone.if.no.acl.found=true\nsuper.users=User:node\n\
+                      listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
+                      sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
+                      listener.name.controller.plain.sasl.jaas.config=\
+                      org.apache.kafka.common.security.plain.PlainLoginModule required \
+                      username=node password=secret user_node=secret;";
     with_properties(authorizer, |cluster| async move {
         cluster.output(REPLICATED).await;
         cluster
