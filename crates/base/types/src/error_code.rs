@@ -28,6 +28,13 @@ macro_rules! error_codes {
                 }
             }
 
+            fn message_with_name(self) -> &'static str {
+                match self.0 {
+                    $($code => concat!("The request failed with ", stringify!($name), "."),)*
+                    _ => "The request failed with an unknown error code.",
+                }
+            }
+
             /// All known error codes, in ascending order.
             pub const ALL: &[Self] = &[$(Self($code)),*];
         }
@@ -184,17 +191,69 @@ impl ErrorCode {
         self != Self::NONE
     }
 
-    /// Returns Kafka's default error message, for responses that have a message field and no more specific text. Only the
-    /// errors that appear in those responses are listed; any other code gets the message of `UNKNOWN_SERVER_ERROR`.
+    /// Returns the message for an error that has no more specific text. The errors that appear in responses and in the
+    /// output of Kafka's tools have Kafka's message, and the message of any other error names its code.
     pub fn default_message(self) -> &'static str {
         match self {
+            Self::NONE => "The request succeeded.",
+            Self::UNKNOWN_SERVER_ERROR => "The server experienced an unexpected error when processing the request.",
+            Self::OFFSET_OUT_OF_RANGE => {
+                "The requested offset is not within the range of offsets maintained by the server."
+            }
+            Self::UNKNOWN_TOPIC_OR_PARTITION => "This server does not host this topic-partition.",
+            Self::LEADER_NOT_AVAILABLE => {
+                "There is no leader for this topic-partition as we are in the middle of a leadership election."
+            }
+            Self::REQUEST_TIMED_OUT => "The request timed out.",
+            Self::MESSAGE_TOO_LARGE => {
+                "The request included a message larger than the max message size the server will accept."
+            }
+            Self::INVALID_TOPIC_EXCEPTION => "The request attempted to perform an operation on an invalid topic.",
+            Self::NOT_ENOUGH_REPLICAS => "Messages are rejected since there are fewer in-sync replicas than required.",
+            Self::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",
+            Self::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
+            Self::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
+            Self::TOPIC_ALREADY_EXISTS => "Topic with this name already exists.",
             Self::COORDINATOR_LOAD_IN_PROGRESS => "The coordinator is loading and hence can't process requests.",
             Self::COORDINATOR_NOT_AVAILABLE => "The coordinator is not available.",
             Self::NOT_COORDINATOR => "This is not the correct coordinator.",
-            Self::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
-            Self::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
+            Self::INVALID_GROUP_ID => "The group id is invalid.",
+            Self::UNKNOWN_MEMBER_ID => "The coordinator is not aware of this member.",
+            Self::NON_EMPTY_GROUP => "The group is not empty.",
+            Self::GROUP_ID_NOT_FOUND => "The group id does not exist.",
+            Self::GROUP_SUBSCRIBED_TO_TOPIC => {
+                "Deleting offsets of a topic is forbidden while the consumer group is actively subscribed to it."
+            }
+            Self::NOT_CONTROLLER => "This is not the correct controller for this cluster.",
+            Self::SECURITY_DISABLED => "Security features are disabled.",
+            Self::DELEGATION_TOKEN_AUTH_DISABLED => "Delegation Token feature is not enabled.",
+            Self::DELEGATION_TOKEN_NOT_FOUND => "Delegation Token is not found on server.",
+            Self::DELEGATION_TOKEN_OWNER_MISMATCH => "Specified Principal is not valid Owner/Renewer.",
+            Self::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED => {
+                "Delegation Token requests are not allowed on PLAINTEXT/1-way SSL channels and on delegation token \
+                 authenticated channels."
+            }
+            Self::DELEGATION_TOKEN_AUTHORIZATION_FAILED => "Delegation Token authorization failed.",
+            Self::DELEGATION_TOKEN_EXPIRED => "Delegation Token is expired.",
+            Self::INVALID_PRINCIPAL_TYPE => "Supplied principalType is not supported.",
+            Self::KAFKA_STORAGE_ERROR => "Disk error when trying to access log file on the disk.",
+            Self::REPLICA_NOT_AVAILABLE => {
+                "The replica is not available for the requested topic-partition. Produce/Fetch requests and other requests \
+                 intended only for the leader or follower return NOT_LEADER_OR_FOLLOWER if the broker is not a replica of the \
+                 topic-partition."
+            }
+            Self::LOG_DIR_NOT_FOUND => "The user-specified log directory is not found in the broker config.",
+            Self::PREFERRED_LEADER_NOT_AVAILABLE => "The preferred leader was not available.",
+            Self::ELIGIBLE_LEADERS_NOT_AVAILABLE => "Eligible topic partition leaders are not available.",
+            Self::ELECTION_NOT_NEEDED => "Leader election not needed for topic partition.",
+            Self::NO_REASSIGNMENT_IN_PROGRESS => "No partition reassignment is in progress.",
+            Self::TOPIC_DELETION_DISABLED => "Topic deletion is disabled.",
+            Self::RESOURCE_NOT_FOUND => "A request illegally referred to a resource that does not exist.",
+            Self::UNKNOWN_TOPIC_ID => "This server does not host this topic ID.",
+            Self::BROKER_ID_NOT_REGISTERED => "The given broker ID was not registered.",
+            Self::MISMATCHED_ENDPOINT_TYPE => "The request was sent to an endpoint of the wrong type.",
             Self::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "Transactional Id authorization failed.",
-            _ => "The server experienced an unexpected error when processing the request.",
+            _ => self.message_with_name(),
         }
     }
 }
@@ -229,6 +288,16 @@ impl From<i16> for ErrorCode {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_code_has_its_own_message() {
+        let messages: std::collections::BTreeSet<_> =
+            ErrorCode::ALL.iter().map(|code| code.default_message()).collect();
+        assert_eq!(messages.len(), ErrorCode::ALL.len());
+        let check = |code: ErrorCode, expected: &str| assert_eq!(code.default_message(), expected);
+        check(ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Topic authorization failed.");
+        check(ErrorCode::POLICY_VIOLATION, "The request failed with POLICY_VIOLATION.");
+    }
 
     #[test]
     fn codes_are_consecutive_from_minus_one() {

@@ -95,7 +95,10 @@ pub(crate) fn exception_name(code: ErrorCode) -> String {
 pub(crate) fn error_message(error: &ClientError) -> String {
     match error {
         ClientError::Code { code, message } => {
-            let default = || default_message(*code).map_or_else(|| code.to_string(), str::to_owned);
+            let default = || match code.name() {
+                Some(_) => code.default_message().to_owned(),
+                None => code.to_string(),
+            };
             message.clone().filter(|m| !m.is_empty()).unwrap_or_else(default)
         }
         ClientError::Timeout(text) => text.clone(),
@@ -153,68 +156,6 @@ fn api_name(api: ApiKey) -> String {
         name.push(c.to_ascii_uppercase());
     }
     name
-}
-
-fn default_message(code: ErrorCode) -> Option<&'static str> {
-    Some(match code {
-        ErrorCode::UNKNOWN_SERVER_ERROR => "The server experienced an unexpected error when processing the request.",
-        ErrorCode::OFFSET_OUT_OF_RANGE => {
-            "The requested offset is not within the range of offsets maintained by the server."
-        }
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "This server does not host this topic-partition.",
-        ErrorCode::LEADER_NOT_AVAILABLE => {
-            "There is no leader for this topic-partition as we are in the middle of a leadership election."
-        }
-        ErrorCode::REQUEST_TIMED_OUT => "The request timed out.",
-        ErrorCode::MESSAGE_TOO_LARGE => {
-            "The request included a message larger than the max message size the server will accept."
-        }
-        ErrorCode::INVALID_TOPIC_EXCEPTION => "The request attempted to perform an operation on an invalid topic.",
-        ErrorCode::NOT_ENOUGH_REPLICAS => "Messages are rejected since there are fewer in-sync replicas than required.",
-        ErrorCode::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",
-        ErrorCode::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
-        ErrorCode::TOPIC_ALREADY_EXISTS => "Topic with this name already exists.",
-        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => "The coordinator is loading and hence can't process requests.",
-        ErrorCode::COORDINATOR_NOT_AVAILABLE => "The coordinator is not available.",
-        ErrorCode::NOT_COORDINATOR => "This is not the correct coordinator.",
-        ErrorCode::INVALID_GROUP_ID => "The group id is invalid.",
-        ErrorCode::UNKNOWN_MEMBER_ID => "The coordinator is not aware of this member.",
-        ErrorCode::NON_EMPTY_GROUP => "The group is not empty.",
-        ErrorCode::GROUP_ID_NOT_FOUND => "The group id does not exist.",
-        ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC => {
-            "Deleting offsets of a topic is forbidden while the consumer group is actively subscribed to it."
-        }
-        ErrorCode::NOT_CONTROLLER => "This is not the correct controller for this cluster.",
-        ErrorCode::SECURITY_DISABLED => "Security features are disabled.",
-        ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED => "Delegation Token feature is not enabled.",
-        ErrorCode::DELEGATION_TOKEN_NOT_FOUND => "Delegation Token is not found on server.",
-        ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH => "Specified Principal is not valid Owner/Renewer.",
-        ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED => {
-            "Delegation Token requests are not allowed on PLAINTEXT/1-way SSL channels and on delegation token \
-             authenticated channels."
-        }
-        ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED => "Delegation Token authorization failed.",
-        ErrorCode::DELEGATION_TOKEN_EXPIRED => "Delegation Token is expired.",
-        ErrorCode::INVALID_PRINCIPAL_TYPE => "Supplied principalType is not supported.",
-        ErrorCode::KAFKA_STORAGE_ERROR => "Disk error when trying to access log file on the disk.",
-        ErrorCode::REPLICA_NOT_AVAILABLE => {
-            "The replica is not available for the requested topic-partition. Produce/Fetch requests and other requests \
-             intended only for the leader or follower return NOT_LEADER_OR_FOLLOWER if the broker is not a replica of the \
-             topic-partition."
-        }
-        ErrorCode::LOG_DIR_NOT_FOUND => "The user-specified log directory is not found in the broker config.",
-        ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE => "The preferred leader was not available.",
-        ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE => "Eligible topic partition leaders are not available.",
-        ErrorCode::ELECTION_NOT_NEEDED => "Leader election not needed for topic partition.",
-        ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => "No partition reassignment is in progress.",
-        ErrorCode::TOPIC_DELETION_DISABLED => "Topic deletion is disabled.",
-        ErrorCode::RESOURCE_NOT_FOUND => "A request illegally referred to a resource that does not exist.",
-        ErrorCode::UNKNOWN_TOPIC_ID => "This server does not host this topic ID.",
-        ErrorCode::BROKER_ID_NOT_REGISTERED => "The given broker ID was not registered.",
-        ErrorCode::MISMATCHED_ENDPOINT_TYPE => "The request was sent to an endpoint of the wrong type.",
-        _ => return None,
-    })
 }
 
 #[cfg(test)]
