@@ -61,7 +61,7 @@ fn generate(brokers: usize, used_brokers: usize, replicas: usize) -> Snapshot {
     };
     let mut snapshot = Snapshot {
         brokers: (0..brokers).map(broker).collect(),
-        partitions: Vec::new(),
+        ..Snapshot::default()
     };
     while snapshot.partitions.len() * RACKS < replicas {
         let topic = TopicPartition::new(&format!("topic-{:09}", snapshot.partitions.len()), 0).topic;

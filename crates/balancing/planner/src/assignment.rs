@@ -128,6 +128,9 @@ fn choose_directory(
     if !broker.is_up() {
         return Err(Obstacle::BrokerDown { broker: broker.id });
     }
+    if placement.has_failed(partition, target) {
+        return Err(Obstacle::FailedReplica { broker: broker.id });
+    }
     if !broker.accepts_replicas() {
         return Err(Obstacle::BrokerClosed { broker: broker.id });
     }

@@ -5,7 +5,7 @@
 //!
 //! | goal | kind | module |
 //! |---|---|---|
-//! | no replica on a decommissioned or dead broker, or in a decommissioned log directory | hard | `goals/evacuation` |
+//! | no replica on a decommissioned or dead broker, or in a decommissioned or failed log directory | hard | `goals/evacuation` |
 //! | no disk above the usage limit | hard | `goals/capacity` |
 //! | replicas of a partition in different racks | hard | `goals/racks` |
 //! | equal replica counts, per topic and in total | soft | `goals/counts` |

@@ -27,6 +27,10 @@ pub enum Obstacle {
     NoOtherDirectory {
         broker: i32,
     },
+    /// The replica on this running broker is offline, and no other broker takes its place.
+    FailedReplica {
+        broker: i32,
+    },
     TooFewRacks {
         racks: usize,
     },
@@ -103,6 +107,7 @@ impl Obstacle {
             self,
             Self::TooFewBrokers { .. }
                 | Self::NoOtherDirectory { .. }
+                | Self::FailedReplica { .. }
                 | Self::TooFewRacks { .. }
                 | Self::NoSpace { .. }
                 | Self::MinIsrAboveReplicas { .. }
@@ -119,6 +124,9 @@ impl Obstacle {
             Self::TooFewBrokers { replicas } => format!("too few brokers accept its {replicas} replicas"),
             Self::NoOtherDirectory { broker } => {
                 format!("no other log directory of broker {broker} and no other broker accepts its replica")
+            }
+            Self::FailedReplica { broker } => {
+                format!("its replica on broker {broker} is offline, and only another broker can take its place")
             }
             Self::TooFewRacks { racks } => format!("its replicas would no longer be in {racks} racks"),
             Self::NoSpace {
@@ -181,6 +189,7 @@ impl Obstacle {
         let remedy = match self {
             Self::TooFewBrokers { .. } => "add a broker or lower the replication factor",
             Self::NoOtherDirectory { .. } => "uncordon or add a log directory, raise --disk-limit, or add a broker",
+            Self::FailedReplica { .. } => "replace the disk and restart the broker, or add a broker",
             Self::TooFewRacks { .. } => "add a broker to the rack or use --allow-fewer-racks",
             Self::NoSpace { .. } => "add disk space or raise --disk-limit",
             Self::NoLeader => "start a broker that has an in-sync replica",

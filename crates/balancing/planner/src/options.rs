@@ -50,6 +50,8 @@ pub struct Options {
     pub excluded_topics: Vec<String>,
     /// The downtime after which a broker's replicas are replaced, or `None` to wait for a decommissioning.
     pub dead_after: Option<Duration>,
+    /// The time after which the failed replicas of a running broker are replaced, or `None` to wait for a decommissioning.
+    pub failed_after: Option<Duration>,
     /// Whether decommissioning may leave a partition in fewer racks than before.
     pub allows_fewer_racks: bool,
 }
@@ -92,6 +94,7 @@ impl Default for Options {
             imbalance_bytes_min: 1 << 30,
             excluded_topics: Vec::new(),
             dead_after: None,
+            failed_after: None,
             allows_fewer_racks: false,
         }
     }
@@ -108,7 +111,7 @@ impl Options {
         self.disk_limit_percent.saturating_sub(DISK_MARGIN_PERCENT)
     }
 
-    pub(crate) fn is_excluded(&self, topic: &str) -> bool {
+    pub fn is_excluded(&self, topic: &str) -> bool {
         let matches = |pattern: &String| match pattern.strip_suffix('*') {
             Some(prefix) => topic.starts_with(prefix),
             None => topic == pattern,

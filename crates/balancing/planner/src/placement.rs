@@ -18,6 +18,8 @@ pub(crate) struct Placement<'a> {
     pub(crate) topics: Vec<PlacedTopic>,
     /// The brokers that accept replicas.
     pub(crate) open_brokers: Vec<usize>,
+    /// Whether every disk counts as having space, which reveals the moves that only disk space prevents.
+    pub(crate) ignores_space: bool,
 }
 
 pub(crate) struct BrokerUsage {
@@ -25,6 +27,9 @@ pub(crate) struct BrokerUsage {
     pub(crate) rack: usize,
     pub(crate) is_open: bool,
     pub(crate) is_assignable: bool,
+    /// Such a broker receives a replica only as a last resort. The failed disk may hold an old copy of the partition, and
+    /// Apache Kafka does not start with two copies.
+    pub(crate) has_failed_directory: bool,
     pub(crate) replicas: usize,
     pub(crate) bytes: u64,
     pub(crate) directories: Vec<DirectoryUsage>,
@@ -76,6 +81,7 @@ impl<'a> Placement<'a> {
             rack: (snapshot.brokers.iter().position(|other| other.rack == broker.rack)).unwrap_or(0),
             is_open: broker.accepts_replicas(),
             is_assignable: broker.is_assignable(),
+            has_failed_directory: broker.has_failed_directory(),
             replicas: 0,
             bytes: 0,
             directories: (0..broker.directories.len())
@@ -94,6 +100,7 @@ impl<'a> Placement<'a> {
             brokers,
             partitions: Vec::with_capacity(snapshot.partitions.len()),
             topics: Vec::new(),
+            ignores_space: false,
         };
         for partitions in snapshot.partitions.chunk_by(|a, b| a.name.topic == b.name.topic) {
             let first = placement.partitions.len();
@@ -170,6 +177,17 @@ impl<'a> Placement<'a> {
         self.snapshot.partitions[partition].replica(self.snapshot.brokers[broker].id)
     }
 
+    /// Returns whether the broker has a [failed replica](Snapshot::has_failed) of the partition in the snapshot.
+    pub(crate) fn has_failed(&self, partition: usize, broker: usize) -> bool {
+        self.original(partition, broker)
+            .is_some_and(|replica| self.snapshot.has_failed(replica))
+    }
+
+    /// Returns whether the partition's replica on `broker` counts for rack diversity.
+    pub(crate) fn is_live(&self, partition: usize, broker: usize) -> bool {
+        !self.snapshot.brokers[broker].is_down() && !self.has_failed(partition, broker)
+    }
+
     pub(crate) fn slot(&self, partition: usize, broker: usize) -> Option<Slot> {
         let mut slots = self.partitions[partition].slots.iter();
         slots.find(|slot| slot.broker == broker).copied()
@@ -243,7 +261,9 @@ impl<'a> Placement<'a> {
         } else {
             usage.incoming + bytes
         };
-        directory.accepts_replicas() && directory.has_space(added, percent)
+        directory.accepts_replicas()
+            && original.is_none_or(|replica| !self.snapshot.has_failed(replica))
+            && (self.ignores_space || directory.has_space(added, percent))
     }
 
     /// Chooses the log directory for the partition's replica on `broker`: the one that already has the replica, or else
@@ -282,10 +302,10 @@ impl<'a> Placement<'a> {
             .count()
     }
 
-    /// Returns whether the rack of `broker` has a replica on a broker that is not down, apart from the one on `except`.
+    /// Returns whether the rack of `broker` has a live replica, apart from the one on `except`.
     fn shares_rack_with_live_replica(&self, partition: usize, broker: usize, except: usize) -> bool {
         let others = self.partitions[partition].slots.iter().map(|slot| slot.broker);
-        let mut live = others.filter(|other| *other != except && !self.snapshot.brokers[*other].is_down());
+        let mut live = others.filter(|other| *other != except && self.is_live(partition, *other));
         live.any(|other| self.brokers[other].rack == self.brokers[broker].rack)
     }
 
@@ -293,6 +313,7 @@ impl<'a> Placement<'a> {
     /// hard goal.
     pub(crate) fn optional_target(&self, partition: usize, from: usize, to: usize) -> Option<usize> {
         let is_allowed = self.slot(partition, to).is_none()
+            && !self.brokers[to].has_failed_directory
             && !self.snapshot.partitions[partition].depends_on_min_isr_cap()
             && self.rack_neighbors(partition, to, from) <= self.rack_neighbors(partition, from, from)
             && (!self.shares_rack_with_live_replica(partition, to, from)

@@ -8,6 +8,7 @@ use klamm_types::TopicPartition;
 
 use crate::obstacle::BlockedPartition;
 use crate::snapshot::Space;
+use crate::units::ByteSize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
@@ -47,8 +48,10 @@ pub struct ReplicaCopy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     DeadBroker,
+    FailedReplica,
     DiskFull,
     Maintenance,
+    MaintenanceEnd,
     Decommission,
     Racks,
     Requested,
@@ -64,20 +67,45 @@ pub enum Reason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
     /// The soft goals wait for a broker that is down or in maintenance, because its absence distorts every mean.
-    Deferred { broker: i32, state: &'static str },
+    Deferred {
+        broker: i32,
+        state: &'static str,
+    },
     DiskStaysFull {
         broker: i32,
         path: String,
         limit_percent: u8,
     },
-    /// A broker has too few replicas, but its disks are too full for optional moves.
-    NoSpace { broker: i32, target_percent: u8 },
+    /// The goals would copy replicas to a broker if its disks had space. `other_bytes` of those disks are not replicas.
+    NoSpace {
+        broker: i32,
+        target_percent: u8,
+        other_bytes: u64,
+    },
+    /// A running broker has offline replicas. `is_due` is whether the plan tries to replace them.
+    FailedReplicas {
+        broker: i32,
+        count: usize,
+        is_due: bool,
+    },
+    FailedDirectory {
+        broker: i32,
+        path: String,
+    },
     /// Rack diversity is preserved but not repaired, because this broker has no rack although others do.
-    MissingRack { broker: i32 },
+    MissingRack {
+        broker: i32,
+    },
     /// Partitions stay on their brokers, because `min.insync.replicas` exceeds their replication factor.
-    MinIsrAboveReplicas { count: usize, first: TopicPartition },
+    MinIsrAboveReplicas {
+        count: usize,
+        first: TopicPartition,
+    },
     /// A broker that is up receives no replicas.
-    Closed { broker: i32, state: &'static str },
+    Closed {
+        broker: i32,
+        state: &'static str,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,6 +155,15 @@ impl Plan {
     pub fn lacks_space(&self) -> bool {
         let mut notes = self.notes.iter();
         notes.any(|note| matches!(note, Note::DiskStaysFull { .. } | Note::NoSpace { .. }))
+    }
+
+    /// Returns whether something that the moves do not resolve keeps the cluster from meeting the goals.
+    pub fn is_obstructed(&self) -> bool {
+        let keeps_failed_replicas = |note: &Note| matches!(note, Note::FailedReplicas { is_due: false, .. });
+        !self.blocked.is_empty()
+            || self.is_deferred()
+            || self.lacks_space()
+            || self.notes.iter().any(keeps_failed_replicas)
     }
 
     /// Estimates the duration of the moves if every broker sends and receives `rate` bytes per second. The leaders that
@@ -184,8 +221,10 @@ impl Reason {
     pub fn name(self) -> &'static str {
         match self {
             Self::DeadBroker => "dead broker",
+            Self::FailedReplica => "offline replica",
             Self::DiskFull => "disk above limit",
             Self::Maintenance => "maintenance",
+            Self::MaintenanceEnd => "end of maintenance",
             Self::Decommission => "decommission",
             Self::Racks => "rack diversity",
             Self::Requested => "reassignment file",
@@ -222,10 +261,25 @@ impl fmt::Display for Note {
                 "Log directory {path} of broker {broker} stays more than {limit_percent}% full, because no other disk \
                  can take its replicas."
             ),
-            Self::NoSpace { broker, target_percent } => write!(
+            Self::NoSpace {
+                broker,
+                target_percent,
+                other_bytes,
+            } => write!(
                 f,
-                "Broker {broker} has too few replicas, but its disks are more than {target_percent}% full. Add disk \
-                 space, or raise --disk-limit."
+                "Broker {broker} has too few replicas or too little data, but more would fill a disk above \
+                 {target_percent}%. Other files, including any stray replicas, use {}. Free or add disk space, or raise \
+                 --disk-limit.",
+                ByteSize(*other_bytes)
+            ),
+            Self::FailedReplicas { broker, count, is_due } => {
+                let remedy = if *is_due { "" } else { FAILED_REPLICAS_REMEDY };
+                write!(f, "Offline replicas on running broker {broker}: {count}.{remedy}")
+            }
+            Self::FailedDirectory { broker, path } => write!(
+                f,
+                "Log directory {path} of broker {broker} has failed. Balancing does not fill the broker until you \
+                 replace the disk or remove it from log.dirs."
             ),
             Self::MissingRack { broker } => write!(
                 f,
@@ -237,7 +291,18 @@ impl fmt::Display for Note {
                  would reject acks=all during a move: {first} and {} more.",
                 count - 1
             ),
+            Self::Closed {
+                broker,
+                state: "cordoned",
+            } => write!(
+                f,
+                "Broker {broker} (cordoned) receives no replicas. To lift the cordon, run klamm configs --alter \
+                 --broker {broker} --delete-config cordoned.log.dirs."
+            ),
             Self::Closed { broker, state } => write!(f, "Broker {broker} ({state}) receives no replicas."),
         }
     }
 }
+
+const FAILED_REPLICAS_REMEDY: &str =
+    " Repair the disk and restart the broker, or run klamm balance apply to replace them on other brokers.";

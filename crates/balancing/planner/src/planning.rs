@@ -1,6 +1,7 @@
 //! Runs the goals in order, and converts the resulting placement into a plan.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use crate::goals::leadership::Leadership;
 use crate::goals::{capacity, counts, disk_usage, evacuation, racks};
@@ -35,6 +36,7 @@ fn search(snapshot: &Snapshot, options: &Options, may_add_copies: bool) -> Plan 
     let (mut blocked, mut notes) = (Vec::new(), Vec::new());
     if options.scope != Scope::Leaders {
         blocked = evacuation::evacuate(&mut placement);
+        notes = evacuation::describe_failures(snapshot, options);
     }
     if may_add_copies && options.has(Goal::Capacity) {
         notes.extend(capacity::relieve_disks(&mut placement));
@@ -55,8 +57,8 @@ fn search(snapshot: &Snapshot, options: &Options, may_add_copies: bool) -> Plan 
             balance_replicas(&mut IndexedPlacement::new(&mut placement, true));
         }
     }
-    if options.scope == Scope::Cluster && options.has(Goal::Replicas) && absent.is_none() {
-        notes.extend(capacity::find_brokers_without_space(&placement));
+    if options.scope == Scope::Cluster && absent.is_none() {
+        notes.extend(find_brokers_without_space(&placement));
     }
     restore_unchanged_orders(&mut placement);
     blocked.extend(balance_leaders(&mut placement, absent.is_none()));
@@ -86,6 +88,30 @@ fn search(snapshot: &Snapshot, options: &Options, may_add_copies: bool) -> Plan 
         state: broker.state_label(),
     }));
     finish(&placement, blocked, notes)
+}
+
+/// Explains a placement without copies: returns a note for each broker that would receive some if its disks had space.
+fn find_brokers_without_space(placement: &Placement<'_>) -> Vec<Note> {
+    let mut tight = capacity::find_tight_brokers(placement);
+    if tight.is_empty() || !find_copy_targets(placement).is_empty() {
+        return Vec::new();
+    }
+    let mut unlimited = Placement::new(placement.snapshot, placement.options);
+    unlimited.ignores_space = true;
+    if placement.options.has(Goal::Racks) {
+        racks::repair_racks(&mut unlimited);
+    }
+    balance_replicas(&mut IndexedPlacement::new(&mut unlimited, true));
+    let targets = find_copy_targets(&unlimited);
+    targets.iter().filter_map(|broker| tight.remove(broker)).collect()
+}
+
+fn find_copy_targets(placement: &Placement<'_>) -> BTreeSet<i32> {
+    let moves = (0..placement.partitions.len()).filter_map(|partition| to_move(placement, partition));
+    moves
+        .flat_map(|planned| planned.copies)
+        .map(|copy| copy.target)
+        .collect()
 }
 
 /// Returns a note about a broker that keeps its replicas although it is down or in maintenance.
@@ -135,6 +161,7 @@ fn restore_unchanged_orders(placement: &mut Placement<'_>) {
 fn balance_leaders(placement: &mut Placement<'_>, applies_soft_goals: bool) -> Vec<BlockedPartition> {
     let options = placement.options;
     let mut leadership = Leadership::new(placement);
+    leadership.restore_saved_orders();
     let blocked = leadership.vacate_brokers_in_maintenance();
     if !applies_soft_goals {
         return blocked;

@@ -7,7 +7,7 @@ use std::fmt;
 use klamm_types::TopicPartition;
 
 use crate::obstacle::Obstacle;
-use crate::plan::Move;
+use crate::plan::{Move, Reason};
 use crate::snapshot::{Partition, ReplicaChange, Snapshot};
 
 /// A state of the cluster in which no move starts.
@@ -81,6 +81,7 @@ pub fn admit(
     if let Some(broker) = planned.to.iter().find(is_closed).filter(|_| planned.from != planned.to) {
         return Err(Obstacle::BrokerClosed { broker: *broker });
     }
+    check_failed_replicas(snapshot, partition, planned)?;
     check_isr(partition, planned)?;
     let mut needed = Vec::new();
     for copy in &planned.copies {
@@ -111,6 +112,17 @@ pub fn admit(
     }
     for (broker, directory, bytes) in needed {
         reservations.add(broker, directory, bytes);
+    }
+    Ok(())
+}
+
+/// Checks that no replica has failed or recovered since the plan in a way that makes the move impossible or needless.
+fn check_failed_replicas(snapshot: &Snapshot, partition: &Partition, planned: &Move) -> Result<(), Obstacle> {
+    let failed = || partition.replicas.iter().filter(|replica| snapshot.has_failed(replica));
+    let is_impossible = failed().any(|replica| planned.copies.iter().any(|copy| copy.target == replica.broker));
+    let is_needless = planned.reason == Reason::FailedReplica && failed().next().is_none();
+    if is_impossible || is_needless {
+        return Err(Obstacle::Outdated);
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The planner's input: the brokers, log directories and partitions of a cluster at one point in time.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_types::TopicPartition;
@@ -11,6 +12,8 @@ pub struct Snapshot {
     pub brokers: Vec<Broker>,
     /// The partitions, sorted by name.
     pub partitions: Vec<Partition>,
+    /// The replica orders that a maintenance has changed, and that are restored when it has ended.
+    pub saved_orders: BTreeMap<TopicPartition, Vec<i32>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +23,8 @@ pub struct Broker {
     pub state: BrokerState,
     /// How long the broker has been fenced or unregistered.
     pub down_for: Duration,
+    /// How long the broker has been up with [failed replicas](Snapshot::has_failed).
+    pub degraded_for: Duration,
     /// Whether the broker is being decommissioned.
     pub is_leaving: bool,
     pub is_in_maintenance: bool,
@@ -114,6 +119,24 @@ impl Snapshot {
         self.partitions.get(index.ok()?)
     }
 
+    /// Returns whether a replica is offline although its broker is up. Such a replica cannot move within its broker. A broker
+    /// stops reporting the replicas of a failed log directory before the metadata lists them as offline.
+    pub fn has_failed(&self, replica: &Replica) -> bool {
+        let is_missing = replica.directory.is_none() && replica.change != ReplicaChange::Adding;
+        let is_cause = |broker: &Broker| broker.is_up() && (replica.is_offline || broker.has_failed_directory());
+        (replica.is_offline || is_missing) && self.broker(replica.broker).is_some_and(is_cause)
+    }
+
+    /// Counts the failed replicas of each broker that has any.
+    pub fn count_failed_replicas(&self) -> BTreeMap<i32, usize> {
+        let mut counts = BTreeMap::new();
+        let replicas = self.partitions.iter().flat_map(|partition| &partition.replicas);
+        for replica in replicas.filter(|replica| self.has_failed(replica)) {
+            *counts.entry(replica.broker).or_default() += 1;
+        }
+        counts
+    }
+
     /// Counts the replicas that are assigned to a broker.
     pub fn replicas_on(&self, broker: i32) -> usize {
         let partitions = self.partitions.iter();
@@ -131,6 +154,16 @@ impl Broker {
     /// Returns whether the controller considers the broker down.
     pub fn is_down(&self) -> bool {
         matches!(self.state, BrokerState::Fenced | BrokerState::Unregistered)
+    }
+
+    /// Returns whether the broker has been down for `timeout`. A registered broker in maintenance is expected to return.
+    pub fn is_dead(&self, timeout: Option<Duration>) -> bool {
+        let is_expected = self.is_in_maintenance && self.state == BrokerState::Fenced;
+        self.is_down() && !is_expected && timeout.is_some_and(|timeout| self.down_for >= timeout)
+    }
+
+    pub fn has_failed_directory(&self) -> bool {
+        self.directories.iter().any(|directory| directory.is_offline)
     }
 
     /// Returns whether the broker may become the preferred leader of a partition.

@@ -146,8 +146,24 @@ impl Cluster {
     pub(crate) fn fence(&mut self, id: i32, down_for: Duration) {
         let broker = self.broker(id);
         (broker.state, broker.down_for, broker.directories) = (BrokerState::Fenced, down_for, Vec::new());
+        self.take_offline(id, |_| true);
+    }
+
+    /// Fails a log directory. Its broker then reports neither its size nor its replicas.
+    pub(crate) fn fail_disk(&mut self, id: i32, index: usize, degraded_for: Duration) {
+        self.broker(id).degraded_for = degraded_for;
+        let directory = &mut self.broker(id).directories[index];
+        (directory.is_offline, directory.space) = (true, None);
+        self.take_offline(id, |replica| replica.directory == Some(index));
+    }
+
+    fn take_offline(&mut self, id: i32, is_affected: impl Fn(&Replica) -> bool) {
         for partition in &mut self.snapshot.partitions {
-            for replica in partition.replicas.iter_mut().filter(|replica| replica.broker == id) {
+            for replica in partition
+                .replicas
+                .iter_mut()
+                .filter(|replica| replica.broker == id && is_affected(replica))
+            {
                 *replica = Replica {
                     broker: id,
                     is_offline: true,
@@ -202,6 +218,11 @@ impl Cluster {
         for copy in &planned.copies {
             let directory = self.broker(copy.target).directory_index(&copy.directory);
             let position = planned.from.iter().position(|broker| *broker == copy.source).unwrap();
+            let is_offline = self.snapshot.partitions[index].replicas[position].is_offline;
+            assert!(
+                copy.source != copy.target || !is_offline,
+                "a broker cannot copy its offline replica: {planned:?}"
+            );
             let is_in_sync =
                 copy.source != copy.target || self.snapshot.partitions[index].replicas[position].is_in_sync;
             self.change_replica(index, position, |replica| {
@@ -255,11 +276,13 @@ impl Cluster {
             .collect()
     }
 
-    /// Counts the racks of a partition's replicas on brokers that are not down.
+    /// Counts the racks of a partition's online replicas.
     pub(crate) fn racks(&self, partition: usize) -> usize {
         let replicas = self.snapshot.partitions[partition].replicas.iter();
-        let brokers = replicas.map(|replica| self.snapshot.broker(replica.broker).unwrap());
-        BTreeSet::from_iter(brokers.filter(|broker| !broker.is_down()).map(|broker| &broker.rack)).len()
+        let brokers = replicas
+            .filter(|replica| !replica.is_offline)
+            .map(|replica| self.snapshot.broker(replica.broker).unwrap());
+        BTreeSet::from_iter(brokers.map(|broker| &broker.rack)).len()
     }
 }
 

@@ -134,9 +134,35 @@ fn a_broker_that_stays_empty_because_of_its_disk_is_reported() {
     let note = Note::NoSpace {
         broker: 2,
         target_percent: 80,
+        other_bytes: 82 * GIB,
     };
     assert!(plan.moves.is_empty() && plan.lacks_space());
     assert_eq!(plan.notes, [note]);
+}
+
+#[test]
+fn a_disk_below_the_target_that_fits_no_further_replica_is_reported() {
+    let mut cluster = with_disks(&[&[200], &[200], &[200]]);
+    (0..12).for_each(|_| _ = cluster.add_partition("t", &[1, 2], 12 * GIB));
+    cluster.broker(3).directories[0].space.as_mut().unwrap().used = 96 * GIB;
+    let note = Note::NoSpace {
+        broker: 3,
+        target_percent: 80,
+        other_bytes: 96 * GIB,
+    };
+    assert_eq!(
+        (cluster.converge(&Options::default()).notes, cluster.replicas()[2]),
+        (vec![note], 5)
+    );
+}
+
+#[test]
+fn nearly_full_disks_do_not_obstruct_a_balanced_cluster() {
+    let mut cluster = with_disks(&[&[100], &[100]]);
+    [1, 2]
+        .into_iter()
+        .for_each(|id| _ = cluster.add_partition("t", &[id], 79 * GIB));
+    assert!(!cluster.plan(&Options::default()).is_obstructed());
 }
 
 #[test]

@@ -80,3 +80,23 @@ fn maintenance_reports_the_partitions_that_no_other_broker_can_lead() {
         (vec![], vec![Obstacle::NoInSyncLeader, Obstacle::NoOtherLeader])
     );
 }
+
+#[test]
+fn a_saved_order_is_restored_once_its_leader_is_back_in_service() {
+    let mut cluster = Cluster::of(4);
+    let name = cluster.add_partition("t", &[4, 2, 1], GIB).name.clone();
+    cluster.snapshot.saved_orders.insert(name, vec![1, 3, 2]);
+    for (is_in_maintenance, is_in_sync, expected) in [
+        (true, true, None),
+        (false, false, None),
+        (false, true, Some(vec![1, 2, 4])),
+    ] {
+        cluster.broker(1).is_in_maintenance = is_in_maintenance;
+        cluster.change_replica(0, 2, |replica| replica.is_in_sync = is_in_sync);
+        assert_eq!(
+            cluster.execute(&leaders_only()).moves.pop().map(|planned| planned.to),
+            expected
+        );
+    }
+    assert_eq!(cluster.plan(&leaders_only()).moves, []);
+}

@@ -26,6 +26,11 @@ proptest! {
     }
 
     #[test]
+    fn the_replicas_of_a_failed_disk_move_to_other_brokers(seed: u64) {
+        check_failed_disk(seed);
+    }
+
+    #[test]
     fn the_second_plan_is_empty(seed: u64) {
         check_second_plan(seed);
     }
@@ -160,7 +165,32 @@ fn check_second_plan(seed: u64) {
     }
 }
 
-/// Adds lagging and compacted replicas, cordons, and brokers that are down, leaving or in maintenance.
+fn check_failed_disk(seed: u64) {
+    let mut random = Random(seed);
+    let mut cluster = disordered_cluster(&mut random, LARGE_DISK);
+    cluster.converge(&Options::default());
+    cluster.fail_disk(1, 0, Duration::ZERO);
+    let options = if random.is_one_in(2) {
+        cluster.broker(1).directories[0].is_leaving = true;
+        drain()
+    } else {
+        Options {
+            failed_after: Some(Duration::ZERO),
+            ..Options::default()
+        }
+    };
+    let before = cluster.clone();
+    let last = cluster.converge(&options);
+    for (old, new) in before.snapshot.partitions.iter().zip(&cluster.snapshot.partitions) {
+        let has_failed = old.replica(1).is_some_and(|replica| replica.is_offline);
+        let is_replaceable = old.leader.is_some() && old.replicas.len() < cluster.snapshot.brokers.len();
+        let is_blocked = last.blocked.iter().any(|blocked| blocked.partition == new.name);
+        assert_eq!(is_blocked, has_failed && !is_replaceable, "{new:?}");
+        assert!(!has_failed || is_blocked || new.replica(1).is_none(), "{new:?}");
+    }
+}
+
+/// Adds lagging and compacted replicas, cordons, failed disks, and brokers that are down, leaving or in maintenance.
 fn add_troubles(cluster: &mut Cluster, random: &mut Random) {
     for partition in 0..cluster.snapshot.partitions.len() {
         for position in 1..cluster.snapshot.partitions[partition].replicas.len() {
@@ -172,12 +202,20 @@ fn add_troubles(cluster: &mut Cluster, random: &mut Random) {
         }
     }
     for id in 1..=cluster.snapshot.brokers.len() as i32 {
+        if random.is_one_in(6) {
+            let index = random.index(cluster.broker(id).directories.len());
+            cluster.fail_disk(id, index, Duration::from_secs(random.between(0, 120)));
+        }
         match random.index(16) {
             0 => cluster.fence(id, Duration::from_secs(random.between(0, 120))),
             1 | 2 => cluster.broker(id).is_leaving = true,
             3 => cluster.broker(id).is_in_maintenance = true,
             4 => cluster.broker(id).directories[0].is_cordoned = true,
             5 => cluster.broker(id).directories[0].is_leaving = true,
+            6 => {
+                cluster.broker(id).is_in_maintenance = true;
+                cluster.fence(id, Duration::from_secs(120));
+            }
             _ => {}
         }
     }
@@ -191,6 +229,7 @@ fn check_hard_goals(seed: u64) {
     add_troubles(&mut cluster, &mut random);
     let options = Options {
         dead_after: Some(Duration::from_secs(60)),
+        failed_after: Some(Duration::from_secs(60)),
         ..Options::default()
     };
     let before = cluster.clone();
@@ -207,6 +246,12 @@ fn check_hard_goals(seed: u64) {
         assert!(round < 12, "the plans do not converge: {:?}", last.moves);
         cluster.apply(&last, &options);
     }
+    for broker in before.snapshot.brokers.iter().filter(|broker| broker.is_in_maintenance) {
+        assert_eq!(
+            cluster.snapshot.replicas_on(broker.id),
+            before.snapshot.replicas_on(broker.id)
+        );
+    }
     let last = cluster.plan(&options);
     for (index, partition) in cluster.snapshot.partitions.iter().enumerate() {
         assert!(cluster.racks(index) >= before.racks(index), "{partition:?}");
@@ -215,7 +260,13 @@ fn check_hard_goals(seed: u64) {
             let is_directory_leaving = replica
                 .directory
                 .is_some_and(|index| broker.directories[index].is_leaving);
-            broker.is_leaving || is_directory_leaving || broker.down_for >= Duration::from_secs(60)
+            let offline_for = if broker.is_up() {
+                broker.degraded_for
+            } else {
+                broker.down_for
+            };
+            let has_expired = replica.is_offline && offline_for >= Duration::from_secs(60);
+            broker.is_leaving || is_directory_leaving || (has_expired && !broker.is_in_maintenance)
         });
         let is_explained = last.blocked.iter().any(|blocked| blocked.partition == partition.name)
             || last.moves.iter().any(|planned| planned.partition == partition.name);

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::leveling::Band;
 use crate::placement::Placement;
 use crate::plan::{Note, Reason};
 
@@ -14,7 +13,10 @@ pub(crate) fn relieve_disks(placement: &mut Placement<'_>) -> Vec<Note> {
     let (snapshot, options) = (placement.snapshot, placement.options);
     let mut full: BTreeMap<Location, BTreeSet<(u64, usize)>> = BTreeMap::new();
     for (index, broker) in snapshot.brokers.iter().enumerate() {
-        let is_selected = options.relieved_broker.is_none_or(|id| id == broker.id) && !broker.is_leaving;
+        let is_selected = options
+            .relieved_broker
+            .map_or(!broker.is_in_maintenance, |id| id == broker.id)
+            && !broker.is_leaving;
         let locations = (0..broker.directories.len()).map(|directory| (index, directory));
         let is_full = |location: &Location| excess(placement, *location, options.disk_limit_percent) > 0;
         full.extend(
@@ -49,31 +51,26 @@ pub(crate) fn relieve_disks(placement: &mut Placement<'_>) -> Vec<Note> {
     notes
 }
 
-/// Returns a note for each broker that has too few replicas, and no disk to which an optional move may copy one.
-pub(crate) fn find_brokers_without_space(placement: &Placement<'_>) -> Vec<Note> {
-    let counts = || {
-        placement
-            .open_brokers
-            .iter()
-            .map(|broker| placement.brokers[*broker].replicas)
-    };
-    let mean = counts().sum::<usize>() as f64 / placement.open_brokers.len().max(1) as f64;
-    let count_min = mean - Band::for_count(placement.options, mean).start;
+/// Returns the brokers with a disk that may be too full for an optional move, each with the note that reports it.
+pub(crate) fn find_tight_brokers(placement: &Placement<'_>) -> BTreeMap<i32, Note> {
+    let slots = placement.partitions.iter().flat_map(|partition| &partition.slots);
+    let largest = slots.map(|slot| slot.bytes).max().unwrap_or(0);
     let target_percent = placement.options.disk_target_percent();
-    let is_full = |broker: usize| {
-        let directories = placement.snapshot.brokers[broker].directories.iter().enumerate();
-        directories
-            .filter(|(_, directory)| directory.accepts_replicas())
-            .all(|(directory, _)| excess(placement, (broker, directory), target_percent) > 0)
-    };
-    let brokers = placement.open_brokers.iter().copied();
-    brokers
-        .filter(|broker| (placement.brokers[*broker].replicas as f64) < count_min && is_full(*broker))
-        .map(|broker| Note::NoSpace {
-            broker: placement.snapshot.brokers[broker].id,
+    let notes = placement.open_brokers.iter().filter_map(|index| {
+        let broker = &placement.snapshot.brokers[*index];
+        let directories = broker.directories.iter().zip(&placement.brokers[*index].directories);
+        let tight = directories.filter(|(directory, usage)| {
+            directory.accepts_replicas() && !directory.has_space(usage.incoming + largest, target_percent)
+        });
+        let others = tight.filter_map(|(directory, usage)| Some(directory.space?.used.saturating_sub(usage.bytes)));
+        let note = Note::NoSpace {
+            broker: broker.id,
             target_percent,
-        })
-        .collect()
+            other_bytes: others.reduce(u64::saturating_add)?,
+        };
+        Some((broker.id, note))
+    });
+    notes.collect()
 }
 
 /// Returns the bytes by which a disk is above `percent` after the plan.

@@ -1,11 +1,14 @@
-//! Moves all replicas off the brokers and log directories that are being decommissioned, and off dead brokers.
+//! Moves all replicas off the brokers and log directories that are being decommissioned, and replaces the replicas
+//! of dead brokers and failed disks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::obstacle::{BlockedPartition, Obstacle};
+use crate::options::Options;
 use crate::placement::{Placement, Slot};
-use crate::plan::Reason;
+use crate::plan::{Note, Reason};
+use crate::snapshot::{Broker, Snapshot};
 
 /// Evacuates the partitions, and returns those that cannot move. Large partitions go first, because they are the hardest
 /// to fit.
@@ -49,27 +52,43 @@ fn reason_to_move(placement: &Placement<'_>, partition: usize) -> Option<Reason>
 /// Returns why a replica must leave its location, or `None` if it may stay.
 fn reason_to_leave(placement: &Placement<'_>, partition: usize, slot: Slot) -> Option<Reason> {
     let broker = &placement.snapshot.brokers[slot.broker];
-    let has_expired = placement
-        .options
-        .dead_after
-        .is_some_and(|limit| broker.down_for >= limit);
-    if broker.is_down() && (broker.is_leaving || has_expired) {
+    if (broker.is_down() && broker.is_leaving) || broker.is_dead(placement.options.dead_after) {
         return Some(Reason::DeadBroker);
     }
-    let is_directory_leaving = match slot.directory {
-        Some(directory) => broker.directories[directory].is_leaving,
-        // A broker does not report the replicas in a failed log directory, but the metadata lists them as offline.
-        None => {
-            broker
-                .directories
-                .iter()
-                .any(|directory| directory.is_offline && directory.is_leaving)
-                && placement
-                    .original(partition, slot.broker)
-                    .is_some_and(|replica| replica.is_offline)
-        }
-    };
-    (broker.is_leaving || is_directory_leaving).then_some(Reason::Decommission)
+    let is_leaving = broker.is_leaving || slot.directory.is_some_and(|index| broker.directories[index].is_leaving);
+    if placement.has_failed(partition, slot.broker) && is_replacement_due(broker, placement.options) {
+        return Some(Reason::FailedReplica);
+    }
+    is_leaving.then_some(Reason::Decommission)
+}
+
+/// Returns whether the failed replicas of a running broker must be replaced. The broker does not report which failed log
+/// directory holds a replica, so decommissioning one of them replaces the replicas of all.
+fn is_replacement_due(broker: &Broker, options: &Options) -> bool {
+    let has_expired = options
+        .failed_after
+        .is_some_and(|timeout| broker.degraded_for >= timeout);
+    let mut directories = broker.directories.iter();
+    let is_requested = broker.is_leaving || directories.any(|directory| directory.is_offline && directory.is_leaving);
+    is_requested || (has_expired && !broker.is_in_maintenance)
+}
+
+/// Returns the notes about failed log directories and replicas.
+pub(crate) fn describe_failures(snapshot: &Snapshot, options: &Options) -> Vec<Note> {
+    let (counts, mut notes) = (snapshot.count_failed_replicas(), Vec::new());
+    for broker in &snapshot.brokers {
+        let failed = broker.directories.iter().filter(|directory| directory.is_offline);
+        notes.extend(failed.map(|directory| Note::FailedDirectory {
+            broker: broker.id,
+            path: directory.path.clone(),
+        }));
+        notes.extend(counts.get(&broker.id).map(|count| Note::FailedReplicas {
+            broker: broker.id,
+            count: *count,
+            is_due: is_replacement_due(broker, options),
+        }));
+    }
+    notes
 }
 
 /// Moves all replicas of one partition that must leave. If only some can move, they move as long as the controller
@@ -145,6 +164,9 @@ fn leave_directories(placement: &mut Placement<'_>, partition: usize) -> Vec<(us
 /// Returns the obstacle for a replica on `source` that no other broker accepts.
 fn explain_missing_target(placement: &Placement<'_>, partition: usize, source: usize) -> Obstacle {
     let broker = &placement.snapshot.brokers[source];
+    if !broker.is_leaving && placement.has_failed(partition, source) {
+        return Obstacle::FailedReplica { broker: broker.id };
+    }
     let directory = placement.slot(partition, source).and_then(|slot| slot.directory);
     let could_stay = !broker.is_leaving && placement.snapshot.partitions[partition].can_change_directory();
     if could_stay && directory.is_some_and(|index| broker.directories[index].is_leaving) {
@@ -182,16 +204,18 @@ fn move_to_other_broker(
         return Err(explain_missing_target(placement, partition, source));
     };
     // Replacing a dead replica is more urgent than rack diversity, which is repaired later.
-    let may_share_rack = placement.options.allows_fewer_racks || reason == Reason::DeadBroker;
+    let may_share_rack =
+        placement.options.allows_fewer_racks || matches!(reason, Reason::DeadBroker | Reason::FailedReplica);
     let eligible = || candidates().filter(|broker| may_share_rack || neighbors_min > 0 || neighbors(*broker) == 0);
     let limit_percent = placement.options.disk_limit_percent;
+    let risk = |broker: usize| (neighbors(broker), placement.brokers[broker].has_failed_directory);
     // Fill a disk up to the limit only if no disk in an equally good rack stays below the target.
     let best = [placement.options.disk_target_percent(), limit_percent].map(|percent| {
         let fitting =
             eligible().filter_map(|broker| Some((broker, placement.choose_directory(partition, broker, percent)?)));
-        fitting.min_by_key(|(broker, _)| (neighbors(*broker), placement.target_rank(partition, *broker)))
+        fitting.min_by_key(|(broker, _)| (risk(*broker), placement.target_rank(partition, *broker)))
     });
-    let best = best.into_iter().flatten().min_by_key(|(broker, _)| neighbors(*broker));
+    let best = best.into_iter().flatten().min_by_key(|(broker, _)| risk(*broker));
     let bytes = placed.copy_bytes;
     let (target, directory) = best.ok_or(Obstacle::NoSpace { bytes, limit_percent })?;
     placement.relocate(partition, source, target, directory, reason);
@@ -201,9 +225,7 @@ fn move_to_other_broker(
 /// Checks that the partition is in at least as many racks as its live replicas were `before`.
 fn check_racks(placement: &Placement<'_>, partition: usize, before: &[Slot]) -> Result<(), Obstacle> {
     let count_racks = |slots: &[Slot]| {
-        let live = slots
-            .iter()
-            .filter(|slot| !placement.snapshot.brokers[slot.broker].is_down());
+        let live = slots.iter().filter(|slot| placement.is_live(partition, slot.broker));
         BTreeSet::from_iter(live.map(|slot| placement.brokers[slot.broker].rack)).len()
     };
     let racks = count_racks(before);

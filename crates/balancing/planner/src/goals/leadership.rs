@@ -60,7 +60,9 @@ impl<'p, 'a> Leadership<'p, 'a> {
     /// Returns the brokers to which a soft goal may hand over the partition.
     fn successors(&self, partition: usize) -> Vec<usize> {
         let slots = &self.placement.partitions[partition].slots;
+        let snapshot = self.placement.snapshot;
         let is_reorderable = self.placement.is_movable(partition)
+            && !snapshot.saved_orders.contains_key(&snapshot.partitions[partition].name)
             && slots
                 .iter()
                 .all(|slot| self.placement.brokers[slot.broker].is_assignable);
@@ -106,6 +108,41 @@ impl<'p, 'a> Leadership<'p, 'a> {
             .sort_by_key(|slot| (slot.broker != broker, brokers[slot.broker].is_in_maintenance));
         placed.leader_reason = Some(placed.leader_reason.map_or(reason, |known| known.min(reason)));
         self.count(partition);
+    }
+
+    /// Restores each replica order that a maintenance has changed, once its preferred leader can lead again. A replica that
+    /// was added in the meantime goes last.
+    pub(crate) fn restore_saved_orders(&mut self) {
+        let snapshot = self.placement.snapshot;
+        for (name, order) in &snapshot.saved_orders {
+            let Ok(partition) = snapshot
+                .partitions
+                .binary_search_by(|partition| partition.name.cmp(name))
+            else {
+                continue;
+            };
+            let position = |broker: usize| order.iter().position(|id| *id == snapshot.brokers[broker].id);
+            let brokers = || {
+                self.placement.partitions[partition]
+                    .slots
+                    .iter()
+                    .map(|slot| slot.broker)
+            };
+            let observed = &snapshot.partitions[partition];
+            let is_possible = observed.leader.is_some()
+                && !observed.is_moving()
+                && brokers().all(|broker| self.placement.brokers[broker].is_assignable)
+                && brokers().any(|broker| position(broker) == Some(0) && self.can_lead(partition, broker));
+            if is_possible {
+                self.uncount(partition);
+                let placed = &mut self.placement.partitions[partition];
+                placed
+                    .slots
+                    .sort_by_key(|slot| position(slot.broker).unwrap_or(usize::MAX));
+                placed.leader_reason = Some(Reason::MaintenanceEnd);
+                self.count(partition);
+            }
+        }
     }
 
     /// Moves all leaderships off the brokers in maintenance, and returns the partitions for which that is not possible.

@@ -30,6 +30,7 @@ pub(crate) fn repair_racks(placement: &mut Placement<'_>) -> Option<Note> {
 fn find_repair(placement: &Placement<'_>, partition: usize) -> Option<(usize, usize, usize)> {
     let neighbors = |broker: usize, source: usize| placement.rack_neighbors(partition, broker, source);
     let brokers = placement.partitions[partition].slots.iter().map(|slot| slot.broker);
+    let brokers = brokers.filter(|broker| !placement.snapshot.brokers[*broker].is_in_maintenance);
     // Prefer a replica that the plan already copies, and then the broker with the most replicas.
     let source = brokers.max_by_key(|broker| {
         let is_copied = placement.original(partition, *broker).is_none();
