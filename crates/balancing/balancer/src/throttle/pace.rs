@@ -1,5 +1,7 @@
 //! Adapts the copy rate to the clients' latency. Like TCP's congestion control, it halves the rate when the latency rises,
 //! and raises it gradually otherwise.
+//!
+//! A latency that stays high at the lowest rate has another cause than the copies, and becomes the new baseline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,9 +22,20 @@ pub(crate) enum Latency {
 pub(crate) struct Pace {
     rate: u64,
     rate_max: u64,
-    /// The latency of each broker without copying.
-    baselines: BTreeMap<i32, Duration>,
+    baselines: BTreeMap<i32, Baseline>,
     adjusted_at: Option<Monotonic>,
+}
+
+/// The estimated latency of one broker without copying.
+#[derive(Default)]
+struct Baseline {
+    lowest: Duration,
+    /// The latency that persisted at the lowest rate. It falls again after a whole window of lower latencies.
+    raised: Duration,
+    /// Up to [`SLOW_SAMPLES`] latencies at the lowest rate.
+    slow_samples: Vec<Duration>,
+    /// Up to [`SLOW_SAMPLES`] consecutive latencies at any rate.
+    window: Vec<Duration>,
 }
 
 impl Latency {
@@ -57,24 +70,34 @@ impl Pace {
     /// Takes the latest latencies. All brokers count, because a busy follower delays the leaders on other brokers.
     pub(crate) fn update(&mut self, now: Monotonic, latencies: &BTreeMap<i32, Latency>, is_copying: bool) {
         // A new broker gets its first clients during the run, so the other brokers provide its baseline.
-        let typical = self.baselines.values().max().copied().filter(|_| is_copying);
+        let typical = self
+            .baselines
+            .values()
+            .map(Baseline::value)
+            .max()
+            .filter(|_| is_copying);
+        let adjusted_at = *self.adjusted_at.get_or_insert(now);
+        let is_due = is_copying && now.since(adjusted_at) >= ADJUSTMENT_INTERVAL;
         let mut is_congested = false;
         for (broker, latency) in latencies {
             let (latency, slack, is_probe) = match *latency {
                 Latency::Produce(latency) => (latency, PRODUCE_SLACK, false),
                 Latency::RoundTrip(latency) => (latency, ROUND_TRIP_SLACK, true),
             };
-            let baseline = self
-                .baselines
-                .entry(*broker)
-                .or_insert(typical.filter(|_| !is_probe).unwrap_or(latency));
+            let baseline = self.baselines.entry(*broker).or_insert_with(|| Baseline {
+                lowest: typical.filter(|_| !is_probe).unwrap_or(latency),
+                ..Baseline::default()
+            });
             if is_probe || !is_copying {
-                *baseline = latency.min(*baseline);
+                baseline.lowest = latency.min(baseline.lowest);
             }
-            is_congested |= latency > baseline.saturating_add(*baseline / 2).saturating_add(slack);
+            if is_due {
+                baseline.adapt(latency, self.rate, self.rate_max / RATE_MIN_DIVISOR);
+            }
+            let expected = baseline.value();
+            is_congested |= latency > expected.saturating_add(expected / 2).saturating_add(slack);
         }
-        let adjusted_at = *self.adjusted_at.get_or_insert(now);
-        if is_copying && now.since(adjusted_at) >= ADJUSTMENT_INTERVAL {
+        if is_due {
             self.rate = if is_congested {
                 self.rate / 2
             } else {
@@ -86,6 +109,34 @@ impl Pace {
     }
 }
 
+impl Baseline {
+    fn value(&self) -> Duration {
+        self.lowest.max(self.raised)
+    }
+
+    /// Takes the latency of one adjustment interval at `rate`.
+    fn adapt(&mut self, latency: Duration, rate: u64, rate_min: u64) {
+        self.window.push(latency);
+        if self.window.len() == SLOW_SAMPLES {
+            let highest = self.window.drain(..).fold(latency, Duration::max);
+            self.raised = self.raised.min(highest);
+        }
+        if rate <= rate_min {
+            self.slow_samples.push(latency);
+        } else if rate > 2 * rate_min {
+            // A fluctuating latency lifts the rate slightly now and then, which is not a recovery.
+            self.slow_samples.clear();
+        }
+        if self.slow_samples.len() == SLOW_SAMPLES {
+            self.slow_samples.sort_unstable();
+            self.raised = self.slow_samples[SLOW_SAMPLES * 3 / 4];
+            self.slow_samples.clear();
+        }
+    }
+}
+
+/// The number of intervals at the lowest rate after which the upper quartile of their latencies becomes the baseline.
+const SLOW_SAMPLES: usize = 12;
 /// The latency that is tolerated in addition to one and a half times the baseline.
 const PRODUCE_SLACK: Duration = Duration::from_millis(2);
 const ROUND_TRIP_SLACK: Duration = Duration::from_millis(50);
@@ -107,6 +158,33 @@ mod tests {
             pace.rate()
         });
         steps.collect()
+    }
+
+    #[test]
+    fn the_rate_recovers_after_a_lasting_change_in_latency() {
+        for kind in [Latency::Produce, Latency::RoundTrip] {
+            let last = |phases: &[&[u64]]| rates(kind, &phases.concat()).pop().unwrap();
+            assert_eq!(last(&[&[10], &[200; 14]]), 100);
+            assert_eq!(last(&[&[10], &[200; 30]]), 1600);
+            assert_eq!(last(&[&[10], &[200, 180, 220, 200, 10].repeat(40)]), 1600);
+            // The clients are still protected, both at the new level and after the latency has returned to the old one.
+            assert_eq!(last(&[&[10], &[200; 30], &[500]]), 800);
+            assert_eq!(last(&[&[10], &[200; 30], &[10; 30], &[200]]), 800);
+        }
+    }
+
+    #[test]
+    fn latency_that_the_copies_cause_does_not_raise_the_baseline() {
+        let mut pace = Pace::new(1600);
+        for step in 0..1000 {
+            let latency = Duration::from_millis(if step > 0 && pace.rate() > 150 { 50 } else { 10 });
+            pace.update(
+                Monotonic(step * 5_000_000_000),
+                &BTreeMap::from([(1, Latency::Produce(latency))]),
+                step > 0,
+            );
+            assert!(step < 3 || pace.rate() < 200);
+        }
     }
 
     #[test]
