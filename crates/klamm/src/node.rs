@@ -203,11 +203,9 @@ impl Node {
     }
 }
 
-/// Starts the continuous balancer on a controller, and Cruise Control's metrics reporter on a broker.
+/// Starts the balancer service on every node, and Cruise Control's metrics reporter on a broker.
 fn start_balancing(shared: &SharedServer, broker: Option<&BrokerServer>) {
-    if shared.config.is_controller() {
-        shared.start_balancer();
-    }
+    shared.start_balancer();
     if let Some(broker) = broker {
         shared.start_metrics_reporter(broker.replicas());
     }

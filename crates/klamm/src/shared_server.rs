@@ -93,7 +93,7 @@ impl SharedServer {
         lags
     }
 
-    /// Starts the continuous balancer, which works while this node is the active controller.
+    /// Starts the balancer service, which works on the active controller, and on one broker if that controller is dedicated.
     pub(crate) fn start_balancer(&self) {
         let (channels, configs) = (self.broker_channels(BALANCER_CLIENT), self.configs.clone());
         klamm_balancer::start_service(ServiceParts {

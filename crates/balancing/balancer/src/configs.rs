@@ -9,7 +9,7 @@ use klamm_protocol::messages::incremental_alter_configs_request::{
 use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use klamm_types::ErrorCode;
 
-use crate::cluster::{Cluster, no_error};
+use crate::cluster::{Cluster, combine_errors, no_error};
 
 /// The operations of IncrementalAlterConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,11 +158,12 @@ pub(crate) async fn alter_topics(
     cluster: &Cluster,
     topics: Vec<(String, Vec<AlterableConfig>)>,
 ) -> Result<(), ClientError> {
+    let mut errors = Vec::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
         let request = alter_request(resource_type::TOPIC, topics.to_vec());
-        check_altered(&cluster.send_any(&request, retriable_error).await?, "topic ")?;
+        errors.extend(check_altered(&cluster.send_any(&request, retriable_error).await?, "topic ").err());
     }
-    Ok(())
+    combine_errors(errors)
 }
 
 fn resource(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
@@ -204,14 +205,15 @@ fn retriable_error(response: &IncrementalAlterConfigsResponse) -> (i16, Option<&
 
 fn check_altered(response: &IncrementalAlterConfigsResponse, kind: &str) -> Result<(), ClientError> {
     let results = response.responses.iter();
-    let mut results = results.filter(|result| result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
-    results.try_for_each(|result| {
+    let results = results.filter(|result| result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+    let outcomes = results.map(|result| {
         check(
             result.error_code,
             &result.error_message,
             &format!("alter the configs of {kind}{}", result.resource_name),
         )
-    })
+    });
+    combine_errors(outcomes.filter_map(Result::err).collect())
 }
 
 /// Converts an error code into an error whose message names the failed `action`.

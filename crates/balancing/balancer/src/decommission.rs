@@ -190,29 +190,25 @@ pub async fn lift_obsolete_cordons(
 }
 
 /// Removes a broker's registration if it has one, and ends its decommissioning and its maintenance. The caller must have
-/// checked that the broker is stopped and has no replicas.
-pub async fn unregister(cluster: &Cluster, broker: i32) -> Result<(), ClientError> {
+/// checked that the broker is stopped and has no replicas. Returns whether it was registered.
+pub async fn unregister(cluster: &Cluster, broker: i32) -> Result<bool, ClientError> {
     let request = UnregisterBrokerRequest {
         broker_id: broker,
         ..Default::default()
     };
-    match cluster
+    let was_registered = match cluster
         .send_any(&request, |response| {
             (response.error_code, response.error_message.as_deref())
         })
         .await
     {
         Err(error) if error.code() != Some(ErrorCode::BROKER_ID_NOT_REGISTERED) => return Err(error),
-        _ => {}
-    }
-    forget(cluster, broker).await
-}
-
-/// Ends the decommissioning and the maintenance of a broker that is not registered.
-pub async fn forget(cluster: &Cluster, broker: i32) -> Result<(), ClientError> {
+        outcome => outcome.is_ok(),
+    };
     let is_ended =
         |entry: &Entry| matches!(entry, Entry::Leaving { broker: id, .. } | Entry::Maintenance(id) if *id == broker);
-    Journal::read(cluster).await?.update(cluster, is_ended, &[]).await
+    Journal::read(cluster).await?.update(cluster, is_ended, &[]).await?;
+    Ok(was_registered)
 }
 
 /// Returns whether a log directory also holds the broker's copy of the metadata log, which no move relocates.
@@ -220,13 +216,6 @@ pub async fn holds_metadata_log(cluster: &Cluster, broker: i32, directory: &str)
     let configs = read_directories(cluster, broker).await?;
     let mut paths = DIRECTORY_KEYS.iter().flat_map(|key| list(&configs, key));
     Ok(paths.next().is_some_and(|path| is_same_directory(directory, path)))
-}
-
-/// Returns whether a running broker has an authorizer, which can hide topics from the balancer.
-pub async fn has_authorizer(cluster: &Cluster, broker: i32) -> Result<bool, ClientError> {
-    let key = keys::AUTHORIZER_CLASS_NAME.name();
-    let configs = BrokerConfigs::read(cluster, broker, &[key]).await?;
-    Ok(configs.effective(key).is_some_and(|name| !name.trim().is_empty()))
 }
 
 async fn read_directories(cluster: &Cluster, broker: i32) -> Result<BrokerConfigs, ClientError> {

@@ -7,9 +7,11 @@
 //! |---|---|
 //! | `run.STARTED.NONCE.HOLDER` | the run that may move replicas; the newest one wins |
 //! | `heartbeat.TIME` | the last time at which that run was alive |
+//! | `drain.NONCE` | that run only empties the brokers and log directories that are being decommissioned |
 //! | `cancelled.TIME` | `klamm balance cancel` stopped the last run |
 //! | `leaving.BROKER`, `leaving.BROKER.PATH` | the broker, or one of its log directories, is being decommissioned |
 //! | `maintenance.BROKER` | the broker must not lead |
+//! | `order.REPLICAS.PARTITIONS.TOPIC` | a maintenance changed this replica order of an excluded topic |
 //! | `cordon.BROKER`, `cordon.BROKER.PREVIOUS` | the balancer cordoned the broker, replacing this `cordoned.log.dirs` |
 //! | `throttle.BROKER.KIND`, `throttle.BROKER.KIND.PREVIOUS` | the balancer set a throttle rate, replacing this one |
 //!
@@ -18,12 +20,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::ClientError;
+use klamm_client::{ClientError, LeaderCheck};
 use klamm_config::keys::{BALANCER_STATE_PREFIX, CORDONED_LOG_DIRS};
-use klamm_io::time;
 
 use crate::cluster::Cluster;
 use crate::configs;
+use crate::saved_orders::SavedOrder;
 use crate::throttle::RateKind;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,12 +35,14 @@ pub struct Journal(BTreeSet<Entry>);
 pub(crate) enum Entry {
     Run(RunKey),
     Heartbeat(i64),
+    Drain(u32),
     Cancelled(i64),
     Leaving {
         broker: i32,
         directory: Option<String>,
     },
     Maintenance(i32),
+    Order(SavedOrder),
     Cordon {
         broker: i32,
         previous: Option<String>,
@@ -66,7 +70,13 @@ pub enum RunHolder {
 }
 
 impl Journal {
+    /// Reads the journal from a broker with current metadata.
     pub async fn read(cluster: &Cluster) -> Result<Self, ClientError> {
+        cluster.prove_current(LeaderCheck::Lease).await?;
+        Self::read_from_entry_broker(cluster).await
+    }
+
+    pub(crate) async fn read_from_entry_broker(cluster: &Cluster) -> Result<Self, ClientError> {
         let keys = configs::read_default_keys(cluster).await?;
         Ok(Self::from_keys(keys.iter().map(String::as_str)))
     }
@@ -76,8 +86,8 @@ impl Journal {
         Self(keys.filter_map(Entry::parse).collect())
     }
 
-    /// Removes the entries for which `is_removed` holds and adds `added`, in one atomic change. Waits until the entry broker
-    /// shows the change, so that the next read includes it.
+    /// Removes the entries for which `is_removed` holds and adds `added`, atomically up to [`CHANGES_PER_REQUEST`].
+    /// Waits until the entry broker shows the change, so that the next read includes it.
     pub(crate) async fn update(
         &mut self,
         cluster: &Cluster,
@@ -98,18 +108,11 @@ impl Journal {
         if changes.is_empty() {
             return Ok(());
         }
-        configs::alter_defaults(cluster, changes).await?;
-        let deadline = cluster.now().plus(VISIBILITY_WAIT_MAX);
-        loop {
-            *self = Self::read(cluster).await?;
-            let is_visible =
-                added.iter().all(|entry| self.0.contains(entry)) && !removed.iter().any(|entry| self.0.contains(entry));
-            // Another run may have replaced the entries in the meantime, so they may never become visible.
-            if is_visible || cluster.now() >= deadline {
-                return Ok(());
-            }
-            time::sleep(VISIBILITY_POLL_INTERVAL).await;
+        for changes in changes.chunks(CHANGES_PER_REQUEST) {
+            configs::alter_defaults(cluster, changes.to_vec()).await?;
         }
+        *self = Self::read(cluster).await?;
+        Ok(())
     }
 
     pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
@@ -129,6 +132,11 @@ impl Journal {
     pub fn live_run(&self, now_ms: i64) -> Option<RunKey> {
         let is_recent = |entry: &Entry| matches!(entry, Entry::Heartbeat(at) if at.abs_diff(now_ms) < LEASE_MS);
         self.run().filter(|_| self.0.iter().any(is_recent))
+    }
+
+    /// Returns whether a run only empties the brokers and log directories that are being decommissioned.
+    pub fn is_drain(&self, run: RunKey) -> bool {
+        self.0.contains(&Entry::Drain(run.nonce))
     }
 
     pub(crate) fn cancelled_at(&self) -> Option<i64> {
@@ -204,9 +212,12 @@ impl Journal {
 }
 
 impl Entry {
-    /// Returns whether the entry belongs to the lease: a run, its heartbeat or its cancellation.
+    /// Returns whether the entry belongs to the lease: a run, its scope, its heartbeat or its cancellation.
     pub(crate) fn is_lease(&self) -> bool {
-        matches!(self, Self::Run(_) | Self::Heartbeat(_) | Self::Cancelled(_))
+        matches!(
+            self,
+            Self::Run(_) | Self::Drain(_) | Self::Heartbeat(_) | Self::Cancelled(_)
+        )
     }
 
     fn key(&self) -> String {
@@ -218,9 +229,11 @@ impl Entry {
                 holder,
             }) => format!("run.{started_ms}.{nonce}.{}", holder.name()),
             Self::Heartbeat(at) => format!("heartbeat.{at}"),
+            Self::Drain(nonce) => format!("drain.{nonce}"),
             Self::Cancelled(at) => format!("cancelled.{at}"),
             Self::Leaving { broker, directory } => format!("leaving.{broker}{}", suffix(directory.clone())),
             Self::Maintenance(broker) => format!("maintenance.{broker}"),
+            Self::Order(order) => format!("order.{}", order.format()),
             Self::Cordon { broker, previous } => format!("cordon.{broker}{}", suffix(previous.clone())),
             Self::Throttle { broker, kind, previous } => {
                 format!(
@@ -249,12 +262,14 @@ impl Entry {
                 })
             }
             "heartbeat" => Self::Heartbeat(first.parse().ok()?),
+            "drain" => Self::Drain(first.parse().ok()?),
             "cancelled" => Self::Cancelled(first.parse().ok()?),
             "leaving" => Self::Leaving {
                 broker: first.parse().ok()?,
                 directory: rest.map(str::to_owned),
             },
             "maintenance" => Self::Maintenance(first.parse().ok()?),
+            "order" => Self::Order(SavedOrder::parse(first, rest?)?),
             "cordon" => Self::Cordon {
                 broker: first.parse().ok()?,
                 previous: rest.map(str::to_owned),
@@ -294,8 +309,8 @@ pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(120);
 const LEASE_MS: u64 = 360_000;
 /// The time for which a cancellation suspends the continuous balancer, so that the operator can change its settings.
 const SUSPENSION_MS: u64 = 3_600_000;
-const VISIBILITY_WAIT_MAX: Duration = Duration::from_secs(5);
-const VISIBILITY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The controller rejects a request that generates more than 10,000 records.
+const CHANGES_PER_REQUEST: usize = 5000;
 
 #[cfg(test)]
 mod tests {
@@ -319,6 +334,8 @@ mod tests {
             "leaving.4",
             "leaving.5./data/kafka.1",
             "maintenance.2",
+            "drain.42",
+            "order.2_1_3.0_7.my.topic",
             "cordon.4",
             "cordon.6./a,/b",
             "throttle.1.leader",
@@ -338,6 +355,7 @@ mod tests {
             "maintenance.2.x",
             "throttle.1.other",
             "run.1.2",
+            "order..0.t",
             "future.1",
         ];
         assert_eq!(journal(&unknown), Journal::default());

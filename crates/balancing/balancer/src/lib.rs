@@ -19,14 +19,15 @@ mod monitor;
 mod observer;
 mod progress;
 mod run;
+mod saved_orders;
 mod service;
 mod settings;
 mod throttle;
 
 pub use cluster::Cluster;
 pub use decommission::{
-    CordonOutcome, cancel_decommission, cordon, forget, has_authorizer, holds_metadata_log, lift_obsolete_cordons,
-    mark_leaving, set_maintenance, unregister,
+    CordonOutcome, cancel_decommission, cordon, holds_metadata_log, lift_obsolete_cordons, mark_leaving,
+    set_maintenance, unregister,
 };
 pub use journal::{Journal, RunHolder, RunKey};
 pub use monitor::{Monitor, OngoingMove, Report};

@@ -17,6 +17,7 @@ use crate::journal::{Journal, RunKey};
 use crate::observer::{Observation, Observer};
 use crate::progress::ProgressTracker;
 use crate::run::STALL_TIME;
+use crate::saved_orders;
 use crate::settings::Settings;
 
 pub struct Monitor {
@@ -45,6 +46,8 @@ pub struct Report {
     pub(crate) interval_min: Duration,
     /// Whether a running broker still has the cordon of a finished decommissioning.
     pub(crate) has_obsolete_cordon: bool,
+    /// Whether the journal has a replica order that no longer needs to be restored.
+    pub(crate) has_obsolete_order: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -124,6 +127,9 @@ impl Monitor {
             has_throttles: observation.has_own_throttles(),
             interval_min: observation.full_interval_min(),
             has_obsolete_cordon: journal.obsolete_cordons().any(|(broker, _)| is_up(broker)),
+            has_obsolete_order: journal
+                .entries()
+                .any(|entry| saved_orders::is_obsolete(entry, snapshot)),
             journal: journal.clone(),
             plan,
             moves,
@@ -152,7 +158,7 @@ impl Report {
             None if self.own_moves().next().is_some() => "interrupted",
             None if !self.blocked.is_empty() || self.plan.is_deferred() => "blocked",
             None if has_work => "unbalanced",
-            None if self.plan.lacks_space() => "blocked",
+            None if self.plan.is_obstructed() => "blocked",
             None => "balanced",
         }
     }

@@ -3,6 +3,9 @@
 //! It keeps no state of its own, so after a failover the new active controller resumes from what the cluster shows. With
 //! `klamm.balancer.mode=off` it sends no request unless an operator's command has left work in the journal: it then keeps
 //! leaders off brokers in maintenance, reports the metrics, and removes the throttles of an interrupted command.
+//!
+//! A dedicated controller may have no credentials for the brokers, or may run Apache Kafka. While the active controller is not
+//! a broker, the Klamm broker with the lowest ID therefore also does the work of mode `off`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +18,11 @@ use klamm_planner::{ByteSize, Options, Reason, Scope};
 use klamm_quorum::{MetadataCache, QuorumStatus};
 use klamm_types::NodeId;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, combine_errors};
 use crate::journal::{Entry, Journal, RunHolder};
 use crate::metrics::BalancerMetrics;
 use crate::monitor::{Monitor, Report};
+use crate::observer::is_klamm_broker;
 use crate::run::{Run, RunRequest, RunState, RunStatus};
 use crate::settings::{Mode, Settings};
 
@@ -45,7 +49,10 @@ enum Action {
     Balance,
     /// Finishes the moves in progress and removes the throttles, without starting a move.
     CleanUp,
-    VacateMaintenance,
+    /// Removes the throttles that a cancellation had to leave.
+    FinishCancellation,
+    /// Moves leaders off the brokers in maintenance, and restores the saved replica orders afterwards.
+    MoveLeaders,
 }
 
 /// Starts the continuous balancer. It gets its own thread when it is first needed, because observing a large cluster would
@@ -72,8 +79,15 @@ pub fn start_service(parts: ServiceParts) {
 }
 
 impl Service {
+    fn is_active_controller(&self) -> bool {
+        self.parts.quorum.borrow().is_leader
+    }
+
     fn settings(&self) -> Settings {
-        let settings = Settings::of_node(&(self.parts.config)());
+        let mut settings = Settings::of_node(&(self.parts.config)());
+        if !self.is_active_controller() {
+            settings.mode = Mode::Off;
+        }
         Settings {
             options: settings.continuous_options(),
             ..settings
@@ -86,26 +100,51 @@ impl Service {
         let journal = Journal::from_keys(published.image.configs.for_resource(&resource).map(|(key, _)| key));
         let is_active = |broker: &i32| published.image.cluster.is_active(NodeId(*broker));
         let has_work = journal.entries().any(|entry| match entry {
-            Entry::Run(_) => true,
+            Entry::Run(_) | Entry::Order(_) => true,
             Entry::Cordon { broker, .. } | Entry::Throttle { broker, .. } | Entry::Maintenance(broker) => {
                 is_active(broker)
             }
             // The moves that could not be cancelled have left their throttles.
             Entry::Cancelled(_) => journal.suspension(self.parts.cluster.wall_ms()).is_none(),
-            Entry::Heartbeat(_) | Entry::Leaving { .. } => false,
+            Entry::Heartbeat(_) | Entry::Drain(_) | Entry::Leaving { .. } => false,
         });
-        let is_leader = self.parts.quorum.borrow().is_leader;
-        is_leader && config.connects_to_brokers() && (has_work || Settings::of_node(&config).mode != Mode::Off)
+        if self.is_active_controller() {
+            return config.connects_to_brokers() && (has_work || Settings::of_node(&config).mode != Mode::Off);
+        }
+        let controller = self.parts.quorum.borrow().leader.leader;
+        let is_dedicated = controller.is_some_and(|id| published.image.cluster.broker(id).is_none());
+        let is_left_to_run =
+            journal.live_run(self.parts.cluster.wall_ms()).is_some() && journal.in_maintenance().next().is_none();
+        has_work && !is_left_to_run && is_dedicated && config.is_broker() && is_active(&config.node_id().0)
     }
 
+    /// Returns whether no active broker with a lower ID runs this service.
+    async fn is_first_klamm_broker(&self) -> bool {
+        let brokers = self.parts.metadata.load().image.cluster.brokers.clone();
+        let own_id = (self.parts.config)().node_id();
+        let lower: Vec<i32> = brokers
+            .values()
+            .filter(|broker| broker.id < own_id && broker.is_active())
+            .map(|broker| broker.id.0)
+            .collect();
+        for broker in lower {
+            if is_klamm_broker(&self.parts.cluster, broker).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Runs the checks, and restarts them whenever this node gains or loses the leadership of the quorum.
     async fn run(self) {
         let mut quorum = self.parts.quorum.clone();
-        while quorum.wait_for(|status| status.is_leader).await.is_ok() {
-            let term = quorum.borrow().leader;
+        let own_term = |status: &QuorumStatus| status.is_leader.then_some(status.leader);
+        loop {
+            let term = own_term(&quorum.borrow());
             let has_quorum_stopped = tokio::select! {
                 biased;
-                changed = quorum.wait_for(|status| !status.is_leader || status.leader != term) => changed.is_err(),
-                () = Box::pin(self.lead()) => false,
+                changed = quorum.wait_for(|status| own_term(status) != term) => changed.is_err(),
+                () = Box::pin(self.check_periodically()) => false,
             };
             self.metrics.clear();
             // The last status of a stopped quorum may still name this node as the leader.
@@ -115,13 +154,12 @@ impl Service {
         }
     }
 
-    /// Checks the cluster periodically, for as long as this node is the active controller.
-    async fn lead(&self) {
+    async fn check_periodically(&self) {
         let mut monitor = Monitor::new(self.parts.cluster.clone());
         let (mut was_unbalanced, mut advice) = (false, String::new());
         loop {
             let mut interval_min = Duration::ZERO;
-            if self.is_needed() {
+            if self.is_needed() && (self.is_active_controller() || self.is_first_klamm_broker().await) {
                 match self.check(&mut monitor, &mut was_unbalanced, &mut advice).await {
                     Ok(interval) => interval_min = interval,
                     Err(error) => self.report_error(&error.to_string()),
@@ -152,7 +190,10 @@ impl Service {
     ) -> Result<Duration, ClientError> {
         let settings = self.settings();
         let report = monitor.report(&settings).await?;
-        self.metrics.record_report(&report);
+        let is_controller = self.is_active_controller();
+        if is_controller {
+            self.metrics.record_report(&report);
+        }
         let new_advice = if settings.mode == Mode::Advise {
             describe_advice(&report)
         } else {
@@ -163,7 +204,7 @@ impl Service {
             tracing::info!(moves, %size, reasons = new_advice, "the cluster is not balanced; run klamm balance apply");
         }
         *advice = new_advice;
-        let action = choose_action(&report, settings.mode, *was_unbalanced);
+        let action = choose_action(&report, settings.mode, is_controller, *was_unbalanced);
         *was_unbalanced = action.is_none() && has_optional_moves(&report);
         let interval_min = report.interval_min;
         if action == Some(Action::Balance) && report.plan.moves.is_empty() {
@@ -182,7 +223,7 @@ impl Service {
     /// Executes a run until it ends or has to wait. The next check then decides again.
     async fn execute(&self, monitor: &mut Monitor, action: Action) -> Result<(), ClientError> {
         let settings = || match (action, self.settings()) {
-            (Action::VacateMaintenance, settings) => {
+            (Action::MoveLeaders, settings) => {
                 let options = Options {
                     scope: Scope::Leaders,
                     goals: Vec::new(),
@@ -198,7 +239,12 @@ impl Service {
             assignments: None,
             ignores_offline: false,
         };
-        let mut run = Run::new(&mut monitor.observer, request);
+        let create = if action == Action::FinishCancellation {
+            Run::after_cancellation
+        } else {
+            Run::new
+        };
+        let mut run = create(&mut monitor.observer, request);
         let mut completed = 0;
         loop {
             let settings = settings();
@@ -206,8 +252,16 @@ impl Service {
                 run.wind_down();
             }
             run.set_settings(settings);
-            let state = run.step().await?;
-            self.record(run.status(), &mut completed);
+            let state = match run.step().await {
+                Ok(state) => state,
+                Err(error) => {
+                    let cleanup = run.abandon().await;
+                    return combine_errors([error].into_iter().chain(cleanup.err()).collect());
+                }
+            };
+            if self.is_active_controller() {
+                self.record(run.status(), &mut completed);
+            }
             match (&state, state.delay()) {
                 (RunState::Waiting, _) => return run.abandon().await,
                 (RunState::Displaced(_), _) | (_, None) => {
@@ -244,19 +298,31 @@ impl Service {
 
 /// Decides how to react to a report. Optional moves start only if the previous check also found some, so that brokers
 /// which start one after another, or a short burst of traffic, do not cause moves that would be undone.
-fn choose_action(report: &Report, mode: Mode, was_unbalanced: bool) -> Option<Action> {
-    let is_free = report.suspension.is_none() && report.run.is_none_or(|run| run.holder == RunHolder::Controller);
+fn choose_action(report: &Report, mode: Mode, is_controller: bool, was_unbalanced: bool) -> Option<Action> {
+    let is_free = report.suspension.is_none()
+        && report
+            .run
+            .is_none_or(|run| is_controller && run.holder == RunHolder::Controller);
     let was_interrupted = report.journal.run().is_some();
     let has_required_moves = report.startable.iter().any(|reason| reason.is_required());
     let has_moves = has_required_moves || (has_optional_moves(report) && (was_unbalanced || was_interrupted));
     let has_own_moves = report.own_moves().next().is_some();
+    let has_leader_moves = [Reason::Maintenance, Reason::MaintenanceEnd]
+        .iter()
+        .any(|reason| report.startable.contains(reason));
     if is_free && mode == Mode::Auto && (has_own_moves || (has_moves && report.pause.is_none())) {
         Some(Action::Balance)
-    } else if report.startable.contains(&Reason::Maintenance) {
-        Some(Action::VacateMaintenance)
+    } else if has_leader_moves {
+        Some(Action::MoveLeaders)
+    } else if report.suspension.is_some() && report.has_throttles && !has_own_moves {
+        Some(Action::FinishCancellation)
     } else {
         let was_cancelled = report.journal.cancelled_at().is_some();
-        let has_leftovers = was_interrupted || was_cancelled || report.has_throttles || report.has_obsolete_cordon;
+        let has_leftovers = was_interrupted
+            || was_cancelled
+            || report.has_throttles
+            || report.has_obsolete_cordon
+            || report.has_obsolete_order;
         // Moves in progress keep their throttles, and the checks go on in the meantime.
         (is_free && has_leftovers && !has_own_moves).then_some(Action::CleanUp)
     }

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use klamm_client::ClientError;
+use klamm_client::{ClientError, LeaderCheck};
 use klamm_config::{DefaultValue, Definition, NodeConfig, keys};
 use klamm_planner::Options;
 
@@ -49,17 +49,19 @@ impl Settings {
     /// Reads the settings from a broker, so that a tool and the continuous balancer plan alike. An Apache Kafka broker does
     /// not report the keys, so the defaults apply.
     pub async fn of_cluster(cluster: &Cluster) -> Result<Self, ClientError> {
-        // This request chooses an entry broker that responds.
-        crate::configs::read_default_keys(cluster).await?;
+        let broker = cluster.prove_current(LeaderCheck::Lease).await?.id;
         let names = KEYS.map(|definition| definition.name);
-        let configs = BrokerConfigs::read(cluster, cluster.entry_broker().await?, &names).await?;
+        let configs = BrokerConfigs::read(cluster, broker, &names).await?;
         Ok(Self::parse(|key| configs.effective(key)))
     }
 
-    /// Returns the planner options of the continuous balancer, which also replaces the replicas of dead brokers.
+    /// Returns the planner options of the continuous balancer, which also replaces the replicas of dead brokers and of
+    /// failed disks.
     pub fn continuous_options(&self) -> Options {
+        let timeout = self.dead_broker_timeout.filter(|_| self.mode != Mode::Off);
         Options {
-            dead_after: self.dead_broker_timeout.filter(|_| self.mode != Mode::Off),
+            dead_after: timeout,
+            failed_after: self.options.failed_after.or(timeout),
             ..self.options.clone()
         }
     }

@@ -20,6 +20,8 @@ pub(super) struct TestCluster {
     simulation: Simulation,
     /// The additional properties of the nodes that start next.
     pub(super) properties: &'static str,
+    /// Whether node 0 is the only controller, instead of nodes 1 to 3.
+    has_dedicated_controller: bool,
     nodes: BTreeMap<i32, (SimHost, Option<Node>)>,
     _tools_host: SimHost,
 }
@@ -30,16 +32,27 @@ pub(super) struct Tools(pub(super) Io);
 
 /// Runs a test against three nodes with the additional `properties`.
 pub(super) fn with_cluster(properties: &'static str, test: impl AsyncFnOnce(&mut TestCluster, Tools)) {
+    run(properties, false, test);
+}
+
+/// Like [`with_cluster`], with node 0 as a dedicated controller. The counts per node then start with that node.
+pub(super) fn with_dedicated_controller(properties: &'static str, test: impl AsyncFnOnce(&mut TestCluster, Tools)) {
+    run(properties, true, test);
+}
+
+fn run(properties: &'static str, has_dedicated_controller: bool, test: impl AsyncFnOnce(&mut TestCluster, Tools)) {
     sim::run(1, |simulation| async move {
         let tools_host = simulation.host("tools");
         let tools = Tools(tools_host.io());
         let mut cluster = TestCluster {
             simulation,
             properties,
+            has_dedicated_controller,
             nodes: BTreeMap::new(),
             _tools_host: tools_host,
         };
-        cluster.start(&[1, 2, 3]).await;
+        let first = if has_dedicated_controller { 0 } else { 1 };
+        cluster.start(&Vec::from_iter(first..=3)).await;
         time::timeout(TEST_TIME_MAX, Box::pin(test(&mut cluster, tools)))
             .await
             .expect("the test ends");
@@ -70,14 +83,20 @@ impl TestCluster {
     }
 
     fn config(&self, id: i32) -> Arc<NodeConfig> {
-        let (roles, listener) = if id <= 3 {
-            (",controller", format!(",CONTROLLER://n{id}:9093"))
+        let (broker, controller) = (format!("PLAINTEXT://n{id}:9092"), format!("CONTROLLER://n{id}:9093"));
+        let (roles, listeners) = match id {
+            0 => ("controller", controller),
+            1..=3 if !self.has_dedicated_controller => ("broker,controller", format!("{broker},{controller}")),
+            _ => ("broker", broker),
+        };
+        let voters = if self.has_dedicated_controller {
+            "0@n0:9093"
         } else {
-            ("", String::new())
+            "1@n1:9093,2@n2:9093,3@n3:9093"
         };
         let text = format!(
-            "process.roles=broker{roles}\nnode.id={id}\ncontroller.quorum.voters=1@n1:9093,2@n2:9093,3@n3:9093\n\
-             listeners=PLAINTEXT://n{id}:9092{listener}\ncontroller.listener.names=CONTROLLER\nlog.dirs=/log\n\
+            "process.roles={roles}\nnode.id={id}\ncontroller.quorum.voters={voters}\n\
+             listeners={listeners}\ncontroller.listener.names=CONTROLLER\nlog.dirs=/log\n\
              replica.fetch.max.bytes=16384\nreplica.fetch.response.max.bytes=32768\n{}",
             self.properties
         );
@@ -175,6 +194,13 @@ impl TestCluster {
         found
     }
 
+    /// Lists the throttle rates, the lists of throttled replicas and their records in the journal.
+    pub(super) fn throttles(&self) -> Vec<String> {
+        let mut configs = self.balancing_configs();
+        configs.retain(|config| config.contains("throttle") || config.contains("bytes.per.second"));
+        configs
+    }
+
     /// Returns the values of a metric without labels, by running node.
     pub(super) fn metric(&self, name: &str) -> BTreeMap<i32, i64> {
         let running = self.nodes.iter().filter(|(_, (_, node))| node.is_some());
@@ -266,7 +292,7 @@ impl Tools {
         )
     }
 
-    fn producer(&self) -> Producer {
+    pub(super) fn producer(&self) -> Producer {
         Producer::new(
             self.client(),
             ProducerConfig {
@@ -306,7 +332,7 @@ impl Tools {
     }
 
     /// Writes a record, and returns its offset.
-    async fn send(&self, producer: &Producer, topic: &str, partition: usize, bytes: usize) -> i64 {
+    pub(super) async fn send(&self, producer: &Producer, topic: &str, partition: usize, bytes: usize) -> i64 {
         let record = ProducerRecord {
             topic: topic.to_owned(),
             partition: Some(partition as i32),

@@ -243,9 +243,7 @@ fn the_cordon_of_a_removed_directory_is_reported_with_its_remedy() {
         let remedy = "configs --alter --broker 4 --delete-config cordoned.log.dirs";
         tools.check("balance apply", 1, &[remedy]).await;
         sleep(1).await;
-        let mut left = cluster.balancing_configs();
-        left.retain(|config| config.contains("replication.throttled") || config.contains("heartbeat"));
-        assert_eq!(left, [""; 0], "the failed run removes its rates and ends its lease");
+        assert_eq!(cluster.balancing_configs(), ["4:cordoned.log.dirs=/b"]);
         tools.succeed(remedy).await;
         tools.succeed("balance apply").await;
         assert_eq!(
@@ -285,9 +283,16 @@ fn a_running_broker_without_the_listener_of_the_command_stays_registered() {
         cluster.properties = "";
         cluster.start(&[4]).await;
         tools.fill("t", "1:4", 10).await;
-        tools.check("brokers decommission 4", 1, &["lacks the listener"]).await;
+        for _ in 0..2 {
+            tools.check("brokers decommission 4", 1, &["lacks the listener"]).await;
+        }
         sleep(1).await;
         assert!(cluster.image().cluster.is_active(NodeId(4)));
+        cluster.kill(4);
+        tools
+            .check("brokers decommission 4", 0, &["no longer registered"])
+            .await;
+        assert!(cluster.image().cluster.broker(NodeId(4)).is_none());
     });
 }
 
@@ -344,17 +349,22 @@ fn a_topic_whose_name_is_too_long_for_a_directory_move_leaves_a_disk_for_another
 }
 
 #[test]
-fn unregistering_warns_about_hidden_topics_only_with_an_authorizer() {
-    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-                      super.users=User:ANONYMOUS\n";
-    for (properties, warns) in [(authorizer, true), ("", false)] {
-        with_cluster(properties, async |cluster, tools| {
-            cluster.kill(3);
-            sleep(15).await;
-            let output = tools.succeed("brokers decommission 3").await;
-            assert_eq!(output.contains("topics that you may describe"), warns, "{output}");
-        });
-    }
+fn unregistering_an_empty_broker_does_not_displace_a_run_that_is_between_moves() {
+    with_cluster("", async |cluster, tools| {
+        prepare_unregistration_and_move(cluster, &tools).await;
+        cluster.kill(3);
+        sleep(15).await;
+        let apply = tools.succeed("balance apply --reassignment-json-file /move.json");
+        let unregister = async {
+            sleep(10).await;
+            tools
+                .check("brokers decommission 4", 0, &["no longer registered"])
+                .await;
+            cluster.start(&[3]).await;
+        };
+        tokio::join!(apply, unregister);
+        assert_eq!(cluster.replicas("t"), [1, 0, 1, 0]);
+    });
 }
 
 #[test]

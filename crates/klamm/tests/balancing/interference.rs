@@ -131,7 +131,7 @@ fn the_controller_removes_the_throttles_of_a_command_that_timed_out() {
         let before = cluster.balancing_configs();
         tools
             .check(
-                "balance apply --goals replicas --timeout 3",
+                "balance apply --goals replicas --timeout 5",
                 2,
                 &["with 2 moves in progress"],
             )
@@ -148,7 +148,7 @@ fn a_run_that_stops_before_it_has_adopted_any_move_keeps_the_throttles() {
     with_cluster("", async |cluster, tools| {
         tools.fill("t", "1,1,1", 400).await;
         tools
-            .check("balance apply --goals replicas --throttle 4000 --timeout 3", 2, &[])
+            .check("balance apply --goals replicas --throttle 4000 --timeout 5", 2, &[])
             .await;
         let throttles = || {
             let mut configs = cluster.balancing_configs();

@@ -1,6 +1,6 @@
 //! Combines the responses of an observation into a snapshot.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use klamm_client::Reassignment;
 use klamm_planner::{
@@ -14,14 +14,13 @@ use klamm_types::{PartitionId, TopicName, TopicPartition};
 use super::Selection;
 use super::requests::TopicConfigs;
 use crate::journal::Journal;
+use crate::saved_orders;
 
 pub(super) struct SnapshotBuilder {
     brokers: BTreeMap<i32, Broker>,
     /// Whether a broker that is missing from the cluster's description is known to be unregistered.
     lists_fenced: bool,
     partitions: Vec<Partition>,
-    /// The topics that a broker stores but the metadata does not list.
-    unlisted_topics: BTreeSet<String>,
 }
 
 impl SnapshotBuilder {
@@ -41,7 +40,6 @@ impl SnapshotBuilder {
             brokers: brokers.map(|broker| (broker.id, broker)).collect(),
             lists_fenced,
             partitions: Vec::new(),
-            unlisted_topics: BTreeSet::new(),
         }
     }
 
@@ -142,9 +140,6 @@ impl SnapshotBuilder {
             .partitions
             .partition_point(|partition| partition.name.topic.as_str() < topic.name.as_str());
         let count = self.partitions[start..].partition_point(|partition| partition.name.topic.as_str() == topic.name);
-        if count == 0 && !topic.partitions.is_empty() {
-            self.unlisted_topics.insert(topic.name.clone());
-        }
         let partitions = &mut self.partitions[start..start + count];
         for reported in &topic.partitions {
             let index =
@@ -164,10 +159,6 @@ impl SnapshotBuilder {
         }
     }
 
-    pub(super) fn unlisted_topics(&self) -> BTreeSet<&str> {
-        self.unlisted_topics.iter().map(String::as_str).collect()
-    }
-
     pub(super) fn finish(mut self, journal: &Journal) -> Snapshot {
         for broker in self.brokers.values_mut() {
             broker.is_leaving = journal.is_leaving(broker.id, None);
@@ -182,6 +173,7 @@ impl SnapshotBuilder {
         Snapshot {
             brokers: self.brokers.into_values().collect(),
             partitions: self.partitions,
+            saved_orders: saved_orders::by_partition(journal),
         }
     }
 }

@@ -104,6 +104,7 @@ mod tests {
         Snapshot {
             brokers: brokers.to_vec(),
             partitions: vec![partition],
+            ..Snapshot::default()
         }
     }
 

@@ -2,9 +2,13 @@
 //!
 //! A full observation covers all partitions and is expensive. While moves are running, a partial observation of the moving
 //! partitions is enough.
+//!
+//! Every observation comes from a broker whose metadata is proven current. A full one also fails if ACLs hide a topic, which
+//! would make a broker look empty.
 
 mod assembly;
 mod deletions;
+mod outages;
 mod requests;
 mod traffic;
 
@@ -13,12 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_client::{ClientError, LoadQuery};
-use klamm_io::Monotonic;
+use klamm_client::{ClientError, LeaderCheck, LoadQuery, LoadReport};
 use klamm_planner::{Goal, Options, Partition, Plan, Snapshot};
 use klamm_types::{TopicName, TopicPartition};
 
 use self::deletions::PendingDeletions;
+use self::outages::OutageTimers;
 use self::traffic::TrafficMeter;
 use crate::cluster::{Cluster, is_transient};
 use crate::journal::Journal;
@@ -28,8 +32,7 @@ pub(crate) use requests::list_reassignments;
 
 pub struct Observer {
     pub(crate) cluster: Cluster,
-    /// The time at which each broker was first seen to be down.
-    down_since: BTreeMap<i32, Monotonic>,
+    outages: OutageTimers,
     traffic: TrafficMeter,
     deletions: PendingDeletions,
 }
@@ -52,7 +55,7 @@ impl Observer {
     pub fn new(cluster: Cluster) -> Self {
         Self {
             cluster,
-            down_since: BTreeMap::new(),
+            outages: OutageTimers::default(),
             traffic: TrafficMeter::default(),
             deletions: PendingDeletions::default(),
         }
@@ -61,7 +64,7 @@ impl Observer {
     /// Takes a first traffic sample and waits until the next full observation can compute rates from it. Returns
     /// immediately if there is no traffic, or if a broker cannot report it.
     pub async fn prepare_traffic(&mut self) -> Result<(), ClientError> {
-        let (registered, _) = requests::describe_brokers(&self.cluster).await?;
+        let registered = self.cluster.prove_current(LeaderCheck::Lease).await?.cluster.brokers;
         let live = registered
             .iter()
             .filter(|broker| !broker.is_fenced)
@@ -105,11 +108,18 @@ impl Observer {
 
     async fn observe(&mut self, selection: Selection<'_>) -> Result<(Snapshot, Observation), ClientError> {
         let cluster = &self.cluster;
-        // This request goes to the controller, so it also replaces an entry broker that has lost contact with the controller
-        // and would return stale metadata.
+        // A run's progress polls conclude nothing, so they do not wait for the voters.
+        let is_poll = selection.is_some_and(|partitions| !partitions.is_empty());
+        let check = if is_poll {
+            LeaderCheck::Lease
+        } else {
+            LeaderCheck::Majority
+        };
+        // The proof follows this request, so that the metadata shows the result of every move that is no longer listed.
         let mut reassignments = list_reassignments(cluster, selection).await?;
-        let journal = Journal::read(cluster).await?;
-        let (registered, lists_fenced) = requests::describe_brokers(cluster).await?;
+        let current = cluster.prove_current(check).await?;
+        let registered = &current.cluster.brokers;
+        let journal = Journal::read_from_entry_broker(cluster).await?;
         let topics = requests::describe_topics(cluster, selection).await?;
         if selection.is_none() {
             // A reassignment that started in the meantime would otherwise look like a higher replication factor.
@@ -117,7 +127,12 @@ impl Observer {
         }
         let names: Vec<&str> = topics.iter().filter_map(|topic| topic.name.as_deref()).collect();
         let configs = requests::describe_topic_configs(cluster, &names).await?;
-        let mut builder = assembly::SnapshotBuilder::new(&registered, lists_fenced);
+        if selection.is_none() {
+            current
+                .prove_complete(cluster, |name: &str| configs.contains_key(name))
+                .await?;
+        }
+        let mut builder = assembly::SnapshotBuilder::new(registered, current.lists_fenced);
         builder.add_topics(&topics, selection, &reassignments, &configs);
         drop(topics);
         let live = registered
@@ -125,11 +140,9 @@ impl Observer {
             .filter(|broker| !broker.is_fenced)
             .map(|broker| broker.broker_id);
         let latencies = add_log_dirs(cluster, &mut builder, live.collect(), selection).await?;
-        if selection.is_none() {
-            requests::check_hidden_topics(cluster, builder.unlisted_topics()).await?;
-        }
         let mut snapshot = builder.finish(&journal);
-        self.update_downtimes(&mut snapshot);
+        self.outages
+            .fill_in(self.cluster.now(), &mut snapshot, selection.is_some());
         self.deletions
             .fill_in(self.cluster.now(), &mut snapshot, selection.is_some());
         let throttled = configs
@@ -145,17 +158,6 @@ impl Observer {
                 ..Observation::default()
             },
         ))
-    }
-
-    fn update_downtimes(&mut self, snapshot: &mut Snapshot) {
-        let now = self.cluster.now();
-        for broker in &mut snapshot.brokers {
-            if broker.is_down() {
-                broker.down_for = now.since(*self.down_since.entry(broker.id).or_insert(now));
-            } else {
-                self.down_since.remove(&broker.id);
-            }
-        }
     }
 }
 
@@ -190,6 +192,12 @@ impl Observation {
     }
 }
 
+/// Returns whether a broker responds and runs Klamm.
+pub(crate) async fn is_klamm_broker(cluster: &Cluster, broker: i32) -> bool {
+    let outcome = requests::describe_log_dirs(cluster, broker, Some(&BTreeSet::new()), LoadQuery::Latency).await;
+    outcome.is_ok_and(|(response, _)| LoadReport::of(&response).is_some())
+}
+
 /// Adds the log directories of the `live` brokers to the snapshot, and returns the brokers' latencies.
 async fn add_log_dirs(
     cluster: &Cluster,
@@ -221,7 +229,7 @@ async fn add_log_dirs(
         }
     }
     if is_any_unreachable {
-        cluster.refresh_addresses().await?;
+        cluster.refresh_addresses().await;
     }
     Ok(latencies)
 }

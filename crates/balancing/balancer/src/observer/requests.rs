@@ -7,14 +7,13 @@ use klamm_client::{ClientError, LoadQuery, Reassignment};
 use klamm_config::keys::topic;
 use klamm_io::time;
 use klamm_protocol::ApiKey;
-use klamm_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use klamm_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use klamm_protocol::messages::list_partition_reassignments_request::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
 };
 use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
-use klamm_protocol::messages::{DescribeClusterRequest, DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
 use super::Selection;
@@ -64,25 +63,6 @@ pub(crate) async fn list_reassignments(
     Ok(reassignments)
 }
 
-/// Returns the registered brokers, and whether the list includes the fenced ones, which needs Kafka 4.0.
-pub(super) async fn describe_brokers(cluster: &Cluster) -> Result<(Vec<DescribeClusterBroker>, bool), ClientError> {
-    let mut request = DescribeClusterRequest {
-        include_fenced_brokers: true,
-        ..Default::default()
-    };
-    loop {
-        match cluster
-            .send_any(&request, |response| {
-                (response.error_code, response.error_message.as_deref())
-            })
-            .await
-        {
-            Err(ClientError::Encode { .. }) if request.include_fenced_brokers => request.include_fenced_brokers = false,
-            outcome => return Ok((outcome?.brokers, request.include_fenced_brokers)),
-        }
-    }
-}
-
 /// Returns the metadata of the selected topics that exist.
 pub(super) async fn describe_topics(
     cluster: &Cluster,
@@ -99,25 +79,6 @@ pub(super) async fn describe_topics(
         )?;
     }
     Ok(topics)
-}
-
-/// Fails if the principal may not describe one of the topics, which brokers store but the metadata did not list. Such a topic
-/// would make a broker look empty although it has replicas.
-pub(super) async fn check_hidden_topics(cluster: &Cluster, names: BTreeSet<&str>) -> Result<(), ClientError> {
-    if names.is_empty() {
-        return Ok(());
-    }
-    let topics = fetch_metadata(cluster, Some(names)).await?;
-    let mut denied = topics
-        .iter()
-        .filter(|topic| topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
-    denied.try_for_each(|topic| {
-        configs::check(
-            topic.error_code,
-            &None,
-            &format!("describe topic {}", topic.name.as_deref().unwrap_or_default()),
-        )
-    })
 }
 
 async fn fetch_metadata(

@@ -6,6 +6,7 @@
 
 use klamm_client::ClientError;
 use klamm_io::Monotonic;
+use klamm_planner::Scope;
 
 use crate::cluster::Cluster;
 use crate::journal::{Entry, HEARTBEAT_INTERVAL, Journal, RunHolder, RunKey};
@@ -29,19 +30,16 @@ impl Lease {
         cluster: &Cluster,
         journal: &mut Journal,
         holder: RunHolder,
+        scope: Scope,
     ) -> Result<Self, ClientError> {
         let key = RunKey {
             started_ms: cluster.wall_ms(),
             nonce: cluster.io.random.next_u64() as u32,
             holder,
         };
-        journal
-            .update(
-                cluster,
-                Entry::is_lease,
-                &[Entry::Run(key), Entry::Heartbeat(key.started_ms)],
-            )
-            .await?;
+        let mut entries = vec![Entry::Run(key), Entry::Heartbeat(key.started_ms)];
+        entries.extend((scope == Scope::Drain).then_some(Entry::Drain(key.nonce)));
+        journal.update(cluster, Entry::is_lease, &entries).await?;
         Ok(Self {
             key,
             renewed_at: cluster.now(),
@@ -74,7 +72,7 @@ impl Lease {
         journal.update(cluster, |entry| is_held && entry.is_lease(), &[]).await
     }
 
-    /// Lets the lease expire immediately if this run still holds it. The run's entry stays, so that the active controller
+    /// Lets the lease expire immediately if this run still holds it. The run's entry stays, so that the balancer service
     /// removes the throttles once the run's moves are complete.
     pub(super) async fn expire(&self, cluster: &Cluster, journal: &mut Journal) -> Result<(), ClientError> {
         let is_held = self.state(journal) == LeaseState::Held;

@@ -26,6 +26,7 @@ use crate::cluster::is_transient;
 use crate::decommission::lift_obsolete_cordons;
 use crate::journal::{Entry, Journal, RunHolder};
 use crate::observer::{Observation, Observer};
+use crate::saved_orders;
 use crate::settings::Settings;
 
 pub use status::{RunState, RunStatus};
@@ -90,6 +91,14 @@ impl<'o> Run<'o> {
         }
     }
 
+    /// Creates a run that removes the throttles which a cancellation had to leave, and does not end its suspension.
+    pub(crate) fn after_cancellation(observer: &'o mut Observer, request: RunRequest) -> Self {
+        Self {
+            phase: Phase::Cancelling(0),
+            ..Self::new(observer, request)
+        }
+    }
+
     pub fn status(&self) -> &RunStatus {
         &self.status
     }
@@ -108,24 +117,26 @@ impl<'o> Run<'o> {
         }
     }
 
-    /// Ends a run early. Moves in progress continue and keep their throttles, and a later run adopts them.
+    /// Ends a run early, which the caller must do after a failed step. Moves in progress continue and keep their throttles
+    /// until a later run adopts them. All other throttles are removed.
     pub async fn abandon(&mut self) -> Result<(), ClientError> {
         let Some(lease) = self.lease() else { return Ok(()) };
         let cluster = self.observer.cluster.clone();
-        if self.mover.active.is_empty() {
-            // This run may not have adopted the moves of an earlier run yet, and they still need their throttles.
-            let mut observation = self.observer.observe_placement().await?;
-            self.mover.adopt(&observation);
-            self.status.active_moves = self.mover.active.len();
-            if self.mover.active.is_empty() && lease.state(&observation.journal) == LeaseState::Held {
-                let removal = self.mover.remove_throttles(&mut observation).await;
-                return match removal {
-                    Ok(_) => lease.release(&cluster, &mut observation.journal).await,
-                    Err(error) => lease.expire(&cluster, &mut observation.journal).await.and(Err(error)),
-                };
-            }
+        // The lease expires first, so that the balancer service cleans up if one of the following requests fails.
+        lease.expire(&cluster, &mut Journal::read(&cluster).await?).await?;
+        let mut observation = self.observer.observe_placement().await?;
+        if lease.state(&observation.journal) != LeaseState::Held {
+            return Ok(());
         }
-        lease.expire(&cluster, &mut Journal::read(&cluster).await?).await
+        // This run may not have adopted the moves of an earlier run yet, and they still need their throttles.
+        self.mover.adopt(&observation);
+        let elections = self.mover.follow(&observation).await;
+        self.status.active_moves = self.mover.active.len();
+        self.status.throttled_brokers = self.mover.remove_unused_throttles(&mut observation).await?;
+        if self.mover.active.is_empty() {
+            lease.release(&cluster, &mut observation.journal).await?;
+        }
+        elections.map(drop)
     }
 
     /// Runs one step. A transient error is reported as [`RunState::Retrying`].
@@ -167,7 +178,8 @@ impl<'o> Run<'o> {
         if let Some(other) = other.filter(|other| is_displaced || (is_controller && other.holder == RunHolder::Tool)) {
             return Ok(RunState::Displaced(other.holder));
         }
-        self.phase = Phase::Working(Some(Lease::acquire(cluster, &mut journal, self.request.holder).await?));
+        let lease = Lease::acquire(cluster, &mut journal, self.request.holder, self.options().scope).await?;
+        self.phase = Phase::Working(Some(lease));
         Ok(RunState::Advancing)
     }
 
@@ -252,6 +264,9 @@ impl<'o> Run<'o> {
     /// election is no progress, or the run would plan it again without any delay.
     async fn start_moves(&mut self, observation: &mut Observation, selected: &[usize]) -> Result<bool, ClientError> {
         let mut moves = self.admit(&observation.snapshot, selected);
+        if self.request.assignments.is_none() {
+            saved_orders::save(&self.observer.cluster, observation, self.options(), &moves).await?;
+        }
         let rejected = if self.lease().is_some() {
             self.mover.start(observation, &moves).await?
         } else {
@@ -323,6 +338,7 @@ impl<'o> Run<'o> {
             .collect();
         let is_over = plan.moves.is_empty() && self.mover.active.is_empty();
         self.queue = MoveQueue::new(if is_paused { Vec::new() } else { plan.moves });
+        self.status.notes = plan.notes;
         self.find_end(snapshot, &plan.blocked, is_over)
     }
 
@@ -336,8 +352,13 @@ impl<'o> Run<'o> {
             && blocked.iter().all(|blocked| is_final(&blocked.obstacle))
             && !rounds::has_absent_broker(snapshot, self.options().scope);
         let relieves_disks = self.options().scope == Scope::Cluster && self.options().has(Goal::Capacity);
-        self.status.awaits_deletion =
-            has_no_moves && relieves_disks && rounds::awaits_deletion(snapshot, self.options().disk_limit_percent);
+        let expects_space = self
+            .status
+            .notes
+            .iter()
+            .any(|note| rounds::expects_space(snapshot, note))
+            || (relieves_disks && rounds::awaits_deletion(snapshot, self.options().disk_limit_percent));
+        self.status.awaits_deletion = has_no_moves && expects_space;
         if self.rounds.confirm_impossible(is_impossible) {
             return Some(RunState::Impossible);
         }
@@ -382,9 +403,11 @@ impl<'o> Run<'o> {
         self.status
             .update_moves(&self.mover, &self.queue, &observation.snapshot);
         self.status.stalled.clear();
-        let Some(lease) = self.lease() else { return Ok(end) };
         let cluster = &self.observer.cluster;
-        self.status.throttled_brokers = self.mover.remove_throttles(observation).await?;
+        let is_obsolete = |entry: &Entry| saved_orders::is_obsolete(entry, &observation.snapshot);
+        observation.journal.update(cluster, is_obsolete, &[]).await?;
+        let Some(lease) = self.lease() else { return Ok(end) };
+        self.status.throttled_brokers = self.mover.remove_unused_throttles(observation).await?;
         // An empty log directory needs no further attention, whereas an empty broker must still be unregistered.
         let has_drained =
             end == RunState::Finished && self.request.assignments.is_none() && matches!(self.phase, Phase::Working(_));
@@ -425,12 +448,7 @@ impl<'o> Run<'o> {
             self.status.cancelled.extend(cancelled);
             return Ok(RunState::Advancing);
         }
-        if self.mover.active.is_empty() {
-            self.status.throttled_brokers = self.mover.remove_throttles(&mut observation).await?;
-        } else {
-            // The moves that continue keep the rates of the run that started them.
-            self.mover.update_lists(&observation).await?;
-        }
+        self.status.throttled_brokers = self.mover.remove_unused_throttles(&mut observation).await?;
         Ok(RunState::Cancelled)
     }
 }

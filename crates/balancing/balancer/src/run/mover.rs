@@ -8,7 +8,7 @@ use klamm_planner::{BrokerState, Move, Obstacle, Partition, Snapshot, safety};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::requests::{self, Rejections};
-use crate::cluster::{Cluster, is_transient};
+use crate::cluster::{Cluster, combine_errors};
 use crate::decommission;
 use crate::observer::{Observation, list_reassignments};
 use crate::progress::ProgressTracker;
@@ -175,14 +175,8 @@ impl Mover {
             self.active
                 .insert(planned.partition.clone(), MovingReplicas::of_planned(planned));
         }
-        if let Err(error) = self.throttle(observation).await {
-            // After a transient error, the next step finds that the moves have not started. Any other error ends the run.
-            if !is_transient(&error) {
-                self.active
-                    .retain(|name, _| moves.iter().all(|planned| planned.partition != *name));
-            }
-            return Err(error);
-        }
+        // After an error, the next observation shows that the moves have not started.
+        self.throttle(observation).await?;
         self.submit(&observation.snapshot, moves).await
     }
 
@@ -258,22 +252,24 @@ impl Mover {
     }
 
     /// Lists exactly the replicas of the active moves as throttled, and leaves the rates as they are.
-    pub(super) async fn update_lists(&mut self, observation: &Observation) -> Result<(), ClientError> {
+    async fn update_lists(&mut self, observation: &Observation) -> Result<(), ClientError> {
         self.lists
             .update(&self.cluster, &observation.throttled, &self.active)
             .await
     }
 
-    /// Removes all throttles of the balancer, and returns the brokers that keep their rate because they are down.
-    pub(super) async fn remove_throttles(
+    /// Removes the balancer's throttles, except that the active moves keep theirs unchanged. Returns the brokers that keep
+    /// a rate because they are down.
+    pub(super) async fn remove_unused_throttles(
         &mut self,
         observation: &mut Observation,
     ) -> Result<BTreeSet<i32>, ClientError> {
-        assert!(self.active.is_empty(), "an active move needs its throttle");
+        let used: BTreeSet<RateKey> = self.wanted_rates(&observation.snapshot).into_keys().collect();
         // Restore the rates even if a topic rejects its change, because they also limit other clients' reassignments.
         let lists = self.update_lists(observation).await;
         let (snapshot, journal) = (&observation.snapshot, &mut observation.journal);
-        lists.and(self.rates.restore(&self.cluster, snapshot, journal).await)
+        let rates = self.rates.restore(&self.cluster, snapshot, journal, &used).await;
+        combine_errors(lists.err().into_iter().chain(rates.clone().err()).collect()).and(rates)
     }
 
     /// Returns the pace plus the writes to the moving partitions. A throttle below the write rate would never let a new

@@ -100,9 +100,7 @@ impl Rounds {
 
 /// Returns the conditions of the brokers that are up or dead. A partial observation does not list all other brokers.
 fn conditions(snapshot: &Snapshot, options: &Options) -> Vec<BrokerCondition> {
-    let is_dead = |broker: &Broker| {
-        broker.state == BrokerState::Fenced && options.dead_after.is_some_and(|limit| broker.down_for >= limit)
-    };
+    let is_dead = |broker: &Broker| broker.state == BrokerState::Fenced && broker.is_dead(options.dead_after);
     let relevant = snapshot
         .brokers
         .iter()
@@ -149,6 +147,12 @@ pub(super) fn awaits_deletion(snapshot: &Snapshot, limit_percent: u8) -> bool {
     brokers
         .flat_map(|broker| &broker.directories)
         .any(|directory| directory.deleted_bytes > 0 && !directory.has_space(0, limit_percent))
+}
+
+/// Returns whether a note reports missing disk space on a broker that is about to free some.
+pub(super) fn expects_space(snapshot: &Snapshot, note: &Note) -> bool {
+    let is_freeing = |broker: &Broker| broker.directories.iter().any(|directory| directory.deleted_bytes > 0);
+    matches!(note, Note::NoSpace { broker, .. } if snapshot.broker(*broker).is_some_and(is_freeing))
 }
 
 /// Returns the note about the broker for which the soft goals wait.

@@ -48,6 +48,8 @@ pub struct RunStatus {
     pub pause: Option<Pause>,
     /// The note about the broker for which the soft goals wait.
     pub deferral: Option<Note>,
+    /// The notes of the last plan.
+    pub notes: Vec<Note>,
     /// Whether the run waits until the brokers have deleted the files of the replicas that left a full disk.
     pub awaits_deletion: bool,
     /// The number of optional moves in the last plan that the run no longer attempts.

@@ -2,18 +2,19 @@
 //!
 //! A rate that the operator has set is an upper limit: the balancer may lower it for a while, but never raises it. The
 //! previous rate is recorded in the journal before it is replaced. The balancer's own rates end in the digits
-//! [`SIGNATURE`], so that a rate which the operator sets during a run is recognized and kept.
+//! [`SIGNATURE`], so that a rate which the operator sets during a run is recognized and kept, and so that the balancer's
+//! rates are removed even if another tool has deleted the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use klamm_client::ClientError;
 use klamm_config::keys::quota;
 use klamm_io::Monotonic;
 use klamm_planner::Snapshot;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, combine_errors, is_transient};
 use crate::configs::{self, BrokerConfigs};
 use crate::journal::{Entry, Journal};
 
@@ -50,6 +51,13 @@ struct RateTarget {
     saved: Option<Option<u64>>,
 }
 
+/// The update of one rate of a broker.
+struct RateChange {
+    kind: RateKind,
+    state: RateState,
+    target: RateTarget,
+}
+
 impl RateKind {
     pub(crate) const ALL: [Self; 3] = [Self::Leader, Self::Follower, Self::Directory];
 
@@ -71,17 +79,16 @@ impl RateKind {
 }
 
 impl RateState {
-    async fn read(cluster: &Cluster, journal: &Journal, (broker, kind): RateKey) -> Result<Self, ClientError> {
-        let configs = BrokerConfigs::read(cluster, broker, &[kind.key()]).await?;
+    fn new(configs: &BrokerConfigs, journal: &Journal, (broker, kind): RateKey) -> Self {
         let parse = |text: Option<&str>| text?.trim().parse().ok();
-        Ok(Self {
+        Self {
             per_broker: parse(configs.per_broker(kind.key())),
             cluster_wide: parse(configs.cluster_wide(kind.key())),
             saved: journal
                 .throttles()
                 .find(|(key, _)| *key == (broker, kind))
                 .map(|(_, previous)| previous),
-        })
+        }
     }
 
     /// Returns the per-broker rate that the operator has set, which may be replaced at the moment.
@@ -110,7 +117,7 @@ pub(crate) async fn read_operator_rate(
     journal: &Journal,
     key: RateKey,
 ) -> Result<Option<u64>, ClientError> {
-    let state = RateState::read(cluster, journal, key).await?;
+    let state = RateState::new(&read_rates(cluster, key.0).await?, journal, key);
     Ok(state.operator_rate().or(state.cluster_wide))
 }
 
@@ -141,29 +148,25 @@ impl RateWriter {
         Ok(())
     }
 
-    /// Restores all rates that this run or an earlier one has replaced. Returns the brokers that are down and keep their
-    /// rate until a later run.
+    /// Restores the rates that this run or an earlier one has replaced, except for those in `used`. Returns the brokers that
+    /// are down and keep their rate until a later run.
     pub(crate) async fn restore(
         &mut self,
         cluster: &Cluster,
         snapshot: &Snapshot,
         journal: &mut Journal,
+        used: &BTreeSet<RateKey>,
     ) -> Result<BTreeSet<i32>, ClientError> {
-        let recorded = journal.throttles().map(|(key, _)| key);
-        let keys: BTreeSet<RateKey> = recorded.chain(self.applied.keys().copied()).collect();
-        let (up, down): (Vec<RateKey>, Vec<RateKey>) =
-            keys.into_iter().partition(|(broker, _)| is_up(snapshot, *broker));
-        write(
-            cluster,
-            journal,
-            &up.into_iter().map(|key| (key, None)).collect::<Vec<_>>(),
-        )
-        .await?;
+        let up = snapshot.brokers.iter().filter(|broker| broker.is_up());
+        let unused: Vec<(RateKey, Option<u64>)> = up
+            .flat_map(|broker| RateKind::ALL.map(|kind| ((broker.id, kind), None)))
+            .filter(|(key, _)| !used.contains(key))
+            .collect();
         self.applied.clear();
-        Ok(down
-            .into_iter()
-            .map(|(broker, _)| broker)
-            .filter(|broker| snapshot.broker(*broker).is_some())
+        write(cluster, journal, &unused).await?;
+        let recorded = journal.throttles().map(|((broker, _), _)| broker);
+        Ok(recorded
+            .filter(|id| snapshot.broker(*id).is_some_and(|broker| !broker.is_up()))
             .collect())
     }
 }
@@ -172,59 +175,81 @@ fn is_up(snapshot: &Snapshot, broker: i32) -> bool {
     snapshot.broker(broker).is_some_and(|broker| broker.is_up())
 }
 
+async fn read_rates(cluster: &Cluster, broker: i32) -> Result<BrokerConfigs, ClientError> {
+    BrokerConfigs::read(cluster, broker, &RateKind::ALL.map(RateKind::key)).await
+}
+
 /// Sets each rate, or restores it if the wanted rate is `None`. A record is added before its rate is replaced and removed
-/// after its rate is restored, so that a crash in between loses no operator's rate.
+/// after its rate is restored, so that a crash in between loses no operator's rate. One broker's failure does not affect
+/// the others.
 async fn write(cluster: &Cluster, journal: &mut Journal, wanted: &[(RateKey, Option<u64>)]) -> Result<(), ClientError> {
-    let reads: Vec<_> = wanted
-        .iter()
-        .map(|(key, _)| RateState::read(cluster, journal, *key))
-        .collect();
-    let states = try_join_all(reads).await?;
-    let (mut records, mut restored) = (Vec::new(), BTreeSet::new());
-    let mut changes: BTreeMap<i32, Vec<_>> = BTreeMap::new();
-    for (((broker, kind), rate), state) in wanted.iter().copied().zip(states) {
+    let brokers: BTreeSet<i32> = wanted.iter().map(|((broker, _), _)| *broker).collect();
+    let reads: Vec<_> = brokers.iter().map(|broker| read_rates(cluster, *broker)).collect();
+    let (mut configs, mut errors) = (BTreeMap::new(), Vec::new());
+    for (outcome, broker) in join_all(reads).await.into_iter().zip(brokers) {
+        match outcome {
+            Ok(rates) => drop(configs.insert(broker, rates)),
+            Err(error) => errors.push(error),
+        }
+    }
+    let (mut records, mut replaced, mut restored) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut changes: BTreeMap<i32, Vec<RateChange>> = BTreeMap::new();
+    for ((broker, kind), rate) in wanted.iter().copied() {
+        let Some(rates) = configs.get(&broker) else { continue };
+        let state = RateState::new(rates, journal, (broker, kind));
         let target = state.target(rate);
-        match target.saved {
-            Some(previous) => records.push(Entry::Throttle { broker, kind, previous }),
-            None => drop(restored.insert((broker, kind))),
+        if let Some(previous) = target.saved {
+            records.push(Entry::Throttle { broker, kind, previous });
+            replaced.insert((broker, kind));
+        } else {
+            restored.insert((broker, kind));
         }
         // Restore a recorded rate even if it looks unchanged, because the broker may not show the last write yet.
         if target.per_broker != state.per_broker || (target.saved.is_none() && state.saved == Some(state.per_broker)) {
-            let value = target.per_broker.map(|rate| rate.to_string());
             changes
                 .entry(broker)
                 .or_default()
-                .push(configs::set_or_delete(kind.key(), value.as_deref()));
+                .push(RateChange { kind, state, target });
         }
     }
-    let key_of = |entry: &Entry| {
-        if let Entry::Throttle { broker, kind, .. } = entry {
-            Some((*broker, *kind))
-        } else {
-            None
-        }
-    };
-    let replaced: BTreeSet<RateKey> = records.iter().filter_map(key_of).collect();
     journal
-        .update(
-            cluster,
-            |entry| key_of(entry).is_some_and(|key| replaced.contains(&key)),
-            &records,
-        )
+        .update(cluster, |entry| is_record_of(entry, &replaced), &records)
         .await?;
     let writes: Vec<_> = changes
-        .into_iter()
-        .map(|(broker, changes)| configs::alter_broker(cluster, broker, changes))
+        .iter()
+        .map(|(broker, changes)| write_broker(cluster, *broker, changes))
         .collect();
-    // One broker's rejection must not interrupt the writes to the others.
-    join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
-    journal
-        .update(
-            cluster,
-            |entry| key_of(entry).is_some_and(|key| restored.contains(&key)),
-            &[],
-        )
-        .await
+    for (outcome, broker) in join_all(writes).await.into_iter().zip(changes.keys()) {
+        if let Err(error) = outcome {
+            restored.retain(|(id, _)| id != broker);
+            errors.push(error);
+        }
+    }
+    let removal = journal
+        .update(cluster, |entry| is_record_of(entry, &restored), &[])
+        .await;
+    errors.extend(removal.err());
+    combine_errors(errors)
+}
+
+async fn write_broker(cluster: &Cluster, broker: i32, changes: &[RateChange]) -> Result<(), ClientError> {
+    let mut configs = Vec::new();
+    for change in changes {
+        let value = change.target.per_broker.map(|rate| rate.to_string());
+        configs.push(configs::set_or_delete(change.kind.key(), value.as_deref()));
+    }
+    let is_unchanged = changes
+        .iter()
+        .all(|change| change.target.per_broker == change.state.per_broker);
+    match configs::alter_broker(cluster, broker, configs).await {
+        // A broker that rejected the balancer's rate also rejects its removal, but has nothing to remove.
+        Err(error) if is_unchanged && !is_transient(&error) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+fn is_record_of(entry: &Entry, keys: &BTreeSet<RateKey>) -> bool {
+    matches!(entry, Entry::Throttle { broker, kind, .. } if keys.contains(&(*broker, *kind)))
 }
 
 /// The last three digits of every rate that the balancer sets.

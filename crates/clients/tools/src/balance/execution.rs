@@ -9,7 +9,7 @@ use klamm_io::{Monotonic, time};
 use klamm_planner::{ByteSize, Obstacle, Plan, Reason, Scope, TimeSpan};
 use klamm_types::TopicPartition;
 
-use super::screen::{counted, first_lines, printable};
+use super::screen::{counted, first_lines, printable, warn_about_throttles};
 use super::session::Session;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::Terminal;
@@ -26,7 +26,12 @@ struct ProgressDisplay {
 /// Fails with the reasons if some of a plan's required moves can never be made, so that nothing moves.
 pub(crate) fn reject_impossible(plan: &Plan, scope: Scope, session: &Session, terminal: &mut Terminal<'_>) -> Outcome {
     let impossible = plan.blocked.iter().filter(|blocked| {
-        let is_relevant = (blocked.reason == Reason::Maintenance) == (scope == Scope::Leaders);
+        // A failed replica that cannot be replaced must not prevent the replacement of the others. It fails the run at its end.
+        let is_reported_later = match blocked.obstacle {
+            Obstacle::FailedReplica { .. } => blocked.reason == Reason::FailedReplica,
+            _ => blocked.reason == Reason::FailedReplica && scope == Scope::Cluster,
+        };
+        let is_relevant = (blocked.reason == Reason::Maintenance) == (scope == Scope::Leaders) && !is_reported_later;
         let is_stranded =
             scope == Scope::Drain && blocked.obstacle == Obstacle::NoLeader && !session.request.ignores_offline;
         is_relevant && blocked.obstacle != Obstacle::NoOtherLeader && (blocked.obstacle.is_permanent() || is_stranded)
@@ -87,8 +92,14 @@ pub(crate) async fn execute(
         )),
         Ok(_) => Ok(run.status().clone()),
         Err(failure) => {
-            // If the lease cannot be released, it expires, and the next command takes it in any case.
-            let _ = time::timeout(ABANDON_TIMEOUT, run.abandon()).await;
+            let problem = match time::timeout(ABANDON_TIMEOUT, run.abandon()).await {
+                Ok(outcome) => outcome.err().map(|error| error.to_string()),
+                Err(_) => Some("the cluster did not respond in time".to_owned()),
+            };
+            for line in problem.iter().flat_map(|problem| problem.lines()) {
+                terminal.error_line(printable(&format!("Warning: throttles may remain: {line}")))?;
+            }
+            warn_about_throttles(run.status(), terminal)?;
             let cause = if matches!(failure, Failure::Exit(TIMED_OUT)) {
                 "Timed out"
             } else {

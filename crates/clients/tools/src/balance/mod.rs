@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use klamm_balancer::{Mode, Monitor, Observation};
 use klamm_client::Replica;
-use klamm_planner::{Assignment, Note, Plan, Scope};
+use klamm_planner::{Assignment, Goal, Note, Plan, Scope};
 
 use crate::failure::{Failure, Outcome};
 use crate::options::{Opt, flag, integer, text};
@@ -108,6 +108,8 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let mut session = Session::open(&options, terminal).await?;
     session.request.assignments = assignments;
     let settings = &mut session.request.settings;
+    // Unlike a stopped broker, a failed disk does not return by itself, so a command does not wait for it.
+    settings.options.failed_after = settings.options.has(Goal::Replicas).then_some(Duration::ZERO);
     if settings.mode == Mode::Auto {
         // The command displaces the continuous balancer, so it must replace a dead broker's replicas instead of waiting.
         settings.options = settings.continuous_options();
@@ -152,7 +154,7 @@ fn read_assignments(path: &str, terminal: &Terminal<'_>) -> Result<Vec<Assignmen
 
 async fn make_plan(session: &mut Session) -> Result<(Observation, Plan), Failure> {
     let options = &session.request.settings.options;
-    if options.has(klamm_planner::Goal::Traffic) && session.request.assignments.is_none() {
+    if options.has(Goal::Traffic) && session.request.assignments.is_none() {
         session.observer.prepare_traffic().await?;
     }
     let observation = session.observer.observe_all(options).await?;
@@ -231,15 +233,19 @@ async fn apply(mut session: Session, terminal: &mut Terminal<'_>) -> Outcome {
             "The disks of broker {broker} cannot be relieved. Add disk space, shorten the retention, or raise --disk-limit."
         )));
     }
-    let is_stuck = plan.moves.is_empty() && !has_adopted_moves;
-    if is_stuck && plan.notes.iter().any(|note| matches!(note, Note::NoSpace { .. })) {
-        terminal.out.flush()?;
-        return Err(Failure::message(
-            "The cluster cannot be balanced, because a broker with too few replicas has no space for more.",
-        ));
-    }
     drop(plan);
-    print_completion(&execute(&mut session, false, terminal).await?, terminal)
+    let status = execute(&mut session, false, terminal).await?;
+    print_completion(&status, terminal)?;
+    let shortages = status.notes.iter().filter(|note| matches!(note, Note::NoSpace { .. }));
+    let lines: Vec<String> = shortages.map(|note| format!("- {note}")).collect();
+    if lines.is_empty() {
+        return Ok(());
+    }
+    terminal.out.flush()?;
+    Err(Failure::message(format!(
+        "The cluster cannot be balanced, because disk space is missing:\n{}",
+        lines.join("\n")
+    )))
 }
 
 async fn status(session: Session, terminal: &mut Terminal<'_>) -> Outcome {

@@ -149,7 +149,7 @@ pub(super) fn print_cancellation(
     warn_about_throttles(status, terminal)
 }
 
-fn warn_about_throttles(status: &RunStatus, terminal: &mut Terminal<'_>) -> Outcome {
+pub(super) fn warn_about_throttles(status: &RunStatus, terminal: &mut Terminal<'_>) -> Outcome {
     for broker in &status.throttled_brokers {
         terminal.error_line(format!(
             "Broker {broker} is down and keeps its throttle rate. The next run after its restart removes it."
@@ -167,11 +167,10 @@ fn describe_leaving(journal: &Journal) -> impl Iterator<Item = String> {
 
 fn describe_totals(plan: &Plan, throttle: u64) -> String {
     if plan.moves.is_empty() {
-        let is_complete = plan.blocked.is_empty() && !plan.is_deferred() && !plan.lacks_space();
-        return if is_complete {
-            "No moves are needed."
-        } else {
+        return if plan.is_obstructed() {
             "No move can start."
+        } else {
+            "No moves are needed."
         }
         .to_owned();
     }

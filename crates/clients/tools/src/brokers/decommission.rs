@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_balancer::{CordonOutcome, Journal, Observation};
-use klamm_planner::{Broker, BrokerState, Goal, Partition, Scope, Snapshot};
+use klamm_io::time;
+use klamm_planner::{Broker, BrokerState, Goal, Note, Partition, Scope, Snapshot};
 
 use super::{observe, pause};
 use crate::balance::{
@@ -21,7 +23,7 @@ pub(super) struct Targets<'a> {
 }
 
 /// Prints the plan of the drain, and fails if it is impossible. Returns the observation with the targets marked as leaving.
-pub(super) async fn check(
+async fn check(
     session: &mut Session,
     targets: Targets<'_>,
     lists_moves: bool,
@@ -38,12 +40,8 @@ pub(super) async fn check(
             .iter()
             .try_for_each(|id| find_directory(snapshot, *id, path).map(drop))?;
     }
-    for id in targets.brokers.iter().filter(|id| snapshot.broker(**id).is_none()) {
-        let known: Vec<String> = snapshot.brokers.iter().map(|broker| broker.id.to_string()).collect();
-        terminal.line(format!(
-            "Broker {id} is not registered and has no replicas. The brokers are {}.",
-            known.join(", ")
-        ))?;
+    for id in targets.brokers {
+        reject_unlisted(session, snapshot, *id).await?;
     }
     for broker in snapshot
         .brokers
@@ -74,6 +72,14 @@ pub(super) async fn check(
     Ok(observation)
 }
 
+pub(super) async fn dry_run(session: &mut Session, targets: Targets<'_>, terminal: &mut Terminal<'_>) -> Outcome {
+    let snapshot = check(session, targets, true, terminal).await?.snapshot;
+    for id in targets.brokers.iter().filter(|id| snapshot.broker(**id).is_none()) {
+        terminal.line(format!("Broker {id} is not running and has no replicas."))?;
+    }
+    Ok(())
+}
+
 pub(super) async fn run(
     session: &mut Session,
     targets: Targets<'_>,
@@ -82,7 +88,6 @@ pub(super) async fn run(
 ) -> Outcome {
     let snapshot = check(session, targets, session.is_verbose, terminal).await?.snapshot;
     let mut uncordoned = targets.brokers - &brokers_in_state(&snapshot, BrokerState::Up);
-    let unreachable = brokers_in_state(&snapshot, BrokerState::Unreachable);
     for broker in snapshot
         .brokers
         .iter()
@@ -99,6 +104,9 @@ pub(super) async fn run(
     }
     let (mut running, unknown): (BTreeSet<i32>, BTreeSet<i32>) =
         targets.brokers.iter().partition(|id| snapshot.broker(**id).is_some());
+    for id in unknown {
+        unregister_unlisted(session, id, terminal).await?;
+    }
     drop(snapshot);
     if let Some(path) = targets.directory {
         let observation = drain(session, terminal).await?;
@@ -106,10 +114,6 @@ pub(super) async fn run(
             report_directory(session, &observation.snapshot, *id, path, terminal).await?;
         }
         return Ok(());
-    }
-    for id in unknown {
-        // An interrupted command may have unregistered the broker without ending its decommissioning.
-        klamm_balancer::forget(&session.cluster, id).await?;
     }
     let mut is_first = true;
     while !running.is_empty() {
@@ -121,7 +125,6 @@ pub(super) async fn run(
             uncordoned.remove(&returned.id);
             continue;
         }
-        reject_unlisted(&observation.snapshot, &(&running & &unreachable))?;
         running = unregister_stopped(session, &observation, &running, terminal).await?;
         if is_first {
             report_running(session, &running, waits_for_stop, terminal).await?;
@@ -149,38 +152,88 @@ async fn cordon(session: &Session, id: i32, directory: Option<&str>, terminal: &
     Ok(())
 }
 
-/// Fails if a broker that was running before the drain is missing afterwards. The cluster's description omits a broker
-/// without the client's listener, so only its replicas showed that it was running.
-fn reject_unlisted(snapshot: &Snapshot, brokers: &BTreeSet<i32>) -> Outcome {
-    match brokers.iter().find(|id| snapshot.broker(**id).is_none()) {
-        Some(id) => Err(Failure::message(format!(
-            "Broker {id} has no replicas, but cannot be cordoned or unregistered because it lacks the listener that this \
-             command uses. Repeat the command with a --bootstrap-server on a listener that all brokers have."
-        ))),
-        None => Ok(()),
+/// Fails if a node is running although the cluster's description omits it, as it does without the client's listener.
+async fn reject_unlisted(session: &Session, snapshot: &Snapshot, id: i32) -> Outcome {
+    let is_unlisted = snapshot
+        .broker(id)
+        .is_none_or(|broker| broker.state == BrokerState::Unregistered);
+    if is_unlisted && is_fetching_metadata(session, id).await? {
+        return Err(Failure::message(format!(
+            "Node {id} is running, but cannot be cordoned or unregistered because it lacks the listener that this command \
+             uses, or is not a registered broker. Repeat the command with a --bootstrap-server on a listener that all \
+             brokers have, or after the node has stopped."
+        )));
     }
+    Ok(())
 }
 
-/// Drains brokers unless they are empty and another run has moves in progress, which a drain would take over with its own
-/// throttle. Returns the state of the cluster afterwards.
+/// Returns whether a node is running, judged by its fetches from the metadata log.
+async fn is_fetching_metadata(session: &Session, id: i32) -> Result<bool, Failure> {
+    for _ in 0..FETCH_WINDOWS_MAX {
+        let earlier = session.admin.describe_quorum().await?;
+        time::sleep(FETCH_WINDOW).await;
+        let later = session.admin.describe_quorum().await?;
+        if let Some((earlier, later)) = earlier.zip(later)
+            && later.partition.leader_epoch == earlier.partition.leader_epoch
+            && earlier.leader_state().is_some()
+        {
+            let mut replicas = later.partition.current_voters.iter().chain(&later.partition.observers);
+            return Ok(replicas.any(|replica| replica.replica_id == id && later.has_fetched_since(replica, &earlier)));
+        }
+    }
+    Err(Failure::message(format!(
+        "Cannot check whether node {id} is running, because the quorum has no stable leader. Repeat the command."
+    )))
+}
+
+/// Unregisters a stopped broker that the cluster's description omits. Only the controller's response shows whether it was
+/// registered.
+async fn unregister_unlisted(session: &mut Session, id: i32, terminal: &mut Terminal<'_>) -> Outcome {
+    let snapshot = observe(session).await?.snapshot;
+    if snapshot.broker(id).is_some() {
+        return Err(Failure::message(format!(
+            "Broker {id} has just joined the cluster. Repeat the command."
+        )));
+    }
+    if klamm_balancer::unregister(&session.cluster, id).await? {
+        return Ok(terminal.line(format!("Broker {id} has no replicas and is no longer registered."))?);
+    }
+    let known: Vec<String> = snapshot.brokers.iter().map(|broker| broker.id.to_string()).collect();
+    Ok(terminal.line(format!(
+        "Broker {id} is not registered and has no replicas. The brokers are {}.",
+        known.join(", ")
+    ))?)
+}
+
+/// Drains brokers unless they are empty and another run has work left, which a drain would take over with its own throttle.
+/// Returns the state of the cluster afterwards.
 async fn drain_brokers(
     session: &mut Session,
     brokers: &BTreeSet<i32>,
     terminal: &mut Terminal<'_>,
 ) -> Result<Observation, Failure> {
-    let journal = Journal::read(&session.cluster).await?;
-    if journal.run().is_some() {
-        let is_live = journal.live_run(terminal.io.clock.wall().0).is_some();
+    if Journal::read(&session.cluster).await?.run().is_some() {
         let observation = observe(session).await?;
-        let snapshot = &observation.snapshot;
-        // A live run may be waiting for another client's move.
-        let is_awaited = |partition: &Partition| partition.is_moving() && (is_live || observation.owns(partition));
-        // If nothing is moving, the run may be a killed command whose throttles the drain must remove.
-        if snapshot.partitions.iter().any(is_awaited) && brokers.iter().all(|id| snapshot.replicas_on(*id) == 0) {
+        let are_empty = brokers.iter().all(|id| observation.snapshot.replicas_on(*id) == 0);
+        if are_empty && has_unfinished_run(&observation, terminal.io.clock.wall().0) {
             return Ok(observation);
         }
     }
     drain(session, terminal).await
+}
+
+/// Returns whether a run has moves in progress or may start more. A drain with nothing left to move does not count, because
+/// it may be a killed command whose throttles its repetition must remove.
+fn has_unfinished_run(observation: &Observation, now_ms: i64) -> bool {
+    let Observation { snapshot, journal, .. } = observation;
+    let is_drained = journal
+        .leaving()
+        .all(|(id, directory)| directory.is_none() && snapshot.replicas_on(id) == 0);
+    let is_own_move = |partition: &Partition| partition.is_moving() && observation.owns(partition);
+    journal
+        .live_run(now_ms)
+        .is_some_and(|run| !(journal.is_drain(run) && is_drained))
+        || snapshot.partitions.iter().any(is_own_move)
 }
 
 /// Runs the drain, and returns the state of the cluster afterwards.
@@ -214,10 +267,10 @@ async fn unregister_stopped(
             running.insert(id);
             continue;
         }
+        reject_unlisted(session, &observation.snapshot, id).await?;
         klamm_balancer::unregister(&session.cluster, id).await?;
         terminal.line(format!("Broker {id} has no replicas and is no longer registered."))?;
         warn_if_voter(session, id, "It still counts as a voter until you remove it", terminal).await?;
-        warn_about_hidden_topics(session, &observation.snapshot, id, terminal).await?;
     }
     Ok(running)
 }
@@ -238,26 +291,6 @@ async fn report_running(
         warn_if_voter(session, *id, "Before you stop it for good, remove it", terminal).await?;
     }
     Ok(())
-}
-
-/// Warns that a stopped broker may hold a topic that ACLs hide, which only a running broker would reveal. Prints nothing if
-/// the cluster is known to have no authorizer.
-async fn warn_about_hidden_topics(
-    session: &Session,
-    snapshot: &Snapshot,
-    id: i32,
-    terminal: &mut Terminal<'_>,
-) -> Outcome {
-    if let Some(running) = snapshot.brokers.iter().find(|broker| broker.is_up())
-        && let Ok(false) = klamm_balancer::has_authorizer(&session.cluster, running.id).await
-    {
-        return Ok(());
-    }
-    terminal.out.flush()?;
-    Ok(terminal.error_line(format!(
-        "Warning: only the topics that you may describe were checked. Before you delete the data of broker {id}, check that \
-         the controller reports no offline partitions."
-    ))?)
 }
 
 /// Warns if a node is in the quorum. Prints nothing if the quorum cannot be described.
@@ -301,7 +334,14 @@ async fn report_directory(
     let path = find_directory(snapshot, id, path)?;
     let index = snapshot.broker(id).and_then(|broker| broker.directory_index(path));
     let replicas = snapshot.partitions.iter().filter_map(|partition| partition.replica(id));
-    let count = replicas.filter(|replica| replica.directory == index).count();
+    let has_failed = snapshot
+        .broker(id)
+        .zip(index)
+        .is_some_and(|(broker, index)| broker.directories[index].is_offline);
+    // A failed directory may hold any replica that the broker does not report.
+    let count = replicas
+        .filter(|replica| replica.directory == index || (has_failed && replica.directory.is_none()))
+        .count();
     let holds_metadata_log = klamm_balancer::holds_metadata_log(&session.cluster, id, path).await?;
     let path = printable(path);
     if count > 0 {
@@ -337,6 +377,18 @@ pub(super) async fn cancel(session: &mut Session, targets: Targets<'_>, terminal
              balance apply to move replicas back."
         ))?;
     }
+    // The journal has no record of a cordon that the operator has set, or whose record another tool has deleted.
+    let snapshot = session.observer.observe_partitions(&BTreeSet::new()).await?.snapshot;
+    for broker in targets.brokers.iter().filter_map(|id| snapshot.broker(*id)) {
+        if broker.is_cordoned() && !broker.is_leaving {
+            let note = Note::Closed {
+                broker: broker.id,
+                state: "cordoned",
+            };
+            terminal.out.flush()?;
+            terminal.error_line(format!("Warning: {note}"))?;
+        }
+    }
     Ok(())
 }
 
@@ -358,3 +410,7 @@ fn find_directory<'a>(snapshot: &'a Snapshot, id: i32, path: &str) -> Result<&'a
 fn is_same_path(given: &str, known: &str) -> bool {
     given.trim_end_matches('/') == known.trim_end_matches('/')
 }
+
+/// The time within which a running node fetches from the metadata log. It exceeds the default fetch timeout of two seconds.
+const FETCH_WINDOW: Duration = Duration::from_secs(3);
+const FETCH_WINDOWS_MAX: usize = 3;

@@ -78,6 +78,13 @@ pub(super) async fn end(session: &mut Session, brokers: &BTreeSet<i32>, terminal
             counted(led, "partition")
         ))?;
     }
+    let is_pending = |order: &Vec<i32>| order.first().is_some_and(|id| brokers.contains(id));
+    if snapshot.saved_orders.values().any(is_pending) {
+        terminal.line(
+            "The replica order of some excluded topics is not restored yet. Repeat the command when the broker \
+             is in sync.",
+        )?;
+    }
     let is_absent = |broker: &&Broker| (!broker.is_up() || broker.is_in_maintenance) && !broker.is_leaving;
     if let Some(absent) = snapshot
         .brokers

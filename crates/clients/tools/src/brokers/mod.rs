@@ -74,9 +74,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         "maintenance" if options.has("end") => maintenance::end(&mut session, &brokers, terminal).await,
         "maintenance" => maintenance::start(&mut session, &brokers, terminal).await,
         _ if options.has("cancel") => decommission::cancel(&mut session, targets, terminal).await,
-        _ if options.has("dry-run") => decommission::check(&mut session, targets, true, terminal)
-            .await
-            .map(drop),
+        _ if options.has("dry-run") => decommission::dry_run(&mut session, targets, terminal).await,
         _ => decommission::run(&mut session, targets, options.has("wait-for-stop"), terminal).await,
     }
 }
