@@ -2,7 +2,7 @@
 
 use klamm_types::NodeId;
 
-use super::cluster::{sleep, with_cluster, with_dedicated_controller};
+use super::cluster::{sleep, with_dedicated_controller};
 
 #[test]
 fn a_broker_that_the_first_bootstrap_server_does_not_know_is_drained() {
@@ -31,7 +31,7 @@ fn a_broker_that_the_first_bootstrap_server_does_not_know_is_drained() {
 fn a_dead_broker_whose_only_topic_is_hidden_stays_registered() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                       allow.everyone.if.no.acl.found=true\n";
-    with_cluster(authorizer, async |cluster, tools| {
+    with_dedicated_controller(authorizer, async |cluster, tools| {
         tools.fill("secret", "3", 10).await;
         tools
             .succeed("acls --add --allow-principal User:owner --operation All --topic secret")
