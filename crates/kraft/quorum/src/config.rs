@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use klamm_client::ClientSecurity;
 use klamm_config::{NodeConfig, keys};
+use klamm_io::Io;
 use klamm_raft::{Endpoint, KRaftVersion, RaftConfig, ReplicaKey, Timeouts, Voter, VoterSet};
 use klamm_types::Uuid;
 
@@ -61,6 +62,24 @@ impl QuorumConfig {
             security: ClientSecurity::default(),
             has_state_backup: node.get(keys::KLAMM_QUORUM_STATE_BACKUP_ENABLE),
         }
+    }
+}
+
+/// Returns the voter set entry of a controller that is not running.
+pub(crate) fn local_voter(io: &Io, node: &NodeConfig, directory_id: Uuid) -> Voter {
+    let endpoints = node
+        .listeners()
+        .advertised_for_controllers()
+        .iter()
+        .map(|endpoint| Endpoint {
+            listener: endpoint.listener.clone(),
+            host: endpoint.host.clone().unwrap_or_else(|| io.net.local_host_name()),
+            port: endpoint.port,
+        });
+    Voter {
+        key: ReplicaKey::new(node.node_id(), directory_id),
+        endpoints: endpoints.collect(),
+        kraft_versions: KRaftVersion::SUPPORTED,
     }
 }
 

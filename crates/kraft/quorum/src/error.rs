@@ -22,6 +22,17 @@ pub enum QuorumError {
     Start(#[from] StartError),
     #[error(transparent)]
     Fault(#[from] Fault),
+    #[error(
+        "the quorum's leader does not have this node's committed metadata: {evidence}. Either controllers that lost their \
+         storage have formed a second quorum with the same cluster ID, or the quorum was recovered from an older copy. \
+         This node's metadata and partitions are unchanged. To keep them, stop all controllers and use `klamm quorum \
+         recover` (\"Recovering a lost controller quorum\" in the manual). To accept the leader's metadata and \
+         lose every topic that it lacks, move {} out of the log directory",
+        .dir.display()
+    )]
+    ConflictingHistory { evidence: String, dir: PathBuf },
+    #[error("the recovery of {} was interrupted. Repeat `klamm quorum recover` before you start the node", .0.display())]
+    UnfinishedRecovery(PathBuf),
     /// Raft requested a write of records that no Fetch response delivered. This indicates a bug.
     #[error("cannot append records to the metadata log that were never fetched")]
     NotFetched,
@@ -36,7 +47,8 @@ pub enum QuorumError {
     #[error(
         "{file}: {problem}, but the log was durable below offset {durable}. A voter must not vote with an incomplete \
          log: format an empty directory with a new directory id for this node (kafka-storage format), then replace \
-         the voter so that it replicates the log (kafka-metadata-quorum remove-controller, then add-controller)"
+         the voter so that it replicates the log (kafka-metadata-quorum remove-controller, then add-controller). If \
+         no majority of the voters is intact, see \"Recovering a lost controller quorum\" in the manual"
     )]
     LogCorrupt {
         file: String,

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use klamm_config::NodeConfig;
 use klamm_io::Io;
 use klamm_log::{LogError, MetaProperties};
 use klamm_metadata::{FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
@@ -139,6 +140,26 @@ pub enum FormatError {
     Directory { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
     Write(#[from] QuorumError),
+}
+
+impl FormatOptions {
+    /// Returns the options that format a node's unformatted directories, without initial voters.
+    pub fn for_node(config: &NodeConfig, cluster_id: &str) -> Self {
+        let metadata_dir = PathBuf::from(config.metadata_log_dir());
+        let log_dirs = config.log_dirs().into_iter().map(PathBuf::from);
+        Self {
+            node_id: config.node_id(),
+            cluster_id: cluster_id.to_owned(),
+            directories: log_dirs.chain([metadata_dir.clone()]).collect(),
+            metadata_dir,
+            release_version: None,
+            features: BTreeMap::new(),
+            ignore_formatted: true,
+            scram: Vec::new(),
+            initial_voters: None,
+            has_dynamic_quorum: config.voters().is_empty(),
+        }
+    }
 }
 
 impl DirectoryKind {

@@ -16,7 +16,9 @@ mod config;
 mod controller;
 mod error;
 mod format;
+mod founding;
 mod handle;
+mod leader_check;
 mod metadata_log;
 mod metadata_reader;
 mod metrics;
@@ -24,6 +26,7 @@ mod peers;
 mod publisher;
 mod quorum_state_store;
 mod records;
+mod recovery;
 mod registration_log;
 mod snapshot;
 mod status;
@@ -39,6 +42,7 @@ pub use format::{
     DirectoryKind, FormatError, FormatOptions, FormatResult, FormatStep, FormattedDirectory, format,
     format_with_progress,
 };
+pub use founding::{Founding, FoundingError, FoundingPeer};
 pub use handle::{QuorumHandle, RequestOrigin};
 pub use klamm_raft::UpgradeError;
 pub use metadata_log::inspection::StoredSettings;
@@ -46,6 +50,7 @@ pub use metadata_log::{METADATA_LOG_DIR, MetadataLogConfig};
 pub use metadata_reader::{CommittedData, MetadataReader};
 pub use publisher::{MetadataCache, MetadataPublisher, MetadataUpdate, PublishedImage};
 pub use records::metadata_batch::{MetadataBatch, VersionedRecord};
+pub use recovery::{CopyPosition, MetadataCopy, Recovery, RecoveryError, RecoveryOptions};
 pub use snapshot::{LoadedSnapshot, Snapshot, SnapshotConfig};
 pub use status::{QuorumProgress, QuorumStatus};
 pub use task::Quorum;

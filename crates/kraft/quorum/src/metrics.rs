@@ -41,6 +41,8 @@ metrics! {
     UNCLEAN_ELECTIONS "kafka_controller_controllerstats_uncleanleaderelections_total"
         Some("kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec"),
         "Unclean leader elections by this controller, each of which may have lost records";
+    REPLICA_INFO "klamm_quorum_replica_info" None,
+        "Always 1; the labels are the cluster ID, the node ID and the ID of the metadata log's directory";
     STATE "kafka_server_raftmetrics_current_state"
         Some("kafka.server:type=raft-metrics,name=current-state"), "Always 1; the label is this node's role in the metadata quorum";
     LEADER "kafka_server_raftmetrics_current_leader"

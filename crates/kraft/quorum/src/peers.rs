@@ -12,22 +12,37 @@ use klamm_client::{ClientError, ClientSecurity, Connection, ConnectionConfig};
 use klamm_io::{Io, LogRateLimiter, TaskHandle, TaskKind, Tasks, time};
 use klamm_raft::message::{Failure, Request, Response};
 use klamm_raft::{CorrelationId, Endpoint, Event, Peer, RaftConfig};
-use klamm_types::{ErrorCode, NodeId};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
+use crate::error::QuorumError;
+use crate::leader_check::{LeaderCheckError, check_leader};
+use crate::metadata_log::MetadataLog;
 use crate::metrics::channel_counters;
 use crate::wire::{self, Sender};
 
 pub(crate) struct Peers {
-    io: Io,
     scope: Tasks,
-    config: ConnectionConfig,
-    sender: Sender,
+    client: Arc<PeerClient>,
     responses: mpsc::Sender<PeerResponse>,
     peers: BTreeMap<Peer, PeerConnection>,
-    rejection_log: Arc<LogRateLimiter>,
+}
+
+/// The state that all requests share.
+struct PeerClient {
+    io: Io,
+    config: ConnectionConfig,
+    sender: Sender,
+    log: Arc<Mutex<MetadataLog>>,
+    rejection_log: LogRateLimiter,
+}
+
+struct OpenConnection {
+    connection: Connection,
+    /// Whether the other node has passed [`check_leader`].
+    is_checked: bool,
 }
 
 /// The connection to one node, and the task that uses it.
@@ -35,7 +50,7 @@ struct PeerConnection {
     endpoint: Endpoint,
     task: TaskHandle,
     /// The idle connection, or `None` while a request is in flight.
-    connection: Arc<Mutex<Option<Connection>>>,
+    connection: Arc<Mutex<Option<OpenConnection>>>,
 }
 
 /// The result of a request.
@@ -46,6 +61,8 @@ pub(crate) struct PeerResponse {
     /// A description, for operators, of the problem with the contacted node.
     pub(crate) peer_error: Option<String>,
     pub(crate) payload: Payload,
+    /// The error of a failed [`check_leader`], with the leader's epoch.
+    pub(crate) fatal: Option<(LeaderEpoch, Box<QuorumError>)>,
 }
 
 /// The log or snapshot bytes that came with another node's response.
@@ -62,13 +79,13 @@ impl Peers {
         scope: &Tasks,
         raft: &RaftConfig,
         security: ClientSecurity,
+        log: Arc<Mutex<MetadataLog>>,
     ) -> (Self, mpsc::Receiver<PeerResponse>) {
         let (responses_in, responses) = mpsc::channel(RESPONSES_MAX);
         io.metrics.queue("quorum-responses", &responses_in);
         let timeout = Duration::from_millis(raft.timeouts.request_timeout_ms.max(1));
-        let peers = Self {
+        let client = PeerClient {
             io: io.clone(),
-            scope: scope.clone(),
             config: ConnectionConfig {
                 client_id: format!("raft-client-{}", raft.local.key.id),
                 connect_timeout: timeout,
@@ -81,9 +98,14 @@ impl Peers {
                 cluster_id: raft.cluster_id.clone(),
                 listener: raft.listener.clone(),
             },
+            log,
+            rejection_log: LogRateLimiter::new(),
+        };
+        let peers = Self {
+            scope: scope.clone(),
+            client: Arc::new(client),
             responses: responses_in,
             peers: BTreeMap::new(),
-            rejection_log: Arc::default(),
         };
         (peers, responses)
     }
@@ -98,15 +120,12 @@ impl Peers {
             slot.task.abort();
         }
         let connection = Arc::new(Mutex::new(None));
-        let (io, config, sender) = (self.io.clone(), self.config.clone(), self.sender.clone());
+        let client = self.client.clone();
         let (responses, slot, address) = (self.responses.clone(), connection.clone(), endpoint.clone());
-        let (rejection_log, backoff) = (
-            self.rejection_log.clone(),
-            REJECTION_BACKOFF.min(config.request_timeout / 4),
-        );
         let task = async move {
-            let open = idle.filter(|connection| !connection.is_closed());
-            let outcome = send_request(&io, open, &address, config, &sender, &request).await;
+            let open = idle.filter(|open| !open.connection.is_closed());
+            let mut fatal = None;
+            let outcome = client.send(open, &address, &request, &mut fatal).await;
             let reachability = is_reachable(&outcome).and_then(|is_reachable| match to {
                 Peer::Node(id) => Some((id, is_reachable)),
                 _ => None,
@@ -114,16 +133,16 @@ impl Peers {
             let peer_error = outcome
                 .as_ref()
                 .err()
-                .and_then(|error| describe_error(error, &address, &sender.cluster_id));
+                .and_then(|error| describe_error(error, &address, &client.sender.cluster_id));
             if outcome.as_ref().is_err_and(is_rejection) {
                 // Log the rejection here, because the quorum status reports the problem only while there is no leader.
-                if rejection_log.is_due(io.clock.monotonic()) {
+                if client.rejection_log.is_due(client.io.clock.monotonic()) {
                     warn!(
                         reason = peer_error,
                         "authentication or authorization with a quorum node failed"
                     );
                 }
-                time::sleep(backoff).await;
+                time::sleep(REJECTION_BACKOFF.min(client.config.request_timeout / 4)).await;
             }
             let (result, payload) = match outcome {
                 Ok((connection, response, payload)) => {
@@ -145,6 +164,7 @@ impl Peers {
                 reachability,
                 peer_error,
                 payload,
+                fatal,
             };
             // Ignore a send error, because the quorum task may have exited.
             let _ = responses.send(response).await;
@@ -159,20 +179,38 @@ impl Peers {
     }
 }
 
-async fn send_request(
-    io: &Io,
-    open: Option<Connection>,
-    endpoint: &Endpoint,
-    config: ConnectionConfig,
-    sender: &Sender,
-    request: &Request,
-) -> Result<(Connection, Response, Payload), ClientError> {
-    let connection = match open {
-        Some(connection) => connection,
-        None => Connection::open(io, &endpoint.host, endpoint.port, config).await?,
-    };
-    let (response, payload) = wire::send(&connection, sender, request).await?;
-    Ok((connection, response, payload))
+impl PeerClient {
+    /// Sends a request. If the response comes from a leader that this node must not follow, fails and sets `fatal`.
+    async fn send(
+        &self,
+        open: Option<OpenConnection>,
+        endpoint: &Endpoint,
+        request: &Request,
+        fatal: &mut Option<(LeaderEpoch, Box<QuorumError>)>,
+    ) -> Result<(OpenConnection, Response, Payload), ClientError> {
+        let mut open = match open {
+            Some(open) => open,
+            None => OpenConnection {
+                connection: Connection::open(&self.io, &endpoint.host, endpoint.port, self.config.clone()).await?,
+                is_checked: false,
+            },
+        };
+        let (response, payload) = wire::send(&open.connection, &self.sender, request).await?;
+        if let (Request::Fetch(fetch), Response::Fetch { common, .. }) = (request, &response)
+            && common.error == ErrorCode::NONE
+            && !open.is_checked
+        {
+            match check_leader(&self.io, &self.log, &open.connection, &self.sender, fetch.epoch).await {
+                Ok(()) => open.is_checked = true,
+                Err(LeaderCheckError::Request(error)) => return Err(error),
+                Err(LeaderCheckError::Fatal(error)) => {
+                    *fatal = Some((fetch.epoch, Box::new(error)));
+                    return Err(ClientError::Closed);
+                }
+            }
+        }
+        Ok((open, response, payload))
+    }
 }
 
 fn is_reachable<T>(outcome: &Result<T, ClientError>) -> Option<bool> {

@@ -123,11 +123,19 @@ fn the_loss_of_synced_records_prevents_startup() {
         }
     };
     check(LOG, shorter, Some("the log ends at offset"));
-    // The error message advises removing the recovery point checkpoint. Without the checkpoint, the node accepts a log that
-    // Apache Kafka has truncated.
-    check(LOG, shorter, Some("without updating recovery-point-offset-checkpoint"));
-    let without_checkpoint = |io: &Io, dir: &Path| {
+    // The error message advises removing the recovery point checkpoint. Without the checkpoint, the node accepts a log from
+    // which Apache Kafka has truncated uncommitted records.
+    let uncommitted = |io: &Io, dir: &Path| {
         shorter(io, dir);
+        io.disk.remove_file(&dir.join("klamm-commit-point")).unwrap();
+    };
+    check(
+        LOG,
+        uncommitted,
+        Some("without updating recovery-point-offset-checkpoint"),
+    );
+    let without_checkpoint = |io: &Io, dir: &Path| {
+        uncommitted(io, dir);
         io.disk
             .remove_file(&dir.join("recovery-point-offset-checkpoint"))
             .unwrap();
@@ -135,6 +143,26 @@ fn the_loss_of_synced_records_prevents_startup() {
     check(LOG, without_checkpoint, None);
     let without_first_segment = |io: &Io, dir: &Path| io.disk.remove_file(&files(io, dir, ".log")[0]).unwrap();
     check(LOG, without_first_segment, Some("the log starts at"));
+}
+
+#[test]
+fn committed_records_after_the_recovery_point_are_not_truncated() {
+    let flip = |io: &Io, dir: &Path| {
+        io.disk
+            .remove_file(&dir.join("recovery-point-offset-checkpoint"))
+            .unwrap();
+        modify_file(io, &files(io, dir, ".log")[1], |bytes| flip_a_bit(bytes));
+    };
+    check(LOG, flip, Some("is corrupt ("));
+}
+
+#[test]
+fn a_corrupt_commit_point_is_ignored() {
+    check(
+        LOG,
+        |io, dir| modify_file(io, &dir.join("klamm-commit-point"), |bytes| bytes.fill(1)),
+        None,
+    );
 }
 
 #[test]

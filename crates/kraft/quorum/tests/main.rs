@@ -3,6 +3,7 @@
 mod controller;
 mod corruption;
 mod format;
+mod lost_storage;
 mod malformed;
 mod metrics;
 mod node;

@@ -28,7 +28,7 @@ pub use effects::{ControlRecord, Effect, Effects, Fault, LeaderAndEpoch};
 pub use election_state::{ElectionState, ElectionStateError};
 pub use event::{CorrelationId, Event, Peer, RequestId};
 pub use log_history::LogHistory;
-pub use log_view::{LogView, OffsetAndEpoch};
+pub use log_view::{CommitPoint, LogView, OffsetAndEpoch};
 pub use raft::{ProposeError, Raft, RaftConfig, RaftStart, StartError, Timeouts};
 pub use replica_key::ReplicaKey;
 pub use role::{ReplicaProgress, RoleName};

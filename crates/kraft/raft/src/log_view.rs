@@ -13,6 +13,15 @@ pub struct OffsetAndEpoch {
     pub epoch: LeaderEpoch,
 }
 
+/// A high watermark that a node has seen, in a form that remains valid after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct CommitPoint {
+    /// The high watermark and the epoch of the record before it.
+    pub end: OffsetAndEpoch,
+    /// The node's epoch at that time. Only the leaders of this and later epochs must have the committed records.
+    pub observed_in: LeaderEpoch,
+}
+
 /// The state of the log, including appends that were accepted but are not written yet.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct LogView {
@@ -51,10 +60,27 @@ impl LogView {
         }
     }
 
-    /// Returns an offset below which all records are known to be committed, because snapshots contain only committed data.
-    pub(crate) fn committed(&self) -> Offset {
+    /// Returns an offset below which this log's records are known to be committed, because a snapshot or one of `points`
+    /// covers them.
+    ///
+    /// A log that is not synced can lose its tail, or get a truncated tail back. A point therefore counts only up to the
+    /// log's last record of the point's epoch, which proves that the log matches the committed one up to that record.
+    pub fn committed(&self, points: &[CommitPoint]) -> Offset {
+        let matching = points.iter().filter_map(|point| {
+            let (start, end) = (
+                self.epochs.get(&point.end.epoch)?,
+                self.end_of_epoch(point.end.epoch).offset,
+            );
+            (*start < end).then_some(end.min(point.end.offset))
+        });
         let snapshots = self.snapshots.keys().map(|id| id.offset);
-        snapshots.fold(self.start, Offset::max)
+        snapshots.chain(matching).fold(self.start, Offset::max)
+    }
+
+    /// Returns the epoch of the record before `offset`, or `None` if the log does not have that record.
+    pub(crate) fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let entry = self.epochs.iter().rev().find(|(_, start)| **start < offset);
+        entry.map(|(epoch, _)| *epoch)
     }
 
     /// Validates the epochs loaded from disk: no epoch may start before its predecessor or after the log end offset.
@@ -299,6 +325,25 @@ mod tests {
         check(30, 3, 15);
         check(30, 4, 15);
         check(18, 5, 18);
+    }
+
+    #[test]
+    fn a_commit_point_covers_only_the_records_that_match_it() {
+        let log = view(0, 20, &[(1, 0), (3, 10), (5, 15)], &[(4, 1)]);
+        for (end, expected) in [
+            (at(12, 3), 12),
+            (at(30, 5), 20),
+            (at(18, 3), 15),
+            (at(18, 4), 4),
+            (at(2, 1), 4),
+        ] {
+            let observed_in = LeaderEpoch(6);
+            assert_eq!(
+                log.committed(&[CommitPoint { end, observed_in }]),
+                Offset(expected),
+                "{end:?}"
+            );
+        }
     }
 
     #[test]

@@ -257,6 +257,7 @@ impl Node {
         let epochs = self.epochs.iter().map(|(epoch, offset)| (*epoch, *offset));
         let start = RaftStart {
             election: self.election.clone(),
+            commit_points: Vec::new(),
             log: LogView::new(Offset::ZERO, self.end, epochs, []),
             voters: self.voters.clone(),
             kraft_version: self.versions.clone(),

@@ -13,12 +13,13 @@ use klamm_metadata::{MetadataImage, MetadataLoader, ReplayError};
 use klamm_protocol::MetadataRecord;
 use klamm_types::Offset;
 
+use super::commit_file::CommitFile;
 use super::recovery_point::RecoveryPoint;
+use super::stored_log::StoredLog;
 use super::{METADATA_LOG_DIR, latest_snapshot_end};
 use crate::error::{QuorumError, RecordsError};
-use crate::records::batch_file::{BatchFile, ReadError, parse};
 use crate::records::metadata_batch::MetadataBatch;
-use crate::snapshot::{SnapshotFile, SnapshotName, SnapshotStage};
+use crate::snapshot::SnapshotFile;
 
 /// The settings that a node's copy of the metadata log holds.
 #[derive(Debug)]
@@ -51,7 +52,7 @@ impl StoredSettings {
                     return Self {
                         features: reader.features,
                         image: reader.loader.image().clone(),
-                        error: result.err(),
+                        error: crate::recovery::check_finished(&**disk, metadata_dir).and(result).err(),
                     };
                 }
             }
@@ -69,54 +70,21 @@ impl SettingsReader {
         if !disk.exists(dir)? {
             return Ok(());
         }
-        let entries = disk.list(dir)?;
-        let snapshots = entries.iter().filter_map(|entry| {
-            let name = SnapshotName::parse(&entry.name).filter(|name| name.stage == SnapshotStage::Complete)?;
-            Some((name.id.offset, &entry.name))
-        });
+        let log = StoredLog::list(&**disk, dir)?;
         let mut start = Offset::ZERO;
-        if let Some((end, name)) = snapshots.max() {
-            SnapshotFile::open(&**disk, &dir.join(name))?.read(|record| self.replay(end, record))?;
-            start = end;
+        if let Some((id, path)) = log.snapshots.last() {
+            SnapshotFile::open(&**disk, path)?.read(|record| self.replay(id.offset, record))?;
+            start = id.offset;
         }
-        // The listing is sorted by name, and segment names have a fixed length, so the segments are in offset order.
-        let segments = entries.iter().filter_map(|entry| {
-            let base = entry.name.strip_suffix(".log")?.parse().ok()?;
-            Some((Offset(base), &entry.name))
-        });
-        let segments: Vec<(Offset, &String)> = segments.collect();
-        let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
-        for (_, name) in segments.iter().skip(first) {
-            if !self.read_segment(BatchFile::open(&**disk, &dir.join(name))?, start)? {
-                break;
-            }
-        }
+        log.read_from(&**disk, start, |batch| {
+            let mut consume = |record| self.replay(batch.base_offset(), record).map_err(RecordsError::Replay);
+            MetadataBatch::decode_each(batch, &mut consume).map(drop)
+        })?;
         if may_vote {
-            RecoveryPoint::open(disk.clone(), dir, true)?.check(latest_snapshot_end(&**disk, dir)?)?;
+            let committed = CommitFile::read(disk.clone(), dir)?.synced_end();
+            RecoveryPoint::open(disk.clone(), dir, true)?.check(latest_snapshot_end(&**disk, dir)?, committed)?;
         }
         Ok(())
-    }
-
-    /// Replays the batches from offset `start`. Returns `false` at an incomplete or corrupt batch, which is where crash
-    /// recovery would truncate the log. On a running node, such a batch is usually a write in progress.
-    fn read_segment(&mut self, mut file: BatchFile, start: Offset) -> Result<bool, QuorumError> {
-        loop {
-            let bytes = match file.next_bytes() {
-                Ok(Some(bytes)) => bytes,
-                Ok(None) => return Ok(true),
-                Err(ReadError::Io(error)) if error.kind() != ErrorKind::UnexpectedEof => return Err(error.into()),
-                Err(_) => return Ok(false),
-            };
-            let Some(batch) = parse(&bytes).ok().filter(|batch| batch.verify_crc().is_ok()) else {
-                return Ok(false);
-            };
-            if batch.next_offset() > start {
-                let offset = batch.base_offset();
-                let mut consume = |record| self.replay(offset, record).map_err(RecordsError::Replay);
-                MetadataBatch::decode_each(&batch, &mut consume)
-                    .map_err(|reason| QuorumError::Records { offset, reason })?;
-            }
-        }
     }
 
     fn replay(&mut self, offset: Offset, record: MetadataRecord) -> Result<(), ReplayError> {
@@ -150,7 +118,7 @@ mod tests {
 
     use super::*;
     use crate::records::metadata_batch::{VersionedRecord, encode_batches};
-    use crate::snapshot::{SnapshotHeaderSpec, SnapshotWriter, snapshot_file_name};
+    use crate::snapshot::{SnapshotHeaderSpec, SnapshotStage, SnapshotWriter, snapshot_file_name};
 
     fn config(name: &str, value: &str) -> MetadataRecord {
         MetadataRecord::Config(ConfigRecord {

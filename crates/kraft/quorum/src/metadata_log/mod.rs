@@ -3,8 +3,12 @@
 //! The log may start above offset 0 only if a snapshot ends at or after that offset. Size and time retention delete old
 //! snapshots and the segments that they cover, but never the latest snapshot.
 
+pub(crate) mod commit_file;
+pub(crate) mod history;
 pub(crate) mod inspection;
-mod recovery_point;
+pub(crate) mod recovery_point;
+mod removal;
+pub(crate) mod stored_log;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,9 +21,12 @@ use klamm_log::{AppendInfo, FetchIsolation, FileRegion, LogConfig, LogEnv, LogEr
 use klamm_raft::{ControlRecord, LogView, OffsetAndEpoch, RaftStart};
 use klamm_records::{Batch, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, Uuid};
-use tracing::{info, warn};
+use tracing::info;
 
+use self::commit_file::CommitFile;
+use self::history::Identifiers;
 use self::recovery_point::RecoveryPoint;
+use self::removal::RemovalReason;
 use crate::error::{QuorumError, RecordsError};
 use crate::records::control_record::ControlMessage;
 use crate::records::metadata_batch::MetadataBatch;
@@ -79,6 +86,8 @@ pub(crate) struct MetadataLog {
     partial: Option<OffsetAndEpoch>,
     config: MetadataLogConfig,
     recovery_point: RecoveryPoint,
+    commit_file: CommitFile,
+    may_vote: bool,
 }
 
 impl MetadataLog {
@@ -97,8 +106,9 @@ impl MetadataLog {
         io.disk.create_dir_all(&dir)?;
         io.disk.sync_dir(metadata_dir)?;
         let recovery_point = RecoveryPoint::open(io.disk.clone(), &dir, may_vote)?;
+        let commit_file = CommitFile::read(io.disk.clone(), &dir)?;
         if may_vote {
-            recovery_point.check(latest_snapshot_end(&*io.disk, &dir)?)?;
+            recovery_point.check(latest_snapshot_end(&*io.disk, &dir)?, commit_file.synced_end())?;
         }
         let env = LogEnv {
             disk: io.disk.clone(),
@@ -119,16 +129,18 @@ impl MetadataLog {
             partial: None,
             config,
             recovery_point,
+            commit_file,
+            may_vote,
         };
         if let Some(offset) = opened.log.suspect_offset() {
             // The metadata log is never compacted, so a gap means data loss. Truncating is safe for a voter too, because
             // the check above showed that it still has all the records that it acknowledged.
-            warn!(%offset, "the metadata log has a gap or an out-of-order epoch; truncating it there");
-            opened.truncate_end(offset)?;
+            opened.truncate_end(offset, &RemovalReason::Gap { offset })?;
         }
         opened.find_snapshots()?;
-        opened.delete_corrupt_snapshots(may_vote)?;
+        opened.delete_corrupt_snapshots()?;
         opened.check_start()?;
+        opened.delete_snapshots_before_start()?;
         opened.start_after_snapshot()?;
         Ok(opened)
     }
@@ -172,7 +184,7 @@ impl MetadataLog {
         for batch in batches {
             if let Err(error) = append(&mut self.log, batch) {
                 if error.is_shortage() {
-                    self.log.truncate_to(end)?;
+                    self.truncate_end(end, &RemovalReason::FailedAppend(&error))?;
                 }
                 return Err(error.into());
             }
@@ -186,44 +198,6 @@ impl MetadataLog {
         Ok(self.log.log_end_offset())
     }
 
-    /// Truncates the log to the batch boundary where it diverges from the leader's.
-    pub(crate) fn truncate_to(&mut self, offset: Offset) -> Result<(), QuorumError> {
-        info!(
-            offset = offset.0,
-            "truncating the metadata log to the offset where it diverged from the leader"
-        );
-        let snapshot = self.snapshots.keys().map(|id| id.offset).max();
-        assert!(
-            snapshot.is_none_or(|committed| committed <= offset),
-            "cannot truncate the metadata log to offset {offset}, below the snapshot at offset {}",
-            snapshot.unwrap_or(offset)
-        );
-        self.truncate_end(offset)?;
-        assert_eq!(
-            self.log.log_end_offset(),
-            offset,
-            "the log was truncated in the middle of a batch"
-        );
-        Ok(())
-    }
-
-    /// Empties the log and restarts it at `offset`, which is 0 or the end of a snapshot on disk.
-    fn reset_to(&mut self, offset: Offset) -> Result<(), QuorumError> {
-        // Truncate the end first, so that a crash at any point leaves no segment that starts after the snapshot.
-        self.truncate_end(offset)?;
-        self.log.truncate_fully_and_start_at(offset)?;
-        self.log.flush()?;
-        Ok(())
-    }
-
-    /// Truncates the log. This is the only function that decreases the log end offset. It lowers the recovery point first,
-    /// because a voter whose log ends below the recovery point has lost acknowledged data and refuses to start.
-    fn truncate_end(&mut self, offset: Offset) -> Result<(), QuorumError> {
-        self.recovery_point.lower(offset)?;
-        self.log.truncate_to(offset)?;
-        Ok(())
-    }
-
     /// Reads up to `max_bytes` starting at `from`, but at least one batch. The last batch may be incomplete.
     pub(crate) fn read(&self, from: Offset, max_bytes: u32) -> Result<Vec<u8>, QuorumError> {
         let read = self.log.read(from, max_bytes, FetchIsolation::LogEnd, true)?;
@@ -233,12 +207,14 @@ impl MetadataLog {
 
     pub(crate) fn close(&mut self) -> Result<(), QuorumError> {
         self.log.close()?;
+        self.commit_file.sync()?;
         self.recovery_point.set(self.log.log_end_offset())
     }
 
     /// Syncs the log and persists its end offset as the recovery point, which the next startup checks.
     pub(crate) fn mark_durable(&mut self) -> Result<(), QuorumError> {
         let end = self.flush()?;
+        self.commit_file.sync()?;
         self.recovery_point.set(end)
     }
 
@@ -375,10 +351,9 @@ impl MetadataLog {
         bytes: &[u8],
     ) -> Result<(), QuorumError> {
         if let Some(previous) = self.partial.replace(id).filter(|previous| *previous != id) {
-            // Delete the previous partial snapshot, which came from a former leader.
             let previous = self.snapshot_path(previous, SnapshotStage::Partial);
             if self.disk.exists(&previous)? {
-                self.disk.remove_file(&previous)?;
+                self.delete_snapshot_file(&previous, &RemovalReason::Unfinished)?;
             }
         }
         let file = self
@@ -402,15 +377,16 @@ impl MetadataLog {
             return Ok(self.snapshots.get(&id).map(|size_bytes| (*size_bytes, content)));
         }
         let partial = self.snapshot_path(id, SnapshotStage::Partial);
-        let content = match SnapshotFile::open(&*self.disk, &partial)?.read(|_| Ok(())) {
+        let mut identifiers = Identifiers::default();
+        let content = match identifiers.add_snapshot(SnapshotFile::open(&*self.disk, &partial)?) {
             Ok(content) => content,
-            Err(QuorumError::Snapshot { file, reason }) => {
-                warn!(file, %reason, "discarding an invalid snapshot fetched from the leader");
-                self.disk.remove_file(&partial)?;
+            Err(error @ QuorumError::Snapshot { .. }) => {
+                self.delete_snapshot_file(&partial, &RemovalReason::Corrupt(&error))?;
                 return Ok(None);
             }
             Err(error) => return Err(error),
         };
+        self.check_snapshot_history(id, &identifiers)?;
         let file = self.disk.open(&partial, OpenMode::ReadWrite)?;
         file.sync_all()?;
         let size_bytes = file.len()?;
@@ -435,59 +411,11 @@ impl MetadataLog {
     /// snapshot and returns `false`.
     pub(crate) fn add_snapshot(&mut self, id: OffsetAndEpoch, size_bytes: u64) -> Result<bool, QuorumError> {
         if id.offset < self.start_offset() {
-            self.disk
-                .remove_file(&self.snapshot_path(id, SnapshotStage::Complete))?;
+            self.delete_snapshot(id, &RemovalReason::BeforeLogStart(self.start_offset()))?;
             return Ok(false);
         }
         self.snapshots.insert(id, size_bytes);
         Ok(true)
-    }
-
-    /// Applies retention below the high watermark and returns the new log start offset.
-    pub(crate) fn clean(&mut self, now: Timestamp, high_watermark: Offset) -> Result<Offset, QuorumError> {
-        if high_watermark < self.log.log_start_offset() {
-            // The log was replaced by a snapshot, and Raft has not been notified yet.
-            return Ok(self.log.log_start_offset());
-        }
-        self.log.set_high_watermark(high_watermark);
-        while let Some(next) = self.next_snapshot_after_expired(now)? {
-            self.log.increment_log_start_offset(next.offset)?;
-            let retained = self.snapshots.split_off(&next);
-            for id in std::mem::replace(&mut self.snapshots, retained).into_keys() {
-                info!(
-                    offset = id.offset.0,
-                    epoch = id.epoch.0,
-                    "deleting a snapshot that exceeds the retention limits"
-                );
-                self.disk
-                    .remove_file(&self.snapshot_path(id, SnapshotStage::Complete))?;
-            }
-        }
-        self.log.delete_old_segments()?;
-        self.log.remove_due_files()?;
-        match self.mark_durable() {
-            // If the node is out of disk space or file descriptors, leave the recovery point to be persisted by the next
-            // retention check.
-            Err(error) if error.is_shortage() => {}
-            marked => marked?,
-        }
-        Ok(self.start_offset())
-    }
-
-    /// Returns the second-oldest snapshot if retention allows the oldest one to be deleted.
-    fn next_snapshot_after_expired(&self, now: Timestamp) -> Result<Option<OffsetAndEpoch>, QuorumError> {
-        let mut ids = self.snapshots.keys();
-        let (Some(oldest), Some(next)) = (ids.next(), ids.next()) else {
-            return Ok(None);
-        };
-        let snapshots_bytes: u64 = self.snapshots.values().sum();
-        let is_too_large = u64::try_from(self.config.retention_bytes)
-            .is_ok_and(|limit| self.log.size_bytes() + snapshots_bytes > limit);
-        let is_too_old = self.config.retention_ms >= 0 && {
-            let written = self.open_snapshot(*oldest)?.read_header()?.last_contained_log_timestamp;
-            now.ms_since(written) > self.config.retention_ms
-        };
-        Ok((is_too_large || is_too_old).then_some(*next))
     }
 
     fn snapshot_path(&self, id: OffsetAndEpoch, stage: SnapshotStage) -> PathBuf {
@@ -499,10 +427,10 @@ impl MetadataLog {
             let Some(name) = SnapshotName::parse(&entry.name) else {
                 continue;
             };
-            if name.stage == SnapshotStage::Complete && name.id.offset >= self.start_offset() {
+            if name.stage == SnapshotStage::Complete {
                 self.snapshots.insert(name.id, entry.len);
             } else {
-                self.disk.remove_file(&self.dir.join(&entry.name))?;
+                self.delete_snapshot_file(&self.dir.join(&entry.name), &RemovalReason::Unfinished)?;
             }
         }
         Ok(())
@@ -518,58 +446,12 @@ impl MetadataLog {
         }
         Ok(())
     }
-
-    /// Deletes corrupt snapshots. A voter deletes a corrupt snapshot only if the log or an older snapshot still has the
-    /// same records.
-    fn delete_corrupt_snapshots(&mut self, may_vote: bool) -> Result<(), QuorumError> {
-        while let Some(id) = self.latest_snapshot() {
-            let corruption = match self.open_snapshot(id)?.verify() {
-                Ok(()) => return Ok(()),
-                Err(error @ QuorumError::Snapshot { .. }) => error,
-                Err(error) => return Err(error),
-            };
-            let is_in_log = self.start_offset() == Offset::ZERO && id.offset > Offset::ZERO;
-            if may_vote && !(is_in_log && id.offset <= self.log.log_end_offset()) && self.snapshots.len() == 1 {
-                return Err(corruption);
-            }
-            warn!(%corruption, "deleting a corrupt or incomplete snapshot");
-            self.disk
-                .remove_file(&self.snapshot_path(id, SnapshotStage::Complete))?;
-            self.snapshots.remove(&id);
-        }
-        if self.start_offset() > Offset::ZERO && !may_vote {
-            // Fetch everything from the leader again.
-            self.reset_to(Offset::ZERO)?;
-        }
-        Ok(())
-    }
-
-    /// Restarts the log at the end of the latest snapshot if the snapshot is ahead of the log. This happens after a crash
-    /// between fetching a snapshot and truncating the log.
-    fn start_after_snapshot(&mut self) -> Result<(), QuorumError> {
-        let Some(id) = self.latest_snapshot() else {
-            return Ok(());
-        };
-        let epoch = self.log.latest_epoch().unwrap_or(LeaderEpoch(0));
-        let is_ahead = id.epoch > epoch || (id.epoch == epoch && id.offset > self.log.log_end_offset());
-        if is_ahead {
-            self.reset_to(id.offset)?;
-            let retained = self.snapshots.split_off(&id);
-            for older in std::mem::replace(&mut self.snapshots, retained).into_keys() {
-                self.disk
-                    .remove_file(&self.snapshot_path(older, SnapshotStage::Complete))?;
-            }
-        }
-        Ok(())
-    }
 }
 
 /// Returns the end offset of the latest complete snapshot file.
 fn latest_snapshot_end(disk: &dyn Disk, dir: &Path) -> Result<Offset, QuorumError> {
-    let names = disk.list(dir)?;
-    let complete = names.iter().filter_map(|entry| SnapshotName::parse(&entry.name));
-    let complete = complete.filter(|name| name.stage == SnapshotStage::Complete);
-    Ok(complete.map(|name| name.id.offset).max().unwrap_or(Offset::ZERO))
+    let log = stored_log::StoredLog::list(disk, dir)?;
+    Ok(log.snapshots.last().map_or(Offset::ZERO, |(id, _)| id.offset))
 }
 
 fn read_region(region: &FileRegion) -> Result<Vec<u8>, QuorumError> {

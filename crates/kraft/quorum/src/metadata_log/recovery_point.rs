@@ -15,12 +15,13 @@ use klamm_log::{EpochEntry, LogError, OffsetCheckpoint};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 use tracing::warn;
 
+use super::stored_log::StoredLog;
 use crate::error::{QuorumError, RecordsError};
 use crate::quorum_state_store::QuorumStateStore;
 use crate::records::batch_file::{BatchFile, ReadError, parse};
 
 #[derive(Debug)]
-pub(super) struct RecoveryPoint {
+pub(crate) struct RecoveryPoint {
     disk: Arc<dyn Disk>,
     /// The log's directory.
     dir: PathBuf,
@@ -49,7 +50,7 @@ struct Corruption {
 impl RecoveryPoint {
     /// Reads the recovery point, which is 0 if the file is missing. A corrupt file is an error for a voter, because the
     /// extent of its acknowledged data is then unknown.
-    pub(super) fn open(disk: Arc<dyn Disk>, dir: &Path, may_vote: bool) -> Result<Self, QuorumError> {
+    pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, may_vote: bool) -> Result<Self, QuorumError> {
         let offsets = match OffsetCheckpoint::RecoveryPoint.read(&*disk, dir) {
             Err(error @ LogError::Corrupt { .. }) if !may_vote => {
                 warn!(%error, "the recovery point checkpoint of the metadata log is corrupt; its durable offset is unknown");
@@ -63,6 +64,10 @@ impl RecoveryPoint {
             dir: dir.to_owned(),
             end,
         })
+    }
+
+    pub(crate) fn end(&self) -> Offset {
+        self.end
     }
 
     /// Persists that the log is durable below `end`.
@@ -80,17 +85,13 @@ impl RecoveryPoint {
         self.set(self.end.min(end))
     }
 
-    /// Fails if data below the recovery point is missing or corrupt. A snapshot covers everything before `snapshot_end`.
-    pub(super) fn check(&self, snapshot_end: Offset) -> Result<(), QuorumError> {
-        if snapshot_end >= self.end {
+    /// Fails if data below the recovery point or below `committed` is missing or corrupt. A snapshot covers
+    /// everything before `snapshot_end`.
+    pub(super) fn check(&self, snapshot_end: Offset, committed: Offset) -> Result<(), QuorumError> {
+        let durable = self.end.max(committed);
+        if snapshot_end >= durable {
             return Ok(());
         }
-        let mut segments = Vec::new();
-        for entry in self.disk.list(&self.dir)? {
-            let base = entry.name.strip_suffix(".log").and_then(|name| name.parse().ok());
-            segments.extend(base.map(|base| (Offset(base), self.dir.join(&entry.name))));
-        }
-        segments.sort();
         let state = QuorumStateStore::new(self.disk.clone(), &self.dir).read()?;
         let mut cursor = ScanCursor {
             offset: Offset::ZERO,
@@ -99,9 +100,10 @@ impl RecoveryPoint {
             epoch_starts: self.epoch_starts()?,
         };
         let mut end = None;
-        for (base, path) in segments {
-            if let Some(end) = end.filter(|end| *end != base && *end < self.end) {
-                return Err(self.corruption_error(
+        for (base, path) in StoredLog::list(&*self.disk, &self.dir)?.segments {
+            if let Some(end) = end.filter(|end| *end != base && *end < durable) {
+                return Err(corruption_error(
+                    durable,
                     &path,
                     format!("offsets {end} to {base} are missing before this segment"),
                 ));
@@ -109,24 +111,28 @@ impl RecoveryPoint {
             cursor.offset = base;
             match self.read(&mut cursor, &path)? {
                 Ok(()) => end = Some(cursor.offset),
-                Err(corruption) if corruption.offset < self.end => {
+                Err(corruption) if corruption.offset < durable => {
                     let Corruption {
                         offset,
                         position,
                         reason,
                     } = corruption;
                     let problem = format!("offset {offset}, at position {position}, is corrupt ({reason})");
-                    return Err(self.corruption_error(&path, problem));
+                    return Err(corruption_error(durable, &path, problem));
                 }
                 Err(_) => return Ok(()),
             }
         }
         let end = end.unwrap_or(Offset::ZERO);
-        if end < self.end {
+        if end < committed && snapshot_end < committed {
+            let problem = format!("the log ends at offset {end}, below the high watermark {committed}");
+            return Err(corruption_error(durable, &self.dir, problem));
+        }
+        if end < durable {
             return Err(QuorumError::LogEndsEarly {
                 dir: self.dir.display().to_string(),
                 end,
-                durable: self.end,
+                durable: durable,
                 checkpoint: OffsetCheckpoint::RecoveryPoint.file_name(),
             });
         }
@@ -168,14 +174,6 @@ impl RecoveryPoint {
             }
         }
     }
-
-    fn corruption_error(&self, path: &Path, problem: String) -> QuorumError {
-        QuorumError::LogCorrupt {
-            file: path.display().to_string(),
-            problem,
-            durable: self.end,
-        }
-    }
 }
 
 impl ScanCursor {
@@ -197,6 +195,14 @@ impl ScanCursor {
         self.offset = batch.next_offset();
         self.epoch = epoch;
         Ok(())
+    }
+}
+
+fn corruption_error(durable: Offset, path: &Path, problem: String) -> QuorumError {
+    QuorumError::LogCorrupt {
+        file: path.display().to_string(),
+        problem,
+        durable,
     }
 }
 

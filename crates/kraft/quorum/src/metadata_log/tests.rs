@@ -195,7 +195,7 @@ fn only_one_partial_snapshot_is_kept() {
 
 #[test]
 fn a_log_is_truncated_where_it_diverged_from_the_leader() {
-    let truncate = |_: &Io, log: &mut MetadataLog| log.truncate_to(COMMITTED);
+    let truncate = |_: &Io, log: &mut MetadataLog| log.truncate_to(COMMITTED, Default::default());
     check_each_step(truncate, |log, context| {
         let end = log.view().end().offset;
         assert!((COMMITTED..=END).contains(&end), "{context}: {end}");

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use klamm_raft::message::{FetchContent, Reply};
-use klamm_raft::{ControlRecord, Effect, Effects, Event, OffsetAndEpoch, RequestId};
+use klamm_raft::{ControlRecord, Effect, Effects, Event, Fault, OffsetAndEpoch, RequestId};
 use klamm_types::{LeaderEpoch, Offset};
 use tracing::{error, info};
 
@@ -38,7 +38,10 @@ impl Quorum {
                 Effect::Sync => {
                     self.with_log(|log| log.flush()).await?;
                 }
-                Effect::Truncate(offset) => self.with_log(move |log| log.truncate_to(offset)).await?,
+                Effect::Truncate(offset) => {
+                    let leader = self.raft.leader_and_epoch();
+                    self.with_log(move |log| log.truncate_to(offset, leader)).await?;
+                }
                 Effect::WriteSnapshot { id, position } => self.write_snapshot(payload, id, position).await?,
                 Effect::InstallSnapshot(id) => next = Some(self.install_snapshot(id).await?),
                 Effect::Send {
@@ -58,11 +61,14 @@ impl Quorum {
                         "the leader of the quorum has changed"
                     );
                 }
-                // No action is needed, because the high watermark is published through the quorum status.
+                // No action is needed, because the high watermark is published and stored after all effects.
                 Effect::HighWatermark(_) => {}
                 Effect::Fail(fault) => {
                     error!(%fault, "this node can no longer participate in the quorum");
-                    return Err(fault.into());
+                    return Err(match fault {
+                        Fault::EpochExhausted(_) => fault.into(),
+                        _ => self.log.lock().conflict(fault),
+                    });
                 }
             }
         }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use klamm_io::{Io, LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
 use klamm_raft::message::Request;
-use klamm_raft::{Effects, Event, Raft, RaftStart, RequestId, RoleName};
+use klamm_raft::{CommitPoint, Effects, Event, Raft, RaftStart, RequestId, RoleName};
 use klamm_types::{LeaderEpoch, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -42,6 +42,8 @@ pub struct Quorum {
     io: Io,
     raft: Raft,
     log: Arc<Mutex<MetadataLog>>,
+    /// The last commit point that was passed to the log.
+    stored_commit: Option<CommitPoint>,
     state_store: QuorumStateStore,
     peers: Peers,
     pending_replies: BTreeMap<RequestId, oneshot::Sender<ReplyWithBytes>>,
@@ -82,7 +84,9 @@ impl Quorum {
         });
         let (log, state_store, start) = opened.await?;
         let mut effects = Effects::new();
-        let (peers, responses) = Peers::new(io, &scope, &config.raft, config.security);
+        let log = Arc::new(Mutex::new(log));
+        let metrics = RaftMetrics::register(io, &config.raft);
+        let (peers, responses) = Peers::new(io, &scope, &config.raft, config.security, log.clone());
         let raft = Raft::start(config.raft, start, now_ms(io), &mut effects)?;
         let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
         io.metrics.queue("quorum", &commands_in);
@@ -90,7 +94,6 @@ impl Quorum {
         io.metrics.queue("quorum-controller", &controller_messages_in);
         let has_controller = Arc::new(AtomicBool::new(false));
         let (status, status_out) = watch::channel(build_status(&raft, now_ms(io), None, None));
-        let log = Arc::new(Mutex::new(log));
         let handle = QuorumHandle {
             commands: commands_in,
             controller_messages: controller_messages_in,
@@ -104,6 +107,7 @@ impl Quorum {
             io: io.clone(),
             raft,
             log,
+            stored_commit: None,
             state_store,
             peers,
             pending_replies: BTreeMap::new(),
@@ -119,11 +123,9 @@ impl Quorum {
             status,
             scope: scope.clone(),
             disk_full_log: LogRateLimiter::new(),
-            metrics: RaftMetrics::register(io),
+            metrics,
         };
-        let next = quorum.perform(effects, &Payload::Empty).await?;
-        quorum.handle_follow_ups(next).await?;
-        quorum.publish();
+        quorum.apply_effects(effects, &Payload::Empty).await?;
         scope.spawn(TaskKind::Quorum, async move {
             match quorum.run().await {
                 // The node is stopping, and the unwritten data was never acknowledged.
@@ -207,7 +209,13 @@ impl Quorum {
         self.io.disk_threads.run(move || log.lock().close()).await
     }
 
-    async fn on_response(&mut self, response: PeerResponse) -> Result<(), QuorumError> {
+    async fn on_response(&mut self, mut response: PeerResponse) -> Result<(), QuorumError> {
+        // The leader of an earlier epoch may lack records that were committed after the request was sent.
+        if let Some((epoch, error)) = response.fatal.take()
+            && epoch == self.raft.epoch()
+        {
+            return Err(*error);
+        }
         if let Some((node, is_reachable)) = response.reachability {
             self.record_reachability(node, is_reachable);
         }
@@ -391,11 +399,16 @@ impl Quorum {
         self.apply_effects(effects, &payload).await
     }
 
-    /// Performs the effects and their follow-up events, then publishes the status.
+    /// Performs the effects and their follow-up events, then publishes the status and stores the high watermark.
     async fn apply_effects(&mut self, effects: Effects, payload: &Payload) -> Result<(), QuorumError> {
         let next = self.perform(effects, payload).await?;
         self.handle_follow_ups(next).await?;
         self.publish();
+        if let Some(point) = self.raft.commit_point()
+            && self.stored_commit.replace(point) != Some(point)
+        {
+            self.with_log(move |log| log.record_commit(point)).await?;
+        }
         Ok(())
     }
 
@@ -440,7 +453,6 @@ impl Quorum {
         let now = self.io.clock.wall();
         let start = self.with_log(move |log| log.clean(now, high_watermark)).await?;
         if start > self.raft.log().start() {
-            info!(start = start.0, "advanced the start offset of the metadata log");
             self.handle(Event::LogStartAdvanced { start }).await?;
         }
         Ok(())
@@ -459,6 +471,7 @@ impl Quorum {
 
 /// Reads everything from disk that is needed to start Raft.
 fn open(io: &Io, config: &QuorumConfig) -> Result<(MetadataLog, QuorumStateStore, RaftStart), QuorumError> {
+    crate::recovery::check_finished(&*io.disk, &config.metadata_dir)?;
     let may_vote = config.raft.can_become_voter;
     let mut log = MetadataLog::open(io, &config.metadata_dir, config.log, may_vote)?;
     // Sync the log, because a killed process may have left unsynced data that Raft treats as durable from now on.
@@ -470,6 +483,7 @@ fn open(io: &Io, config: &QuorumConfig) -> Result<(MetadataLog, QuorumStateStore
     let mut start = RaftStart {
         election: state_store.read()?,
         log: log.view(),
+        commit_points: log.commit_points(),
         ..Default::default()
     };
     log.replay_control(&mut start)?;

@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_io::metrics::{Collect, Sample};
+use klamm_io::metrics::{Collect, Labels, Sample};
 use klamm_io::{Clock, Io, Monotonic, RateWindow};
-use klamm_raft::{Raft, RoleName};
+use klamm_raft::{Raft, RaftConfig, RoleName};
 use klamm_records::BatchHeader;
 use klamm_types::Offset;
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use crate::metrics;
 /// The measurements of the quorum task.
 pub(super) struct RaftMetrics {
     clock: Arc<dyn Clock>,
+    identity: Labels,
     state: Mutex<State>,
     window: RateWindow<4>,
 }
@@ -39,9 +40,14 @@ struct State {
 }
 
 impl RaftMetrics {
-    pub(super) fn register(io: &Io) -> Arc<Self> {
+    pub(super) fn register(io: &Io, config: &RaftConfig) -> Arc<Self> {
         let metrics = Arc::new(Self {
             clock: io.clock.clone(),
+            identity: vec![
+                ("cluster_id", config.cluster_id.clone()),
+                ("node_id", config.local.key.id.to_string()),
+                ("directory_id", config.local.key.directory_id_or_zero().to_string()),
+            ],
             state: Mutex::default(),
             window: RateWindow::new(io.clock.monotonic()),
         });
@@ -94,6 +100,7 @@ impl Collect for RaftMetrics {
             // The quorum task has not published its first state yet.
             return;
         }
+        samples.push(Sample::gauge(&metrics::REPLICA_INFO, self.identity.clone(), 1));
         let role = vec![("current_state", state.role.to_owned())];
         samples.push(Sample::gauge(&metrics::STATE, role, 1));
         for (metric, value) in [

@@ -2,7 +2,7 @@
 //! off and partitioned. Every node must restart, and no acknowledged change may be lost.
 
 mod malformed;
-mod node;
+pub(crate) mod node;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const SEEDS: u64 = 12;
 const ROUNDS: u64 = 10;
 
 /// The names of the groups whose configuration change was acknowledged.
-type AcknowledgedGroups = Arc<Mutex<BTreeSet<String>>>;
+pub(crate) type AcknowledgedGroups = Arc<Mutex<BTreeSet<String>>>;
 
 struct Cluster {
     simulation: Simulation,
@@ -152,7 +152,7 @@ impl Cluster {
     }
 }
 
-async fn change(controller: ControllerHandle, group: String, acknowledged: AcknowledgedGroups) {
+pub(crate) async fn change(controller: ControllerHandle, group: String, acknowledged: AcknowledgedGroups) {
     let config = AlterableConfig {
         name: "consumer.session.timeout.ms".to_owned(),
         value: Some("50000".to_owned()),

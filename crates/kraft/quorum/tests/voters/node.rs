@@ -8,7 +8,7 @@ use klamm_controller::{Activation, ControllerConfig};
 use klamm_io::Io;
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::header::{decode_request_header, encode_response_header};
-use klamm_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
+use klamm_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, SupportedFeatureKey};
 use klamm_protocol::{ApiKey, Decoder, Encoder, Message};
 use klamm_quorum::{
     BootstrapMetadata, ControllerHandle, FormatOptions, MetadataCache, MetadataPublisher, Quorum, QuorumConfig,
@@ -17,9 +17,9 @@ use klamm_quorum::{
 use klamm_raft::Endpoint;
 use klamm_types::{NodeId, Uuid};
 
-const CLUSTER_ID: &str = "NRKYJUxCS0SPNH2sUVRQLg";
-const PORT: u16 = 9093;
-const DIR: &str = "/data";
+pub(crate) const CLUSTER_ID: &str = "NRKYJUxCS0SPNH2sUVRQLg";
+pub(crate) const PORT: u16 = 9093;
+pub(crate) const DIR: &str = "/data";
 /// Properties that trigger frequent snapshots and segment deletions.
 const PROPERTIES: &str = "metadata.log.max.record.bytes.between.snapshots=3000\nmetadata.max.retention.bytes=1\n\
                           internal.metadata.log.segment.bytes=20000\n";
@@ -28,6 +28,7 @@ const PROPERTIES: &str = "metadata.log.max.record.bytes.between.snapshots=3000\n
 const OBSERVER: &str = "process.roles=broker\nlisteners=PLAINTEXT://localhost:9092\n\
                         controller.quorum.request.timeout.ms=20000\n";
 
+#[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) quorum: QuorumHandle,
     pub(crate) controller: ControllerHandle,
@@ -75,13 +76,15 @@ pub(crate) fn format_disk(io: &Io, id: i32) {
 impl Node {
     /// Starts the node, or returns the reason why it cannot start.
     pub(crate) async fn start(io: &Io, id: i32, voters: i32) -> Result<Self, String> {
-        let config = config(id, voters);
+        Self::start_with(io, config(id, voters), Uuid::from_u64_pair(9, id.unsigned_abs().into())).await
+    }
+
+    pub(crate) async fn start_with(io: &Io, config: Arc<NodeConfig>, directory_id: Uuid) -> Result<Self, String> {
         let endpoint = Endpoint {
             listener: "CONTROLLER".to_owned(),
-            host: host_name(id),
+            host: host_name(config.node_id().0),
             port: PORT,
         };
-        let directory_id = Uuid::from_u64_pair(9, id.unsigned_abs().into());
         let quorum = QuorumConfig::new(&config, CLUSTER_ID, directory_id, vec![endpoint]);
         let quorum = Quorum::start(io, quorum).await.map_err(|error| error.to_string())?;
         let activation = Activation {
@@ -133,6 +136,14 @@ async fn respond(quorum: &QuorumHandle, frame: &[u8]) -> Vec<u8> {
         ApiKey::Fetch => respond!(fetch),
         ApiKey::FetchSnapshot => respond!(fetch_snapshot),
         ApiKey::UpdateRaftVoter => respond!(update_raft_voter),
+        ApiKey::AddRaftVoter => quorum
+            .add_raft_voter(Message::decode(&mut d, version).unwrap())
+            .await
+            .encode(&mut e, version),
+        ApiKey::RemoveRaftVoter => quorum
+            .remove_raft_voter(Message::decode(&mut d, version).unwrap())
+            .await
+            .encode(&mut e, version),
         _ => versions().encode(&mut e, version),
     };
     encoded.unwrap();
@@ -150,6 +161,8 @@ fn versions() -> ApiVersionsResponse {
         ApiKey::Fetch,
         ApiKey::FetchSnapshot,
         ApiKey::UpdateRaftVoter,
+        ApiKey::AddRaftVoter,
+        ApiKey::RemoveRaftVoter,
     ];
     let offered = keys.map(|key| ApiVersion {
         api_key: key as i16,
@@ -159,6 +172,11 @@ fn versions() -> ApiVersionsResponse {
     });
     ApiVersionsResponse {
         api_keys: offered.to_vec(),
+        supported_features: vec![SupportedFeatureKey {
+            name: "kraft.version".to_owned(),
+            max_version: 1,
+            ..Default::default()
+        }],
         ..ApiVersionsResponse::default()
     }
 }

@@ -2,7 +2,7 @@
 
 use klamm_types::{LeaderEpoch, Offset};
 
-use crate::{ElectionState, Endpoint, KRaftVersion, LogHistory, LogView, Voter, VoterSet};
+use crate::{CommitPoint, ElectionState, Endpoint, KRaftVersion, LogHistory, LogView, Voter, VoterSet};
 
 /// Settings that are fixed while the node runs.
 #[derive(Clone, Debug)]
@@ -53,6 +53,8 @@ pub struct RaftStart {
     /// node knows only the last epoch in its log.
     pub election: Option<ElectionState>,
     pub log: LogView,
+    /// Values of [`crate::Raft::commit_point`] from earlier runs. They may be outdated.
+    pub commit_points: Vec<CommitPoint>,
     /// The voter sets from the snapshot and the entire log, because they take effect when appended, not when committed.
     pub voters: LogHistory<VoterSet>,
     pub kraft_version: LogHistory<KRaftVersion>,

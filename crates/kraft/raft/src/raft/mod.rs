@@ -14,8 +14,8 @@ use crate::message::Reply;
 use crate::random::Random;
 use crate::role::{PollResult, ReplicaProgress, Role};
 use crate::{
-    ControlRecord, Effect, Effects, ElectionState, Endpoint, Event, Fault, KRaftVersion, LeaderAndEpoch, LogHistory,
-    LogView, OffsetAndEpoch, ReplicaKey, RequestId, RoleName, VoterSet,
+    CommitPoint, ControlRecord, Effect, Effects, ElectionState, Endpoint, Event, Fault, KRaftVersion, LeaderAndEpoch,
+    LogHistory, LogView, OffsetAndEpoch, ReplicaKey, RequestId, RoleName, VoterSet,
 };
 
 /// One node's Raft state machine. See [`Effects`] for the owner's obligations. Times are milliseconds on a monotonic
@@ -41,8 +41,9 @@ pub struct Raft {
     pub(crate) high_watermark: Option<Offset>,
     /// The highest high watermark that a leader has reported. It can be above this node's log end offset.
     pub(crate) reported_high_watermark: Offset,
-    /// The highest high watermark that this node has seen. The log is never truncated below it.
+    /// The highest high watermark that this node has seen, including in earlier runs. The log is never truncated below it.
     pub(crate) committed: Offset,
+    commit_point: Option<CommitPoint>,
     pub(crate) log: LogView,
     /// The log is on stable storage below this offset.
     pub(crate) flushed: Offset,
@@ -94,7 +95,8 @@ impl Raft {
             persisted: None,
             high_watermark: None,
             reported_high_watermark: Offset::ZERO,
-            committed: start.log.committed(),
+            committed: start.log.committed(&start.commit_points),
+            commit_point: None,
             flushed: start.log.end().offset,
             log: start.log,
             voters: start.voters,
@@ -110,7 +112,7 @@ impl Raft {
             #[cfg(test)]
             injected_bug: None,
         };
-        raft.restore_role(start.election, now);
+        raft.restore_role(start.election, &start.commit_points, now);
         raft.poll(now, effects);
         match raft.fault {
             Some(Fault::EpochExhausted(epoch)) => Err(StartError::EpochExhausted(epoch)),
@@ -259,6 +261,11 @@ impl Raft {
 
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
+    }
+
+    /// Returns the latest high watermark of this run, which the owner stores for [`RaftStart::commit_points`].
+    pub fn commit_point(&self) -> Option<CommitPoint> {
+        self.commit_point
     }
 
     /// Returns the highest high watermark that a leader has reported, which this node may not have fetched yet.
@@ -426,6 +433,12 @@ impl Raft {
         );
         self.high_watermark = Some(offset);
         self.committed = self.committed.max(offset);
+        if let Some(epoch) = self.log.epoch_before(offset) {
+            self.commit_point = Some(CommitPoint {
+                end: OffsetAndEpoch { offset, epoch },
+                observed_in: self.epoch,
+            });
+        }
         effects.push(Effect::HighWatermark(offset));
     }
 

@@ -7,14 +7,16 @@ use klamm_types::{LeaderEpoch, NodeId};
 use crate::election::Election;
 use crate::raft::{AbandonedRequest, NEVER};
 use crate::role::{Candidate, Follower, Leader, Prospective, Resigned, Role, Unattached, epoch_start_records};
-use crate::{Effect, Effects, ElectionState, Endpoint, Fault, Raft};
+use crate::{CommitPoint, Effect, Effects, ElectionState, Endpoint, Fault, Raft};
 
 impl Raft {
     /// Restores the role at startup. A node resumes its previous role, except that a former leader starts as resigned.
-    pub(crate) fn restore_role(&mut self, election: Option<ElectionState>, now: u64) {
+    pub(crate) fn restore_role(&mut self, election: Option<ElectionState>, points: &[CommitPoint], now: u64) {
         self.persisted = election.clone();
         let election = election.unwrap_or_default();
-        let log_epoch = self.log.end().epoch;
+        // Even without its quorum-state file, the node must not follow a deposed leader that lacks committed records.
+        let observed_epochs = points.iter().map(|point| point.observed_in);
+        let log_epoch = observed_epochs.fold(self.log.end().epoch, LeaderEpoch::max);
         let local = self.config.local.key;
         self.epoch = election.epoch.max(log_epoch);
         self.voted = election.voted.filter(|_| election.epoch >= log_epoch);

@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 use klamm_types::{LeaderEpoch, Offset, Uuid};
 
 use crate::random::Random;
-use crate::{ControlRecord, ElectionState, KRaftVersion, LogHistory, LogView, OffsetAndEpoch, RaftStart, VoterSet};
+use crate::{
+    CommitPoint, ControlRecord, ElectionState, KRaftVersion, LogHistory, LogView, OffsetAndEpoch, RaftStart, VoterSet,
+};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     pub(crate) directory: Uuid,
     pub(crate) election: Option<ElectionState>,
+    /// The last commit point. It survives a crash even if the records that it covers do not.
+    pub(crate) commit_point: Option<CommitPoint>,
     pub(crate) start: Offset,
     pub(crate) batches: Vec<Batch>,
     /// Records below this offset survive a crash.
@@ -53,6 +57,7 @@ impl Disk {
         Self {
             directory,
             election: None,
+            commit_point: None,
             start: Offset::ZERO,
             batches: Vec::new(),
             synced: Offset::ZERO,
@@ -140,6 +145,7 @@ impl Disk {
         let snapshots = self.snapshots.keys().map(|id| (*id, SNAPSHOT_BYTES));
         let mut start = RaftStart {
             election: self.election.clone(),
+            commit_points: Vec::from_iter(self.commit_point),
             log: LogView::new(self.start, self.end(), epochs, snapshots),
             voters: LogHistory::new(),
             kraft_version: LogHistory::new(),

@@ -72,6 +72,14 @@ impl Node {
         ReplicaKey::new(self.id, self.disk.directory)
     }
 
+    pub(crate) fn store_commit_point(&mut self) {
+        self.disk.commit_point = self
+            .raft
+            .as_ref()
+            .and_then(Raft::commit_point)
+            .or(self.disk.commit_point);
+    }
+
     pub(crate) fn start(&mut self, now: u64, settings: &Settings, effects: &mut Effects) -> Result<(), StartError> {
         self.incarnation += 1;
         let config = RaftConfig {

@@ -281,7 +281,8 @@ impl World {
                 request,
             } => self.send(index, to, endpoint.port, correlation_id, request),
             Effect::Reply { to, reply } => self.reply(index, to, reply),
-            Effect::LeaderChanged(_) | Effect::HighWatermark(_) | Effect::Fail(_) => {}
+            Effect::HighWatermark(_) => self.nodes[index].store_commit_point(),
+            Effect::LeaderChanged(_) | Effect::Fail(_) => {}
         }
     }
 

@@ -1,0 +1,72 @@
+//! The reasons why a recovery is rejected or fails, each with its remedy.
+
+use std::path::PathBuf;
+
+use klamm_log::LogError;
+use klamm_types::{NodeId, Offset};
+
+use super::CopyPosition;
+use crate::{FormatError, QuorumError};
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    #[error(
+        "Node {0} is not a controller. Run the command on a controller, and pass a copy of this node's metadata with --from."
+    )]
+    NotController(NodeId),
+    #[error(
+        "{} has no metadata. Pass --from with a directory that has the meta.properties and the __cluster_metadata-0 of a \
+         surviving node.", .0.display()
+    )]
+    NoMetadata(PathBuf),
+    #[error("The metadata in {} is corrupt from its start. Use another node's copy, and pass --lost for this node.", .0.display())]
+    Unreadable(PathBuf),
+    #[error("{} belongs to node {node} of the cluster {cluster_id}. Check --config and --from.", .dir.display())]
+    OtherIdentity {
+        dir: PathBuf,
+        node: NodeId,
+        cluster_id: String,
+    },
+    #[error(
+        "The copy is readable up to offset {end}, but it had records up to offset {expected}. Use another node's copy, or \
+         pass --accept-incomplete to lose the changes in between."
+    )]
+    Incomplete { end: Offset, expected: Offset },
+    #[error(
+        "The metadata of these nodes has not been compared: {0}. Run `klamm quorum inspect` on each, and pass the option \
+         that it prints. Pass --lost ID only for a node whose storage will never return."
+    )]
+    Uncompared(String),
+    #[error("Node {0} is both lost and a survivor. Remove one of the options.")]
+    LostSurvivor(NodeId),
+    #[error("Node {} has more recent metadata ({survivor}) than the source ({copy}). Recover from that node's copy.", .survivor.node.id)]
+    NewerSurvivor { survivor: CopyPosition, copy: CopyPosition },
+    #[error("The voters {0} have survived and are a majority, so the quorum is not lost. Start them.")]
+    MajoritySurvives(String),
+    #[error(
+        "A controller accepts connections at {0}. If the quorum has a leader, it needs no recovery. Otherwise stop all \
+         controllers, and repeat the command."
+    )]
+    ControllerRuns(String),
+    #[error("Another process has locked {}. Stop the node, and repeat the command.", .0.display())]
+    Locked(PathBuf),
+    #[error(
+        "The metadata has static voters, so controller.quorum.voters must list this node and the other controllers."
+    )]
+    StaticVotersMissing,
+    #[error(
+        "This node has already recovered the quorum and has run since. Start it. If the quorum was lost again, delete {} \
+         and inspect all nodes again.", .0.display()
+    )]
+    AlreadyRecovered(PathBuf),
+    #[error("The epoch {0} is too high to be raised, so the copy is probably corrupt. Use another node's copy.")]
+    EpochExhausted(i32),
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    #[error(transparent)]
+    Quorum(#[from] QuorumError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
