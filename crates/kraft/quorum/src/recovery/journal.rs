@@ -98,7 +98,12 @@ impl Journal {
         }
         let files = partial.join(METADATA_LOG_DIR);
         disk.create_dir_all(&files)?;
-        for entry in disk.list(&log_dir)?.iter().filter(|entry| !entry.is_dir) {
+        // Skip the indexes, which are large sparse files that every start rebuilds.
+        let entries = disk.list(&log_dir)?;
+        for entry in entries
+            .iter()
+            .filter(|entry| !entry.is_dir && !entry.name.ends_with("index"))
+        {
             copy_file(disk, &log_dir.join(&entry.name), &files.join(&entry.name))?;
         }
         if disk.exists(&metadata_dir.join(META_PROPERTIES))? {

@@ -202,7 +202,12 @@ impl Cluster {
         for dir in [DIR, LOG_DIR] {
             let copy = format!("/copy{dir}");
             to.create_dir_all(Path::new(&copy)).unwrap();
-            for entry in from.list(Path::new(dir)).unwrap().iter().filter(|entry| !entry.is_dir) {
+            for entry in from
+                .list(Path::new(dir))
+                .unwrap()
+                .iter()
+                .filter(|entry| !entry.is_dir && !entry.name.ends_with("index"))
+            {
                 let bytes = from.read(&Path::new(dir).join(&entry.name)).unwrap();
                 to.replace(&Path::new(&copy).join(&entry.name), &bytes).unwrap();
             }

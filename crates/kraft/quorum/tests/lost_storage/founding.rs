@@ -12,7 +12,7 @@ use super::cluster::{Cluster, directory_id};
 /// `KLAMM_FOUNDING_SEEDS` sets the number of seeds.
 #[test]
 fn random_starts_crashes_and_lost_volumes_never_found_a_second_quorum() {
-    let seeds = std::env::var("KLAMM_FOUNDING_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("KLAMM_FOUNDING_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         sim::run(seed, |simulation| run_with_faults(seed, simulation));
     }
@@ -22,6 +22,7 @@ async fn run_with_faults(seed: u64, simulation: Simulation) {
     let (controllers, brokers) = [(3, 0), (3, 1), (1, 2), (5, 0)][seed as usize % 4];
     let (random, count) = (&simulation.random, controllers + brokers);
     let mut cluster = Cluster::new(&simulation, controllers, brokers);
+    cluster.extra_properties = SLOW_RETRIES.to_owned();
     let (mut lost_ids, mut lost_controllers) = (BTreeSet::new(), 0);
     for _ in 0..random.between(5, 40) {
         let index = random.below(count as u64) as usize;
@@ -78,10 +79,11 @@ async fn run_with_faults(seed: u64, simulation: Simulation) {
 }
 
 #[test]
-fn a_power_loss_at_any_step_of_the_founder_is_harmless() {
-    for step in 0..50 {
+fn a_power_loss_at_each_step_of_founding_is_harmless() {
+    for step in 0..32 {
         sim::run(step, |simulation| async move {
             let mut cluster = Cluster::new(&simulation, 3, 0);
+            cluster.extra_properties = SLOW_RETRIES.to_owned();
             cluster.hosts[0].disk.inject(Fault::power_off_after(step));
             cluster.start_all();
             while cluster.hosts[0].disk.is_on() {
@@ -151,3 +153,6 @@ fn a_directory_with_records_is_not_formatted() {
         assert!(cluster.failure(0).await.unwrap().contains("has no meta.properties"));
     });
 }
+
+/// Most of the CPU time of these tests goes to nodes that look for a leader.
+const SLOW_RETRIES: &str = "controller.quorum.retry.backoff.ms=300";

@@ -42,7 +42,7 @@ fn an_interrupted_recovery_keeps_the_source_and_can_be_repeated() {
                     disk: Arc::new(disk.clone()),
                     ..io.clone()
                 };
-                disk.inject(Fault::power_off_after(attempt / 2));
+                disk.inject(Fault::power_off_after(attempt));
                 let is_complete = Recovery::execute(&io, &options).await.is_ok();
                 if attempt % 2 == 0 {
                     disk.restart()
