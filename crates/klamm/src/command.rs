@@ -10,6 +10,7 @@ use crate::check::{self, CheckOptions};
 use crate::completions::{self, Shell};
 use crate::container::{self, ContainerStep};
 use crate::dev::{self, DevOptions};
+use crate::quorum_command::{self, QuorumCommand};
 use crate::remote_command::{self, RemoteCommand};
 use crate::{logging, server};
 
@@ -18,7 +19,7 @@ use crate::{logging, server};
     name = "klamm",
     version = VERSION,
     about = "An Apache Kafka cluster in one binary",
-    after_help = "All commands except dev, server, check, status, balance, brokers, remote, export, import, completions and lag are Kafka's tools and take the same options. Each has --help.",
+    after_help = "All commands except dev, server, check, status, balance, brokers, quorum, remote, export, import, completions and lag are Kafka's tools and take the same options. Each has --help.",
     disable_help_subcommand = true
 )]
 struct Arguments {
@@ -47,6 +48,9 @@ enum Command {
     /// Verify the bucket of tiered storage, delete its orphaned objects, or restore topics from it
     #[command(subcommand)]
     Remote(RemoteCommand),
+    /// Recover a controller quorum after a majority of the controllers has lost its storage
+    #[command(subcommand)]
+    Quorum(QuorumCommand),
     /// Print a shell completion script for klamm and the kafka-*.sh scripts
     Completions { shell: Shell },
     /// Run a step of the container image's start scripts
@@ -78,6 +82,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
         Ok(Command::Dev(options)) => dev::run(&options),
         Ok(Command::Container(step)) => container::run(&step),
         Ok(Command::Check(options)) => return check::run(&options),
+        Ok(Command::Quorum(command)) => quorum_command::run(&command),
         Ok(Command::Remote(command)) => remote_command::run(&command),
         Ok(Command::Completions { shell }) => completions::print(shell, Arguments::command()).map_err(Into::into),
         Ok(Command::Server { version: true, .. }) => {

@@ -20,6 +20,7 @@ mod load_bar;
 mod logging;
 mod membership;
 mod node;
+mod quorum_command;
 mod remote_command;
 mod remote_storage;
 mod server;

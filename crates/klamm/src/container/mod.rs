@@ -2,9 +2,12 @@
 //!
 //! Apache Kafka's image configures, formats and starts a node in one script, which `start` replaces. `start` keeps the
 //! configuration in memory, so it works on a read-only root file system. Confluent's image has one script per step, and
-//! Testcontainers edits and runs those scripts separately. `configure` and `format` replace the first two of them.
+//! Testcontainers edits and runs those scripts separately. `configure` and `format` replace the first two of them. The Helm
+//! chart uses `prepare` and `validate`.
 
 mod configuration;
+mod preparation;
+mod validation;
 mod variables;
 mod volumes;
 
@@ -46,6 +49,10 @@ pub(crate) enum ContainerStep {
         #[arg(value_name = "FILE.properties")]
         file: PathBuf,
     },
+    /// Format an empty node to join the quorum, or to found it if all other nodes report that they are empty
+    Prepare(preparation::PrepareOptions),
+    /// Validate the properties on standard input, without the node's files and config providers
+    Validate,
 }
 
 pub(crate) fn run(step: &ContainerStep) -> anyhow::Result<()> {
@@ -56,6 +63,8 @@ pub(crate) fn run(step: &ContainerStep) -> anyhow::Result<()> {
     match step {
         ContainerStep::Start { files, output } => start(source, files, output.as_deref()),
         ContainerStep::Configure { files, output } => configure(source, files, output),
+        ContainerStep::Prepare(options) => preparation::run(options),
+        ContainerStep::Validate => validation::validate(&io::read_to_string(io::stdin())?),
         ContainerStep::Format { file } => {
             let config = NodeConfig::from_properties(&read_node_properties(source, file, &[])?.properties, &[])?;
             let container = ContainerConfig::read(source.environment, &source, &ConfigFiles::default())?;

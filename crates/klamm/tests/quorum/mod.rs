@@ -12,6 +12,7 @@ mod dedicated_roles;
 mod failover;
 mod kraft_version;
 mod lagging_broker;
+mod recovery;
 mod role_changes;
 mod shutdown_order;
 mod voters;
