@@ -45,9 +45,10 @@ controllers:
   replicas: 3
   # Whether the controllers have their own pods. This cannot be changed after the installation.
   dedicated: false
-  # Whether a controller with an empty volume may found the quorum if no running node has a metadata log. `auto` allows
-  # that until an upgrade finds a ready broker. Set it to false after the installation if your tool uses `helm template`.
+  # With `auto` or true, the first controller founds the quorum once all pods report empty volumes. With false, it never does.
   bootstrap: auto
+  # Makes each new pod wait instead of starting its node, for the steps in docs/operating/quorum-recovery.md.
+  recovery: false
   # Allows lowering the number of controllers by one. The manual describes the procedure.
   allowRemoval: false
   # The remaining values apply only to dedicated controllers.

@@ -78,32 +78,6 @@ pub(super) fn default_values(plane: &ControlPlane) -> Result<()> {
     ] {
         expect_failure(deploy(kubelet, options), expected)?;
     }
-    lose_two_volumes(kubelet)
-}
-
-/// Two controllers that have lost their volumes must not elect each other, which would erase the metadata of the third.
-fn lose_two_volumes(kubelet: &mut Kubelet<'_>) -> Result<()> {
-    let names = ["klamm-broker-0", "klamm-broker-1"];
-    for name in names {
-        kubelet.crash(name)?;
-        fs::remove_dir_all(claim_directory(kubelet.namespace, &format!("data-{name}")).join("log"))?;
-    }
-    let metrics = format!("http://{}:9404/metrics", kubelet.pod("klamm-broker-2")?.sandbox.address);
-    kubelet.wait_for("the loss of the quorum leader", |_| {
-        let metrics = command::capture(&mut curl(&metrics))?;
-        let mut states = metrics
-            .lines()
-            .filter(|line| line.starts_with("kafka_server_raftmetrics_current_state"));
-        Ok(states.any(|state| !state.contains("\"leader\"") && !state.contains("\"follower\"")))
-    })?;
-    kubelet.blocked.clear();
-    for name in names {
-        let output = |kubelet: &Kubelet<'_>| kubelet.pods.get(name).map(|pod| pod.process.output());
-        kubelet.wait_for("the new volume", |kubelet| {
-            Ok(output(kubelet).is_some_and(|output| output.contains("Formatting")))
-        })?;
-        expect_text(&output(kubelet).unwrap_or_default(), "joins the existing quorum")?;
-    }
     Ok(())
 }
 
@@ -132,7 +106,8 @@ fn replace_volume(kubelet: &mut Kubelet<'_>, client: &Client) -> Result<()> {
         kubelet,
         r"--set config.log\.retention\.hours=24 --set controllers.bootstrap=true",
     )?;
-    ensure!(kubelet.events.is_empty(), "pods were restarted: {:?}", kubelet.events);
+    let is_restarted = kubelet.events.iter().any(|event| event.contains("broker"));
+    ensure!(!is_restarted, "pods were restarted: {:?}", kubelet.events);
     kubelet.stop("klamm-broker-0")?;
     fs::remove_dir_all(&volume)?;
     kubelet.blocked.clear();
@@ -292,7 +267,7 @@ fn set_tls_secret(kubelet: &Kubelet<'_>, authority: &Certificate, secret: &str, 
     kubelet.plane.set_secret(kubelet.namespace, secret, &data)
 }
 
-fn bootstrap(kubelet: &Kubelet<'_>, count: usize) -> String {
+pub(super) fn bootstrap(kubelet: &Kubelet<'_>, count: usize) -> String {
     let address = |index| {
         format!(
             "klamm-broker-{index}.klamm-nodes.{}.svc.cluster.local:9092",
@@ -305,7 +280,7 @@ fn bootstrap(kubelet: &Kubelet<'_>, count: usize) -> String {
     )
 }
 
-fn expect_members(status: &Value, brokers: &[i64], voters: &[i64]) -> Result<()> {
+pub(super) fn expect_members(status: &Value, brokers: &[i64], voters: &[i64]) -> Result<()> {
     let ids = |list: &Value| {
         let mut ids: Vec<i64> = items(list).filter_map(|member| member["id"].as_i64()).collect();
         ids.sort_unstable();

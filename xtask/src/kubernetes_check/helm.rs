@@ -21,10 +21,24 @@ pub(super) fn helm(plane: &ControlPlane, arguments: &str) -> Command {
 
 /// Installs or upgrades the release `klamm`, and waits until its hooks have run and all its pods are current and ready.
 pub(super) fn deploy(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
+    apply(kubelet, options)?;
+    wait_for_rollout(kubelet)
+}
+
+/// Installs or upgrades the release `klamm`, and waits only for its hooks.
+pub(super) fn apply(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
     let (namespace, chart) = (kubelet.namespace, kubelet.plane.programs.chart.display());
     let arguments = format!("upgrade --install klamm {chart} --namespace {namespace} --reset-values {options}");
+    run(kubelet, &arguments)
+}
+
+/// Runs Helm, and the pods of its hooks.
+pub(super) fn run(kubelet: &mut Kubelet<'_>, arguments: &str) -> Result<()> {
     eprintln!("$ helm {arguments}");
-    let mut process = Process::start(&format!("{namespace}-helm"), &mut helm(kubelet.plane, &arguments))?;
+    let mut process = Process::start(
+        &format!("{}-helm", kubelet.namespace),
+        &mut helm(kubelet.plane, arguments),
+    )?;
     kubelet.events.clear();
     kubelet.wait_for("helm", |_| Ok(process.outcome()?.is_some()))?;
     ensure!(
@@ -32,6 +46,11 @@ pub(super) fn deploy(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
         "helm failed:\n{}",
         process.last_lines()
     );
+    Ok(())
+}
+
+pub(super) fn wait_for_rollout(kubelet: &mut Kubelet<'_>) -> Result<()> {
+    let namespace = kubelet.namespace;
     kubelet.wait_for("the rollout", |kubelet| {
         let sets = (kubelet.plane).get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets"))?;
         Ok(items(&sets["items"]).all(is_rolled_out))

@@ -10,6 +10,7 @@ mod control_plane;
 mod helm;
 mod kubelet;
 mod pod;
+mod safety;
 mod sandbox;
 mod strimzi;
 mod traffic;
@@ -70,6 +71,9 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chart with dedicated controllers, TLS and SASL", chart::secured),
     ("chart with one node behind a load balancer", chart::load_balancer),
     ("chart scaling up and down", chart::scaling),
+    ("chart with a lost quorum", safety::lost_quorum),
+    ("chart with an invalid property", safety::invalid_property),
+    ("chart growing from one broker", safety::growth),
     ("strimzi layer", strimzi::run),
 ];
 

@@ -54,7 +54,7 @@ impl Pod {
             };
             sandbox
                 .variables
-                .push((text(&variable["name"]).to_owned(), value.to_owned()));
+                .push((text(&variable["name"]).to_owned(), unescape(value)));
         }
         let (namespace, name) = (
             text(&object["metadata"]["namespace"]),
@@ -68,9 +68,9 @@ impl Pod {
             }
         }
         project_volumes(plane, &object, &sandbox)?;
-        let words: Vec<&str> = items(&container["command"])
+        let words: Vec<String> = items(&container["command"])
             .chain(items(&container["args"]))
-            .map(text)
+            .map(|word| unescape(text(word)))
             .collect();
         Ok(Self {
             process: Process::start(
@@ -178,6 +178,7 @@ fn project_volumes(plane: &ControlPlane, pod: &Value, sandbox: &Sandbox) -> Resu
             let map = plane.get(&format!("{namespace}/configmaps/{name}"))?;
             let data = map["data"].as_object().into_iter().flatten();
             files.extend(data.map(|(key, value)| (key.clone(), text(value).to_owned())));
+            sandbox.retain_files(path, |key| map["data"].get(key).is_some())?;
             mode = &volume["configMap"]["defaultMode"];
         } else if let Some(name) = volume["secret"]["secretName"].as_str() {
             let secret = plane.get(&format!("{namespace}/secrets/{name}"))?;
@@ -202,6 +203,11 @@ fn project_volumes(plane: &ControlPlane, pod: &Value, sandbox: &Sandbox) -> Resu
         }
     }
     Ok(())
+}
+
+/// Reduces `$$` to `$`, as the kubelet does in commands and variables.
+fn unescape(value: &str) -> String {
+    value.replace("$$", "$")
 }
 
 /// Returns the mount path and the definition of each volume of the pod's container.

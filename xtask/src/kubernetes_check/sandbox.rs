@@ -121,6 +121,18 @@ impl Sandbox {
         Ok(fs::rename(temporary, path)?)
     }
 
+    /// Deletes the files of a directory whose names `is_kept` rejects.
+    pub(super) fn retain_files(&self, directory: &str, is_kept: impl Fn(&str) -> bool) -> Result<()> {
+        fs::create_dir_all(self.path(directory))?;
+        for entry in fs::read_dir(self.path(directory))? {
+            let entry = entry?;
+            if entry.file_type()?.is_file() && !is_kept(&entry.file_name().to_string_lossy()) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a command that runs in the sandbox. All wrappers replace themselves, so signals reach the program.
     pub(super) fn command(&self, words: &[impl AsRef<str>]) -> Command {
         let mut command = command::new("nsenter");

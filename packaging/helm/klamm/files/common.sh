@@ -36,7 +36,9 @@ http_get() {
 
 # Runs one of Klamm's tools against the inter-broker listener, with the identity of the nodes.
 admin() {
-  local connection=(--bootstrap-server "$CHART_BROKERS" --command-config "$MOUNTS/chart/admin.properties")
+  local properties=$RUNTIME/admin.properties
+  [ -f "$properties" ] || properties=$MOUNTS/chart/admin.properties
+  local connection=(--bootstrap-server "$CHART_BROKERS" --command-config "$properties")
   case ${1:-} in
     # These tools take the connection's options before their subcommand.
     features | metadata-quorum | transactions) klamm "$1" "${connection[@]}" "${@:2}" ;;

@@ -5,6 +5,8 @@
 source "$(dirname "$0")/common.sh"
 
 while [ "$SECONDS" -lt "$CHART_SAFE_TO_STOP_SECONDS" ]; do
+  # Waiting helps neither a node that has no data nor a cluster that has lost its quorum.
+  if ! is_formatted || [ -e "$MOUNTS/state/recovery" ]; then exit 0; fi
   code=0
   admin status --safe-to-stop "$(node_id)" --accept-downtime >"$RUNTIME/safe-to-stop" 2>&1 || code=$?
   # Only exit code 2 is a reason to wait. Exit code 1 means that no broker responds or that this node is not a member.

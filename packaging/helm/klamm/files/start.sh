@@ -3,7 +3,7 @@
 # shellcheck source-path=SCRIPTDIR
 source "$(dirname "$0")/common.sh"
 
-readonly PROPERTIES=$RUNTIME/server.properties
+readonly PROPERTIES=$RUNTIME/server.properties PAUSE_FILE=$MOUNTS/state/recovery
 id=$(node_id)
 host=$CHART_POD_NAME.$CHART_DOMAIN
 
@@ -40,28 +40,17 @@ node_properties() {
   printf '%s\n' "node.id=$id" "process.roles=${roles[*]}" "listeners=${listeners[*]}" "advertised.listeners=${advertised[*]}"
 }
 
-# Succeeds if another node has a metadata log. Unlike a request to the quorum, this also works while there is no leader.
-has_cluster_run() {
-  local address count
-  for address in ${CHART_CONTROLLERS//,/ } ${CHART_BROKERS//,/ }; do
-    count=$(http_get "${address%:*}" /metrics 2>/dev/null | grep -c '^kafka_server_raftmetrics_log_end_offset [1-9]') || true
-    [ "$count" -eq 0 ] || return 0
-  done
-  return 1
-}
-
-# A controller that lost its volume must not reuse its initial directory ID, because it would vote as if it still had its
-# metadata log. Two such controllers could even elect each other and erase the cluster's metadata. A controller therefore
-# joins with a new ID if the cluster has ever run.
-format_volume() {
-  local voters quorum=(--no-initial-controllers)
-  voters=$(<"$MOUNTS/state/initialControllers")
-  if [[ ,$voters == *,$id@* ]] && ! has_cluster_run; then
-    quorum=(--initial-controllers "$voters")
-  elif is_controller; then
-    echo "This controller joins the existing quorum. If the cluster has never run, set controllers.bootstrap=true."
+# Formats an empty volume. Klamm decides whether the node founds the quorum or joins it, and waits until it has the evidence.
+prepare_volume() {
+  local options=(--cluster-id="$(<"$MOUNTS/state/clusterId")" --pause-file "$PAUSE_FILE")
+  if [ -f "$MOUNTS/state/controllers" ]; then
+    options+=(--controllers "$(<"$MOUNTS/state/controllers")" --nodes "$(<"$MOUNTS/state/nodes")")
   fi
-  klamm storage format --config "$PROPERTIES" --cluster-id="$(<"$MOUNTS/state/clusterId")" "${quorum[@]}"
+  klamm container prepare "$PROPERTIES" "${options[@]}" &
+  # A container's first process ignores SIGTERM unless it has a handler.
+  trap 'kill $! || true; exit 0' TERM
+  wait $!
+  trap - TERM
 }
 
 # /tmp survives a restart of the container.
@@ -71,7 +60,12 @@ if [ -d "$MOUNTS/users" ]; then
   users=$(jaas_users users)
   write_secret users.jaas "$PLAIN_MODULE$users;"
 fi
-cat "$MOUNTS/chart/server.properties" >"$PROPERTIES"
+# The properties are in the pod's specification, so a restarted container keeps those of its revision. Only the pods of
+# chart 0.2.0 read them from the ConfigMap.
+[ -z "${CHART_ADMIN_PROPERTIES:-}" ] || write_secret admin.properties "$CHART_ADMIN_PROPERTIES"
+printf '%s\n' "${CHART_PROPERTIES:-$(<"$MOUNTS/chart/server.properties")}" >"$PROPERTIES"
 node_properties >>"$PROPERTIES"
-is_formatted || format_volume
+if ! is_formatted || [ -e "$PAUSE_FILE" ]; then
+  prepare_volume
+fi
 exec klamm server "$PROPERTIES"

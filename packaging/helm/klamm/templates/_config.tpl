@@ -1,16 +1,22 @@
+{{/* The defaults that depend on the number of brokers, as a YAML map. */}}
+{{- define "klamm.replicationDefaults" -}}
+{{- $replicas := min 3 .Values.brokers.replicas -}}
+{{- $minIsr := eq $replicas 3 | ternary 2 1 -}}
+default.replication.factor: {{ $replicas }}
+min.insync.replicas: {{ $minIsr }}
+offsets.topic.replication.factor: {{ $replicas }}
+transaction.state.log.replication.factor: {{ $replicas }}
+transaction.state.log.min.isr: {{ $minIsr }}
+share.coordinator.state.topic.replication.factor: {{ $replicas }}
+share.coordinator.state.topic.min.isr: {{ $minIsr }}
+{{- end -}}
+
 {{/* The properties that all nodes have in common. files/start.sh appends each node's own. */}}
 {{- define "klamm.serverProperties" -}}
 {{- $protocol := include "klamm.securityProtocol" . -}}
-{{- $replicas := min 3 .Values.brokers.replicas -}}
-{{- $minIsr := eq $replicas 3 | ternary 2 1 -}}
-{{- $config := dict
-  "default.replication.factor" $replicas
-  "min.insync.replicas" $minIsr
-  "offsets.topic.replication.factor" $replicas
-  "transaction.state.log.replication.factor" $replicas
-  "transaction.state.log.min.isr" $minIsr
-  "share.coordinator.state.topic.replication.factor" $replicas
-  "share.coordinator.state.topic.min.isr" $minIsr -}}
+{{- $config := include "klamm.replicationDefaults" . | fromYaml -}}
+{{- /* A broker keeps running without a quorum, because the first controller founds one only while all nodes respond. */ -}}
+{{- $_ := set $config "initial.broker.registration.timeout.ms" 2147483647 -}}
 {{- if .Values.tls.enabled -}}
 {{- /* No principal is derived from the nodes' certificate, so a renewal may change its subject and its names. */ -}}
 {{- $_ := set $config "ssl.allow.dn.changes" true -}}
@@ -98,6 +104,11 @@ ssl.truststore.location=/mnt/klamm/tls/ca.crt
 {{- else -}}
 {{ toJson . }}
 {{- end -}}
+{{- end -}}
+
+{{/* Formats the value of an environment variable, in which Kubernetes would expand $(NAME) and $$. */}}
+{{- define "klamm.literalValue" -}}
+{{ replace "$" "$$" . | quote }}
 {{- end -}}
 
 {{/* The files of the ConfigMap. A change to any of them restarts the nodes. */}}

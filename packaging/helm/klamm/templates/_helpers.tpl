@@ -86,7 +86,6 @@ broker{{ if .Values.controllers.dedicated }} controller{{ end }}
 
 {{/* The fields that the pods of nodes and of Jobs have in common. */}}
 {{- define "klamm.podFields" -}}
-serviceAccountName: {{ include "klamm.fullname" . }}
 enableServiceLinks: false
 securityContext:
   {{- toYaml .Values.podSecurityContext | nindent 2 }}
@@ -161,17 +160,26 @@ securityContext:
 {{- end }}
 {{- end -}}
 
-{{/* A Job that runs a script with "arguments" as the Helm hook "hook". */}}
+{{/*
+A Job for the Helm hook "hook", in the order of "weight". It runs one of the chart's scripts with "arguments", or a "command" that
+needs no other object of the release. A Job cannot be updated, so "isVersioned" gives it a new name whenever the values change,
+for tools that apply hooks as ordinary objects.
+*/}}
 {{- define "klamm.job" -}}
+{{- $version := list .root.Values .root.Chart.Version | toJson | sha256sum | trunc 8 | printf "-%s" -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "klamm.metadata" (dict "root" .root "suffix" (printf "-%s" .name)) | nindent 2 }}
+  {{- include "klamm.metadata" (dict "root" .root "suffix" (printf "-%s%s" .name (empty .isVersioned | ternary "" $version))) | nindent 2 }}
   annotations:
     helm.sh/hook: {{ .hook }}
+    helm.sh/hook-weight: {{ .weight | default 0 | quote }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  backoffLimit: 2
+  backoffLimit: {{ empty .command | ternary 2 0 }}
+  {{- if .isVersioned }}
+  ttlSecondsAfterFinished: 86400
+  {{- end }}
   activeDeadlineSeconds: {{ int .root.Values.jobs.timeoutSeconds }}
   template:
     metadata:
@@ -188,16 +196,21 @@ spec:
       containers:
         - name: {{ .name }}
           {{- include "klamm.containerFields" .root | nindent 10 }}
-          command: [bash, /mnt/klamm/chart/{{ .script }}]
-          args: {{ .arguments | toStrings | toJson }}
-          env:
-            {{- include "klamm.commonEnv" .root | nindent 12 }}
+          args: {{ .arguments | toStrings | toJson | replace "$" "$$" }}
           resources:
             requests:
               cpu: 50m
               memory: 64Mi
+      {{- if .command }}
+          command: {{ toJson .command }}
+      {{- else }}
+          command: [bash, /mnt/klamm/chart/{{ .script }}]
+          env:
+            {{- include "klamm.commonEnv" .root | nindent 12 }}
           volumeMounts:
             {{- include "klamm.commonMounts" .root | nindent 12 }}
+      serviceAccountName: {{ include "klamm.fullname" .root }}
       volumes:
         {{- include "klamm.commonVolumes" .root | nindent 8 }}
+      {{- end }}
 {{- end -}}

@@ -1,3 +1,25 @@
+{{- /* Validates the properties of each kind of node with the new image, before an upgrade changes any object. */}}
+{{- $listeners := printf "CLIENT://node:9092,INTERNAL://node:9094%s" (.Values.external.enabled | ternary ",EXTERNAL://node:9095" "") }}
+{{- $roles := .Values.controllers.dedicated | ternary
+  (dict "broker" $listeners "controller" "CONTROLLER://node:9093")
+  (dict "broker,controller" (printf "%s,CONTROLLER://node:9093" $listeners)) }}
+{{- $files := list }}
+{{- range $role, $list := $roles }}
+{{- $files = printf "%s\nnode.id=0\nprocess.roles=%s\nlisteners=%s" (include "klamm.serverProperties" $) $role $list | append $files }}
+{{- end }}
+{{- $validate := list "bash" "-ec" "for file; do printf '%s\\n' \"$file\" | klamm container validate; done" "validate" }}
+---
+{{ include "klamm.job" (dict "root" . "name" "validate" "hook" "pre-upgrade" "weight" -1 "isVersioned" true "command" $validate "arguments" $files) }}
+{{- /* The other Jobs need a quorum. */}}
+{{- if not .Values.controllers.recovery }}
+{{- $config := mergeOverwrite (include "klamm.replicationDefaults" . | fromYaml) .Values.config }}
+{{- /* The chart's default never lowers a value that an operator has set in the cluster. */}}
+{{- $durability := list .Values.brokers.replicas (hasKey .Values.config "min.insync.replicas" | ternary "set" "raise") (get $config "min.insync.replicas") }}
+{{- range $topic, $prefix := dict "__consumer_offsets" "offsets.topic" "__transaction_state" "transaction.state.log" "__share_group_state" "share.coordinator.state.topic" }}
+{{- $durability = printf "%s:%v:%v" $topic (printf "%s.replication.factor" $prefix | get $config) (printf "%s.min.isr" $prefix | get $config) | append $durability }}
+{{- end }}
+---
+{{ include "klamm.job" (dict "root" . "name" "durability" "hook" "post-upgrade,post-rollback" "weight" 1 "isVersioned" true "script" "durability.sh" "arguments" $durability) }}
 {{- $scram := without .Values.sasl.mechanisms "PLAIN" }}
 {{- if and .Values.sasl.enabled $scram }}
 ---
@@ -16,4 +38,5 @@
 {{- $added := untilStep $before $after 1 | toStrings }}
 ---
 {{ include "klamm.job" (dict "root" . "name" "rebalance" "hook" "post-upgrade" "script" "scale.sh" "arguments" (prepend $added "rebalance")) }}
+{{- end }}
 {{- end }}

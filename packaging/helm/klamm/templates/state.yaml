@@ -23,16 +23,15 @@
 {{- end -}}
 {{- end -}}
 
+{{- /* These lists are not in the pods' specification, so that scaling restarts no pod. */ -}}
+{{- $nodes := list -}}
 {{- $voters := list -}}
-{{- $bootstrap := toString .Values.controllers.bootstrap -}}
-{{- /* A cluster without any persistent volume has no data to protect, and must be able to start again from nothing. */ -}}
-{{- $isEphemeral := not (or .Values.brokers.persistence.enabled (and .Values.controllers.dedicated .Values.controllers.persistence.enabled)) -}}
-{{- if or (eq $bootstrap "true") (and (eq $bootstrap "auto") (or $isEphemeral (not $isFormed))) -}}
-{{- $firstId := .Values.controllers.dedicated | ternary "controller" "broker" | include "klamm.firstId" -}}
-{{- range $index, $address := include "klamm.controllerAddresses" . | splitList "," -}}
-{{- $id := add $firstId $index -}}
-{{- $directory := include "klamm.uuid" (printf "%s/%d" $fixed.clusterId $id) -}}
-{{- $voters = printf "%d@%s:%s" $id $address $directory | append $voters -}}
+{{- range $pool := include "klamm.pools" . | splitList " " -}}
+{{- $hasControllers := eq (eq $pool "controller") $.Values.controllers.dedicated -}}
+{{- range $index := eq $pool "broker" | ternary (int $.Values.brokers.replicas) $controllers | until -}}
+{{- $node := printf "%d@%s-%s-%d.%s" (add (include "klamm.firstId" $pool) $index) $fullname $pool $index (include "klamm.domain" $) -}}
+{{- $nodes = printf "%s:9404" $node | append $nodes -}}
+{{- if and $hasControllers (lt $index $controllers) }}{{ $voters = printf "%s:9093" $node | append $voters }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
@@ -44,4 +43,10 @@ data:
   {{- toYaml $fixed | nindent 2 }}
   controllerCount: {{ $controllers | quote }}
   formed: {{ $isFormed | quote }}
-  initialControllers: {{ join "," $voters | quote }}
+  {{- if ne (toString .Values.controllers.bootstrap) "false" }}
+  controllers: {{ join "," $voters | quote }}
+  nodes: {{ join "," $nodes | quote }}
+  {{- end }}
+  {{- if .Values.controllers.recovery }}
+  recovery: "true"
+  {{- end }}

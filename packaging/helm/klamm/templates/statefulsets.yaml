@@ -26,6 +26,7 @@ spec:
       annotations:
         {{- merge (dict "checksum/files" (include "klamm.files" $ | sha256sum)) $values.podAnnotations | toYaml | nindent 8 }}
     spec:
+      serviceAccountName: {{ include "klamm.fullname" $ }}
       {{- include "klamm.podFields" $ | nindent 6 }}
       automountServiceAccountToken: {{ or $.Values.rack.enabled (hasKey $.Values.config "config.providers") }}
       terminationGracePeriodSeconds: {{ add $.Values.rollingUpdate.safeToStopSeconds $.Values.rollingUpdate.shutdownSeconds }}
@@ -80,7 +81,6 @@ spec:
               "POOL" $pool
               "DOMAIN" (include "klamm.domain" $)
               "FIRST_ID" (include "klamm.firstId" $pool)
-              "CONTROLLERS" (include "klamm.controllerAddresses" $)
               "SAFE_TO_STOP_SECONDS" (int $.Values.rollingUpdate.safeToStopSeconds) }}
             {{- if eq $pool "broker" }}
             {{- $_ := set $settings "COMBINED_COUNT" ($hasControllers | ternary (include "klamm.controllerCount" $) 0) }}
@@ -97,6 +97,10 @@ spec:
             - name: CHART_{{ $name }}
               value: {{ $value | quote }}
             {{- end }}
+            - name: CHART_PROPERTIES
+              value: {{ include "klamm.serverProperties" $ | include "klamm.literalValue" }}
+            - name: CHART_ADMIN_PROPERTIES
+              value: {{ include "klamm.adminProperties" $ | include "klamm.literalValue" }}
             {{- with $.Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -112,7 +116,7 @@ spec:
             - {name: tcp-external, containerPort: 9095}
             {{- end }}
             - {name: http-metrics, containerPort: 9404}
-          # A node is live during log recovery, so this limit covers only the start script.
+          # A node is live during log recovery and while it waits to found the quorum, so this limit covers only the start script.
           startupProbe:
             httpGet: {path: /health/live, port: http-metrics}
             periodSeconds: 2
