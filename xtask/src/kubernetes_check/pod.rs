@@ -20,6 +20,8 @@ pub(super) struct Pod {
     pub(super) probe_failure: Option<String>,
     pub(super) stage: Stage,
     next_probe_at: Instant,
+    /// The number of consecutive failures of the liveness probe.
+    liveness_failures: u64,
 }
 
 pub(super) enum Stage {
@@ -83,6 +85,7 @@ impl Pod {
             probe_failure: None,
             stage: Stage::Starting,
             next_probe_at: Instant::now(),
+            liveness_failures: 0,
         })
     }
 
@@ -91,7 +94,7 @@ impl Pod {
         project_volumes(plane, &self.object, &self.sandbox)
     }
 
-    /// Runs the probes that are due. A failed liveness probe is an error, because no scenario expects a restart.
+    /// Runs the probes that are due. Reaching the liveness probe's threshold is an error, because no scenario expects a restart.
     pub(super) fn probe(&mut self) -> Result<()> {
         if Instant::now() < self.next_probe_at {
             return Ok(());
@@ -100,7 +103,12 @@ impl Pod {
             self.stage = Stage::Running;
         }
         if matches!(self.stage, Stage::Running) {
-            self.run_probe("livenessProbe")?;
+            let threshold = self.container()["livenessProbe"]["failureThreshold"].as_u64();
+            match self.run_probe("livenessProbe") {
+                Ok(()) => self.liveness_failures = 0,
+                Err(_) if self.liveness_failures + 1 < threshold.unwrap_or(1) => self.liveness_failures += 1,
+                Err(error) => return Err(error),
+            }
             self.probe_failure = self.run_probe("readinessProbe").err().map(|error| error.to_string());
             self.is_ready = self.probe_failure.is_none();
         }
