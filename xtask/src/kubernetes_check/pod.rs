@@ -20,6 +20,8 @@ pub(super) struct Pod {
     pub(super) probe_failure: Option<String>,
     pub(super) stage: Stage,
     next_probe_at: Instant,
+    /// The number of consecutive failures of the liveness probe.
+    liveness_failures: u64,
 }
 
 pub(super) enum Stage {
@@ -54,7 +56,7 @@ impl Pod {
             };
             sandbox
                 .variables
-                .push((text(&variable["name"]).to_owned(), value.to_owned()));
+                .push((text(&variable["name"]).to_owned(), unescape(value)));
         }
         let (namespace, name) = (
             text(&object["metadata"]["namespace"]),
@@ -68,9 +70,9 @@ impl Pod {
             }
         }
         project_volumes(plane, &object, &sandbox)?;
-        let words: Vec<&str> = items(&container["command"])
+        let words: Vec<String> = items(&container["command"])
             .chain(items(&container["args"]))
-            .map(text)
+            .map(|word| unescape(text(word)))
             .collect();
         Ok(Self {
             process: Process::start(
@@ -83,6 +85,7 @@ impl Pod {
             probe_failure: None,
             stage: Stage::Starting,
             next_probe_at: Instant::now(),
+            liveness_failures: 0,
         })
     }
 
@@ -91,7 +94,7 @@ impl Pod {
         project_volumes(plane, &self.object, &self.sandbox)
     }
 
-    /// Runs the probes that are due. A failed liveness probe is an error, because no scenario expects a restart.
+    /// Runs the probes that are due. Reaching the liveness probe's threshold is an error, because no scenario expects a restart.
     pub(super) fn probe(&mut self) -> Result<()> {
         if Instant::now() < self.next_probe_at {
             return Ok(());
@@ -100,7 +103,12 @@ impl Pod {
             self.stage = Stage::Running;
         }
         if matches!(self.stage, Stage::Running) {
-            self.run_probe("livenessProbe")?;
+            let threshold = self.container()["livenessProbe"]["failureThreshold"].as_u64();
+            match self.run_probe("livenessProbe") {
+                Ok(()) => self.liveness_failures = 0,
+                Err(_) if self.liveness_failures + 1 < threshold.unwrap_or(1) => self.liveness_failures += 1,
+                Err(error) => return Err(error),
+            }
             self.probe_failure = self.run_probe("readinessProbe").err().map(|error| error.to_string());
             self.is_ready = self.probe_failure.is_none();
         }
@@ -178,6 +186,7 @@ fn project_volumes(plane: &ControlPlane, pod: &Value, sandbox: &Sandbox) -> Resu
             let map = plane.get(&format!("{namespace}/configmaps/{name}"))?;
             let data = map["data"].as_object().into_iter().flatten();
             files.extend(data.map(|(key, value)| (key.clone(), text(value).to_owned())));
+            sandbox.retain_files(path, |key| map["data"].get(key).is_some())?;
             mode = &volume["configMap"]["defaultMode"];
         } else if let Some(name) = volume["secret"]["secretName"].as_str() {
             let secret = plane.get(&format!("{namespace}/secrets/{name}"))?;
@@ -202,6 +211,11 @@ fn project_volumes(plane: &ControlPlane, pod: &Value, sandbox: &Sandbox) -> Resu
         }
     }
     Ok(())
+}
+
+/// Reduces `$$` to `$`, as the kubelet does in commands and variables.
+fn unescape(value: &str) -> String {
+    value.replace("$$", "$")
 }
 
 /// Returns the mount path and the definition of each volume of the pod's container.
