@@ -1,7 +1,7 @@
 //! The records of `__consumer_offsets`: a key and a value, or no value for a tombstone.
 //!
 //! A key is an i16 record type followed by a message, and a value is an i16 version followed by a message (Kafka's
-//! GroupCoordinatorRecordSerde). Values are written in the same versions as in Kafka 4.x.
+//! GroupCoordinatorRecordSerde). Values are written in versions that the Kafka release of the finalized feature levels can read.
 
 use klamm_protocol::messages::{
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataKey,
@@ -141,9 +141,15 @@ impl GroupRecord {
 }
 
 /// Returns the schema version in which to write an offset commit value. An offset with an expiry timestamp needs version 1,
-/// the only version with that field. Other offsets use the latest version, which can store the topic ID.
+/// the only version with that field. Only a topic ID needs version 4.
 fn offset_commit_version(value: &OffsetCommitValue) -> i16 {
-    if value.expire_timestamp == -1 { 4 } else { 1 }
+    if value.expire_timestamp != -1 {
+        1
+    } else if value.topic_id.is_zero() {
+        3
+    } else {
+        4
+    }
 }
 
 /// Keep `GroupRecord` small, because its size determines how much memory a decision about a large group uses.

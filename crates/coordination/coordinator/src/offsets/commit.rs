@@ -4,6 +4,7 @@
 //! instance IDs, 9 consumer group members, and 10 topic IDs. The topic ID is stored with the offset; for older versions, the
 //! request handler looks it up by name. TxnOffsetCommit, versions 0 to 5: from version 3 the request identifies the member.
 
+use klamm_metadata::{MetadataImage, MetadataVersion};
 use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition};
 use klamm_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -82,7 +83,12 @@ fn try_commit_offsets(
                 if let Some(permit) = &permit {
                     permit.check(&topic.name, Some(topic.topic_id), index)?;
                 }
-                let value = value(partition, topic.topic_id, now, expires_at);
+                let value = value(
+                    partition,
+                    stored_topic_id(topic.topic_id, decision.image),
+                    now,
+                    expires_at,
+                );
                 records.push(record(&request.group_id, &topic.name, index, value));
                 ErrorCode::NONE
             };
@@ -153,7 +159,8 @@ fn try_commit_transactional_offsets(
                 if let Some(permit) = &permit {
                     permit.check(&topic.name, topic_id, index)?;
                 }
-                let value = transactional_value(partition, topic.topic_id, decision.now);
+                let value =
+                    transactional_value(partition, stored_topic_id(topic.topic_id, decision.image), decision.now);
                 records.push(record(&request.group_id, &topic.name, index, value));
                 ErrorCode::NONE
             };
@@ -299,6 +306,16 @@ fn transactional_value(
         commit_timestamp: now.0,
         topic_id,
         ..Default::default()
+    }
+}
+
+/// Returns the topic ID to store with an offset, or zero while the cluster can be rolled back to a Kafka release before 3.5.
+/// Such a release cannot load a partition that has a record version with a topic ID (KIP-915). 3.5-IV2 is the first
+/// `metadata.version` that cannot be downgraded to 3.4.
+fn stored_topic_id(topic_id: Uuid, image: &MetadataImage) -> Uuid {
+    match image.features.metadata_version {
+        Some(version) if version < MetadataVersion::V3_5_IV2 => Uuid::ZERO,
+        _ => topic_id,
     }
 }
 

@@ -36,11 +36,16 @@ fn read(name: &str) -> Vec<LogEntry> {
             }
             let read = GroupRecord::decode(key, record.value).unwrap().unwrap();
             let (written_key, written_value) = read.encode().unwrap();
-            assert_eq!(
-                (written_key.as_slice(), written_value.as_deref()),
-                (key, record.value),
-                "{name}: {read:?}"
-            );
+            assert_eq!(written_key, key, "{name}: {read:?}");
+            // Kafka 4.3 writes transactional offsets in version 4 although they have no topic ID.
+            if matches!(&read, GroupRecord::OffsetCommit { value: Some(value), .. } if value.topic_id.is_zero()) {
+                assert_eq!(
+                    GroupRecord::decode(key, written_value.as_deref()).unwrap().as_ref(),
+                    Some(&read)
+                );
+            } else {
+                assert_eq!(written_value.as_deref(), record.value, "{name}: {read:?}");
+            }
             log.push(LogEntry::Record(producer, Box::new(read)));
         }
     }

@@ -1,6 +1,8 @@
 //! Tests committed offsets: commit validation, fetching, deletion and expiration.
 
-use super::script::{check, check_with};
+use klamm_metadata::MetadataVersion;
+
+use super::script::{check, check_with, record_versions};
 
 /// A scenario prefix that creates a stable group whose only member, `c~1`, consumes topic `t`.
 const STABLE: &str = "> join g v=3 p=range:[t]
@@ -353,4 +355,24 @@ fn a_commit_whose_append_fails_is_rolled_back() {
          > fetch g all
          = t-0:1",
     );
+}
+
+/// Kafka 3.3 reads offsets (type 1) and group metadata (type 2) up to version 3.
+#[test]
+fn records_are_readable_by_the_kafka_release_of_the_metadata_version() {
+    let commands = [
+        "commit g t-0=5 id=7 v=10",
+        "txn-commit g producer=7 t-1=5 id=7",
+        "join h c=a i=i",
+    ];
+    for version in MetadataVersion::all() {
+        let can_return_to_3_4 =
+            version <= MetadataVersion::V3_4_IV0 || !version.metadata_changes_between(MetadataVersion::V3_4_IV0);
+        let offset = (1, if can_return_to_3_4 { 3 } else { 4 });
+        assert_eq!(
+            record_versions(version, &commands),
+            [offset, offset, (2, 3)],
+            "{version}"
+        );
+    }
 }

@@ -20,6 +20,7 @@ use klamm_coordinator::{
     GroupSend, MetadataChange, RequestContext, Token,
 };
 use klamm_machine::Machine;
+use klamm_metadata::{MetadataImage, MetadataVersion};
 use klamm_types::{Offset, ProducerId, Timestamp};
 
 struct Script {
@@ -52,6 +53,31 @@ pub(crate) fn check_on(log: Vec<LogEntry>, scenario: &str) {
     script.log = log;
     script.restart();
     script.check(scenario);
+}
+
+/// Runs commands at a `metadata.version`, and returns the type and the value version of each record that has a value.
+pub(crate) fn record_versions(version: MetadataVersion, commands: &[&str]) -> Vec<(u8, u8)> {
+    let (mut script, mut image) = (Script::new(""), MetadataImage::default());
+    image.features.metadata_version = Some(version);
+    let change = MetadataChange {
+        image: Arc::new(image),
+        version: 1,
+        changed_topics: vec![],
+        deleted_topics: vec![],
+        config: None,
+    };
+    script.submit(0, "", GroupCall::MetadataChanged(change.into()));
+    for command in commands {
+        script.run(command);
+    }
+    let versions = script.log.iter().filter_map(|entry| {
+        let LogEntry::Record(_, record) = entry else {
+            return None;
+        };
+        let (key, value) = record.encode().unwrap();
+        Some((key[1], value?[1]))
+    });
+    versions.collect()
 }
 
 /// A log entry: a record, with its producer if it is transactional, or a transaction marker.

@@ -249,6 +249,7 @@ fn txn_commit(group_id: String, arguments: &Arguments<'_>) -> TxnOffsetCommitReq
         .map(|(name, partition_index, value)| {
             let (offset, metadata) = split_offset(value);
             TxnOffsetCommitRequestTopic {
+                topic_id: topic_id(arguments),
                 name,
                 partitions: vec![TxnOffsetCommitRequestPartition {
                     partition_index,
