@@ -13,7 +13,6 @@ use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Uuid};
 
 use crate::controller::Decision;
 use crate::leadership::BrokerEvent;
-use crate::lost_replica_candidates::LostReplicaCandidates;
 use crate::{Controller, ControllerResponse};
 
 /// The directory assignment records, and the leader and ISR changes for replicas assigned to offline directories.
@@ -21,11 +20,10 @@ use crate::{Controller, ControllerResponse};
 struct AssignmentChanges {
     directories: Vec<MetadataRecord>,
     leaders: Vec<MetadataRecord>,
-    lost_replica_candidates: LostReplicaCandidates,
 }
 
 impl Controller {
-    pub(crate) fn assign_replicas_to_dirs(&mut self, request: AssignReplicasToDirsRequest) -> Decision {
+    pub(crate) fn assign_replicas_to_dirs(&self, request: AssignReplicasToDirsRequest) -> Decision {
         let reject = |code: ErrorCode| {
             let response = AssignReplicasToDirsResponse {
                 error_code: code.0,
@@ -38,19 +36,16 @@ impl Controller {
         }
         let broker = self.check_broker_epoch(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
         let broker = match broker {
-            Ok(broker) => broker.clone(),
+            Ok(broker) => broker,
             Err(error) => return reject(error.code),
         };
-        let mut changes = AssignmentChanges {
-            lost_replica_candidates: std::mem::take(&mut self.lost_replica_candidates),
-            ..AssignmentChanges::default()
-        };
+        let mut changes = AssignmentChanges::default();
         let directories = request.directories.iter().map(|directory| DirectoryData {
             id: directory.id,
             topics: directory
                 .topics
                 .iter()
-                .map(|topic| self.assign_topic(&broker, directory.id, topic, &mut changes))
+                .map(|topic| self.assign_topic(broker, directory.id, topic, &mut changes))
                 .collect(),
             ..Default::default()
         });
@@ -58,7 +53,6 @@ impl Controller {
             directories: directories.collect(),
             ..Default::default()
         };
-        self.lost_replica_candidates = changes.lost_replica_candidates;
         let mut records = changes.directories;
         records.extend(changes.leaders);
         Outcome::new(records, ControllerResponse::AssignReplicasToDirs(response))
@@ -111,18 +105,13 @@ impl Controller {
         let is_unregistered = |previous: Uuid| !previous.is_reserved() && !broker.has_online_directory(previous);
         let was_replaced = partition.directory(broker.id).is_some_and(is_unregistered);
         change.emptied = (was_replaced && directory == Uuid::LOST_DIRECTORY).then_some(broker.id);
-        if directory == Uuid::LOST_DIRECTORY {
-            change.last_known_leader = changes
-                .lost_replica_candidates
-                .report(topic.id, id, partition, broker.id);
-        }
         let record = change.build();
         changes.directories.extend(record.map(MetadataRecord::PartitionChange));
         if !broker.has_online_directory(directory) {
             // A broker also reports a log as lost if the log is missing records, so a lost replica must not stay in the
             // ELR.
             let event = match directory {
-                Uuid::LOST_DIRECTORY => BrokerEvent::UncleanRestart(broker),
+                Uuid::LOST_DIRECTORY => BrokerEvent::ReplicaLoss(broker.id),
                 _ => BrokerEvent::Departure(broker.id),
             };
             changes

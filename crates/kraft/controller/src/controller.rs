@@ -36,7 +36,7 @@ pub struct Controller {
     pub(crate) timers: Timers,
     mutation_quotas: MutationQuotas,
     pub(crate) token_ids: TokenIds,
-    pub(crate) lost_replica_candidates: LostReplicaCandidates,
+    lost_replica_candidates: LostReplicaCandidates,
 }
 
 /// The state that results from replaying the records. Clones share all data.
@@ -134,6 +134,7 @@ impl Controller {
     pub fn new(config: ControllerConfig, image: MetadataImage) -> Self {
         let registered = image.cluster.brokers.keys().map(|id| (*id, Offset::ZERO));
         Self {
+            lost_replica_candidates: LostReplicaCandidates::new(&image),
             token_ids: TokenIds::new(config.token_key.clone(), &image),
             sessions: BrokerSessions::new(config.session_timeout_ms, config.failure_detection_grace_ms),
             state: State {
@@ -143,7 +144,6 @@ impl Controller {
             },
             history: VecDeque::new(),
             fault: None,
-            lost_replica_candidates: LostReplicaCandidates::default(),
             timers: Timers::default(),
             mutation_quotas: MutationQuotas::new(config.quota_windows, config.quota_window_seconds),
             config,
@@ -166,7 +166,7 @@ impl Controller {
         self.state.transaction.as_ref().map(|(offset, _)| *offset)
     }
 
-    /// Returns the number of leaderless partitions for which the controller remembers a lost replica as a leader candidate.
+    /// Returns the number of leaderless partitions that have a lost replica as a leader candidate.
     pub fn lost_replica_candidates_count(&self) -> usize {
         self.lost_replica_candidates.len()
     }
@@ -344,7 +344,7 @@ impl Machine for Controller {
                 self.history.pop_back();
             }
         }
-        self.lost_replica_candidates.prune(&self.state.image);
+        self.lost_replica_candidates = LostReplicaCandidates::new(&self.state.image);
         self.fault.take_if(|(fault_offset, _)| *fault_offset >= offset);
     }
 }

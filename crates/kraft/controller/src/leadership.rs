@@ -25,6 +25,8 @@ pub(crate) enum BrokerEvent<'a> {
     /// The broker with this registration may have lost records, for example in an unclean shutdown, so the broker leaves
     /// every ISR and ELR.
     UncleanRestart(&'a BrokerRegistration),
+    /// The broker has reported a replica as lost, so that replica leaves the ISR and the ELR.
+    ReplicaLoss(NodeId),
     /// The broker is unregistered, so it leaves every ISR and ELR. The broker remains the last known leader of its
     /// leaderless partitions, because it will have the most records if it registers again.
     Unregistration(NodeId),
@@ -227,7 +229,9 @@ impl Controller {
         match event {
             BrokerEvent::Departure(affected) => change.isr.retain(|replica| *replica != affected),
             BrokerEvent::UncleanRestart(&BrokerRegistration { id: affected, .. })
+            | BrokerEvent::ReplicaLoss(affected)
             | BrokerEvent::Unregistration(affected) => {
+                change.lost = matches!(event, BrokerEvent::ReplicaLoss(_)).then_some(affected);
                 change.isr.retain(|replica| *replica != affected);
                 change.ineligible = Some(affected);
             }
@@ -296,9 +300,10 @@ impl Controller {
 impl BrokerEvent<'_> {
     fn allows_leader(self, broker: NodeId, cluster: &ClusterImage) -> bool {
         match self {
-            Self::Departure(affected) | Self::Restart(affected) | Self::Unregistration(affected) => {
-                broker != affected && cluster.is_active(broker)
-            }
+            Self::Departure(affected)
+            | Self::Restart(affected)
+            | Self::ReplicaLoss(affected)
+            | Self::Unregistration(affected) => broker != affected && cluster.is_active(broker),
             Self::UncleanRestart(successor) => broker != successor.id && cluster.is_active(broker),
             Self::Unfencing(unfenced) => broker == unfenced || cluster.is_active(broker),
         }

@@ -10,6 +10,7 @@ use klamm_metadata::{ClusterImage, LeaderRecoveryState, MetadataVersion, Partiti
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_types::{NodeId, PartitionId, Uuid};
 
+use crate::lost_replica_candidates::recorded_candidate;
 use crate::reassignment;
 
 /// The type of a leader election, which determines the replicas that may be elected.
@@ -53,8 +54,8 @@ pub(crate) struct PartitionChange<'a> {
     pub(crate) ineligible: Option<NodeId>,
     /// A replica that starts with an empty log because its log directory was replaced.
     pub(crate) emptied: Option<NodeId>,
-    /// A replica that replaces the recorded last known leader.
-    pub(crate) last_known_leader: Option<NodeId>,
+    /// A replica that its broker has reported as lost.
+    pub(crate) lost: Option<NodeId>,
     /// A replica that has moved to another log directory, and the ID of the new directory.
     pub(crate) directory: Option<(NodeId, Uuid)>,
     elr: Vec<NodeId>,
@@ -89,7 +90,7 @@ impl<'a> PartitionChange<'a> {
             leader_recovery_state: partition.leader_recovery_state,
             ineligible: None,
             emptied: None,
-            last_known_leader: None,
+            lost: None,
             directory: None,
             elr: partition.elr.to_vec(),
         }
@@ -222,12 +223,26 @@ impl<'a> PartitionChange<'a> {
         Some(last).filter(|last| self.is_acceptable(*last))
     }
 
+    /// Returns the new last known ELR: the replicas with the most records, or the last known leader followed by the lost replica
+    /// that would replace it.
+    fn last_known_elr(&self) -> Vec<NodeId> {
+        let mut best = self.most_complete_replicas();
+        let newly_lost = self.lost.filter(|lost| self.partition.elr.contains(lost));
+        let candidate = recorded_candidate(self.partition).or(newly_lost);
+        let candidate = candidate.filter(|replica| self.replicas.contains(replica) && self.emptied != Some(*replica));
+        match (best.as_slice(), candidate) {
+            (&[last], Some(candidate)) if self.lost == Some(last) => best = vec![candidate],
+            (&[last], Some(candidate)) if last != candidate && self.elr.contains(&last) => best.push(candidate),
+            // Put the eligible replica last, so that two equal replicas are not mistaken for a leader and its replacement.
+            ([_, _], _) => best.sort_by_key(|replica| self.elr.contains(replica)),
+            _ => {}
+        }
+        best
+    }
+
     /// Returns the replicas that have the most records according to the metadata. If the last leader has lost its log,
     /// returns the other replicas instead of the last leader.
-    fn last_known_elr(&self) -> Vec<NodeId> {
-        if let Some(replica) = self.last_known_leader.filter(|replica| self.replicas.contains(replica)) {
-            return vec![replica];
-        }
+    fn most_complete_replicas(&self) -> Vec<NodeId> {
         // The last known ELR is stale if the partition has a leader. Also skip the replicas that a canceled reassignment
         // removes.
         let is_relevant = |node: &NodeId| !self.partition.has_leader() && self.replicas.contains(node);
@@ -237,6 +252,7 @@ impl<'a> PartitionChange<'a> {
             .iter()
             .copied()
             .filter(is_relevant)
+            .filter(|node| recorded_candidate(self.partition) != Some(*node))
             .collect();
         let was_last = |node: &NodeId| known.contains(node) || (known.is_empty() && self.partition.leader == *node);
         let Some(emptied) = self.emptied.filter(was_last) else {
@@ -306,7 +322,7 @@ impl<'a> PartitionChange<'a> {
     fn write_last_known_leader(&self, record: &mut PartitionChangeRecord) {
         let has_leader = record.leader >= 0 || (record.leader == NO_LEADER_CHANGE && self.partition.has_leader());
         let before = &*self.partition.last_known_elr;
-        if has_leader || !self.rules.elr_enabled {
+        if has_leader || !self.rules.elr_enabled && recorded_candidate(self.partition).is_none() {
             if record.leader >= 0 && !before.is_empty() {
                 record.last_known_elr = Some(Vec::new());
             }

@@ -399,20 +399,55 @@ fn a_replica_that_was_reported_as_lost_leaves_the_elr() {
 /// replica could lose records that Kafka keeps.
 #[test]
 fn the_first_of_two_lost_replicas_to_start_is_elected() {
-    for order in [[1, 2], [2, 1]] {
-        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-        cluster.start_broker(1);
-        cluster.start_broker(2);
-        set_min_isr(&mut cluster, 4, "");
-        cluster.create("t", 1, 2);
-        cluster.fence_broker(2);
-        cluster.fence_broker(1);
+    for (order, has_failover) in [([1, 2], false), ([2, 1], false), ([1, 2], true), ([2, 1], true)] {
+        let mut cluster = with_two_eligible_replicas();
         for broker in order {
+            if has_failover {
+                cluster.restart();
+            }
             assign(&mut cluster, broker, Uuid::LOST_DIRECTORY);
             assign(&mut cluster, broker, directory(broker));
             assert!(!cluster.heartbeat(broker).is_fenced);
         }
         assert_eq!(leader(&cluster), NodeId(order[0]));
+    }
+}
+
+/// A last leader that has only crashed probably has all records, whereas the lost replica is known to lack some.
+#[test]
+fn a_crashed_last_leader_is_preferred_to_a_lost_replica() {
+    for is_elr_disabled in [false, true] {
+        let mut cluster = with_two_eligible_replicas();
+        assign(&mut cluster, 2, Uuid::LOST_DIRECTORY);
+        assign(&mut cluster, 2, directory(2));
+        cluster.restart();
+        assert_eq!(cluster.controller.lost_replica_candidates_count(), 1);
+        if is_elr_disabled {
+            set_elr(&mut cluster, 0, 2);
+        }
+        cluster.heartbeat(2);
+        restart_uncleanly(&mut cluster);
+        assert_eq!(leader(&cluster), NodeId(1));
+    }
+}
+
+#[test]
+fn neither_of_two_crashed_replicas_replaces_a_last_leader_with_an_empty_disk() {
+    for order in [[2, 3], [3, 2]] {
+        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "min.insync.replicas=3");
+        for broker in 1..=3 {
+            cluster.start_broker(broker);
+        }
+        cluster.create("t", 1, 3);
+        for broker in [3, 2, 1] {
+            cluster.fence_broker(broker);
+        }
+        restart_with_a_new_disk(&mut cluster);
+        for broker in order {
+            cluster.request(registration(broker, 2));
+            assert!(!cluster.heartbeat(broker).is_fenced);
+        }
+        assert_eq!(leader(&cluster), NodeId::NONE);
     }
 }
 
@@ -428,8 +463,6 @@ fn with_two_eligible_replicas() -> Cluster {
     cluster
 }
 
-/// Tests that a remembered lost replica is removed when a leader is elected or the topic is deleted, so that
-/// AssignReplicasToDirs requests do not have to scan for stale entries.
 #[test]
 fn a_lost_replica_candidate_is_removed_when_a_leader_is_elected_or_the_topic_is_deleted() {
     for is_deleted in [false, true] {
@@ -457,20 +490,16 @@ fn a_lost_replica_candidate_is_removed_when_a_leader_is_elected_or_the_topic_is_
 }
 
 #[test]
-fn a_lost_replica_candidate_is_removed_when_its_leader_epoch_is_rolled_back() {
+fn a_lost_replica_candidate_is_removed_when_its_records_are_rolled_back() {
     let mut cluster = with_two_eligible_replicas();
-    let epoch_bump = MetadataRecord::PartitionChange(PartitionChangeRecord {
-        topic_id: cluster.image().topics.id("t").unwrap(),
-        partition_id: 0,
-        leader: NodeId::NONE.0,
-        ..Default::default()
-    });
-    cluster.controller.replay(cluster.next_offset, &epoch_bump);
     let request = ControllerRequest {
         context: RequestContext::new(0),
         call: assign_request(&cluster, 2, Uuid::LOST_DIRECTORY).into(),
     };
-    cluster.controller.decide(cluster.now, request);
+    let records = cluster.controller.decide(cluster.now, request).records;
+    for (index, record) in (0_i64..).zip(&records) {
+        cluster.controller.replay(cluster.next_offset + index, record);
+    }
     assert_eq!(cluster.controller.lost_replica_candidates_count(), 1);
     cluster.controller.roll_back_to(cluster.next_offset);
     assert_eq!(cluster.controller.lost_replica_candidates_count(), 0);
