@@ -285,6 +285,48 @@ fn an_unusable_security_setting_is_rejected_and_stops_the_start_if_it_is_stored(
 }
 
 #[test]
+fn a_listener_that_would_prevent_the_next_start_is_rejected() {
+    const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;";
+    const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab=\"/missing\" \
+                            principal=\"kafka/broker\" serviceName=kafka;";
+    sim::run(1, |simulation| async move {
+        let file = format!("{ADVERTISED}listener.name.old.sasl.oauthbearer.jwks.endpoint.url=file:/keys");
+        let mut fixture = Fixture::new(&simulation, &file).await;
+        let plain = format!("{PLAIN};");
+        for (host, mechanism, jaas, jwks, reason) in [
+            ("broker", "GSSAPI", KERBEROS, "", "GSSAPI"),
+            ("broker", "OAUTHBEARER", OAUTH, "", "JWKS endpoint URL"),
+            ("broker", "OAUTHBEARER", OAUTH, "file:/keys", "Cannot read /keys"),
+            ("misspelled", "PLAIN", plain.as_str(), "", "Cannot bind listener NEW"),
+        ] {
+            let listeners = format!("{ONLY_MAIN},NEW://{host}:9095");
+            let jaas_key = format!("listener.name.new.{}.sasl.jaas.config", mechanism.to_lowercase());
+            let configs = [
+                ("listeners", listeners.as_str()),
+                (
+                    "listener.security.protocol.map",
+                    "MAIN:PLAINTEXT,CONTROLLER:PLAINTEXT,NEW:SASL_PLAINTEXT",
+                ),
+                ("listener.name.new.sasl.enabled.mechanisms", mechanism),
+                ("listener.name.new.sasl.oauthbearer.expected.audience", "kafka"),
+                ("listener.name.new.sasl.oauthbearer.expected.issuer", "provider"),
+                ("listener.name.new.sasl.oauthbearer.jwks.endpoint.url", jwks),
+                (&jaas_key, jaas),
+            ];
+            let error = fixture.alter(MAIN, &configs).await.unwrap_err();
+            assert!(error.contains(reason), "{error}");
+        }
+        // The open listener still holds its first port, which must not prevent a move back to that port.
+        for port in [NEW, OLD] {
+            let moved = format!("{ONLY_MAIN},OLD://broker:{port}");
+            fixture.alter(MAIN, &[("listeners", &moved)]).await.unwrap();
+        }
+        fixture.restart(&file).await.unwrap();
+        fixture.connect(OLD, None).await.unwrap();
+    });
+}
+
+#[test]
 fn a_dynamic_password_can_come_from_a_provider_of_the_properties_file() {
     sim::run(1, |simulation| async move {
         let file = format!(

@@ -8,6 +8,7 @@
 mod error;
 #[cfg(any(test, feature = "library"))]
 mod failure;
+mod keytab;
 #[cfg(feature = "library")]
 mod library;
 #[cfg(not(feature = "library"))]
@@ -17,4 +18,4 @@ mod process;
 
 pub use error::GssapiError;
 pub use library::{accept, default_realm, initiate};
-pub use process::{check_built_in, prepare};
+pub use process::{check_built_in, check_for_next_start, prepare};

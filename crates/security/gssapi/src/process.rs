@@ -8,11 +8,11 @@ use std::env;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use klamm_io::ProcessEnvironment;
+use klamm_io::{Io, ProcessEnvironment};
 use klamm_sasl::{KerberosLogin, library_variables};
 
 use crate::error::GssapiError;
-use crate::library;
+use crate::{keytab, library};
 
 /// Fails if this build of Klamm has no Kerberos library.
 pub fn check_built_in() -> Result<(), GssapiError> {
@@ -35,6 +35,22 @@ pub fn prepare(
         return Err(re_execute(&variables));
     }
     servers.iter().try_for_each(|server| library::check_keytab(server))
+}
+
+/// Checks that [`prepare`] would succeed in a new process, without changing this one. Blocks on disk I/O.
+pub fn check_for_next_start(
+    io: &Io,
+    servers: &[&KerberosLogin],
+    clients: &[&KerberosLogin],
+) -> Result<(), GssapiError> {
+    library::check_built_in()?;
+    let variables = missing_variables(&io.environment, servers, clients)?;
+    servers
+        .iter()
+        .try_for_each(|server| match variables.get("KRB5_KTNAME") {
+            Some(location) => keytab::check(&*io.disk, location, server.principal.as_deref().unwrap_or_default()),
+            None => library::check_keytab(server),
+        })
 }
 
 /// Returns the variables that the library needs and that do not have the right value yet.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::ClientSecurity;
-use klamm_config::{CONSOLE_LISTENER, ConfigError, NodeConfig, fixed_security_settings};
+use klamm_config::{CONSOLE_LISTENER, ConfigError, NodeConfig};
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::{Io, TaskKind, Tasks, time};
 use klamm_lifecycle::LocalSource;
@@ -28,7 +28,7 @@ pub struct NodeSecurity(pub(crate) Arc<SecurityState>);
 pub(crate) struct SecurityState {
     pub(crate) io: Io,
     /// The static configuration.
-    file: Arc<NodeConfig>,
+    pub(super) file: Arc<NodeConfig>,
     /// The JAAS file, which is read once at startup, as in a JVM.
     jaas: JaasConfiguration,
     listeners: Mutex<BTreeMap<String, ListenerSecurity>>,
@@ -39,6 +39,8 @@ pub(crate) struct ListenerSecurity {
     pub(crate) tls: NodeTls,
     pub(crate) sasl: NodeSasl,
     pub(crate) oauth: NodeOAuth,
+    /// The listener's port at the time of loading, or `None` if this node does not bind the listener.
+    port: Option<u16>,
     /// The tasks that reload stores and refresh OAuth keys and tokens.
     tasks: Tasks,
 }
@@ -109,10 +111,12 @@ impl NodeSecurity {
                 .spawn(TaskKind::Certificates, watch_stores(io.clone(), tls.clone()));
         }
         let tasks = io.tasks;
+        let endpoint = config.listeners().bound().iter().find(|at| at.listener == name);
         let loaded = ListenerSecurity {
             tls,
             sasl,
             oauth,
+            port: endpoint.map(|at| at.port),
             tasks,
         };
         if let Some(replaced) = self.0.listeners.lock().insert(name.to_owned(), loaded) {
@@ -188,17 +192,9 @@ impl NodeSecurity {
         Ok(())
     }
 
-    /// Checks that every broker listener that `new` adds or reconfigures could be opened. An unusable setting must be
-    /// rejected before it is stored, because it would stop the broker at its next start. The check does not contact any
-    /// identity provider.
-    pub(crate) fn check_listeners(&self, old: &NodeConfig, new: &NodeConfig) -> Result<(), SecurityError> {
-        for name in new.listeners().bound_for_brokers().map(|at| at.listener.as_str()) {
-            let is_added = old.listeners().bound().iter().all(|at| at.listener != name);
-            if is_added || fixed_security_settings(old, name) != fixed_security_settings(new, name) {
-                self.0.read_listener(new, name)?;
-            }
-        }
-        Ok(())
+    /// Returns whether a loaded listener has bound `port`. A listener keeps its port when its configured address changes.
+    pub(super) fn is_port_bound(&self, port: u16) -> bool {
+        self.0.listeners.lock().values().any(|loaded| loaded.port == Some(port))
     }
 }
 
@@ -211,7 +207,11 @@ impl SecurityState {
     }
 
     /// Reads the local files for one listener name. Also returns the configuration with its secrets resolved.
-    fn read_listener(&self, config: &NodeConfig, name: &str) -> Result<(NodeConfig, NodeTls, NodeSasl), SecurityError> {
+    pub(super) fn read_listener(
+        &self,
+        config: &NodeConfig,
+        name: &str,
+    ) -> Result<(NodeConfig, NodeTls, NodeSasl), SecurityError> {
         check_oauth_locations(&self.io, &self.file, config, name)?;
         let unresolved = config.properties();
         let config = resolve_secrets(&self.io, &self.file, config)?;

@@ -7,18 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_config::{BrokerConfigs, ConfigType, DefaultValue, Overrides, Scope};
 use klamm_metadata::{ConfigResource, ResourceType};
-use klamm_protocol::Message;
 use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    alter_configs_request, alter_configs_response, incremental_alter_configs_request,
+    AlterConfigsRequest, AlterConfigsResponse, EnvelopeRequest, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, alter_configs_request, alter_configs_response, incremental_alter_configs_request,
     incremental_alter_configs_response,
 };
+use klamm_protocol::{EncodeError, Encoder, Message};
 use klamm_types::{ErrorCode, NodeId};
 
 use crate::authorization::{Access, Operation, Resource};
 use crate::broker::{Broker, envelope};
-use crate::config::{LEVELS, LogLevels, ROOT_LOGGER};
+use crate::config::{LEVELS, ListenerChange, LogLevels, ROOT_LOGGER};
 use crate::controller::ControllerNode;
 use crate::error_code::Failure;
 use crate::request::{Call, HandlerOutcome, Origin, RequestError, ResponseBuffer};
@@ -40,21 +40,25 @@ pub(crate) fn legacy(
         .iter()
         .map(|r| (r.resource_type, r.resource_name.clone()))
         .collect();
-    let mut local_results = reject_duplicates(&ids);
+    let (mut local_results, mut listener_changes) = (reject_duplicates(&ids), Vec::new());
     for (resource, id) in request.resources.iter().zip(&ids) {
-        if !local_results.contains_key(id)
-            && let Err(failure) = check_legacy(session, resource)
-        {
-            local_results.insert(id.clone(), failure);
+        if local_results.contains_key(id) {
+            continue;
+        }
+        match check_legacy(session, resource) {
+            Ok(change) => listener_changes.extend(change.map(|change| (id.clone(), change))),
+            Err(failure) => drop(local_results.insert(id.clone(), failure)),
         }
     }
-    let mut remaining = request.clone();
-    remaining
-        .resources
-        .retain(|r| !local_results.contains_key(&(r.resource_type, r.resource_name.clone())));
+    let mut remaining = request;
     let (forwarder, to) = (session.broker.forwarder.clone(), session.call.to);
-    let envelope = envelope(session.call, |e| remaining.encode(e, to.version))?;
+    let header = envelope(session.call, |_| Ok(()))?;
     Ok(HandlerOutcome::defer(to, async move {
+        local_results.extend(rehearse(listener_changes).await);
+        remaining
+            .resources
+            .retain(|r| !local_results.contains_key(&(r.resource_type, r.resource_name.clone())));
+        let envelope = with_body(header, &remaining, to.version)?;
         let mut results = local_results;
         if !remaining.resources.is_empty() {
             let response = forwarder.forward(&envelope, to, &remaining).await?;
@@ -87,24 +91,26 @@ pub(crate) fn incremental(
     _: &mut ResponseBuffer,
 ) -> Result<HandlerOutcome, RequestError> {
     let ids = resource_ids(&request);
-    let mut local_results = reject_duplicates(&ids);
+    let (mut local_results, mut listener_changes) = (reject_duplicates(&ids), Vec::new());
     for (resource, id) in request.resources.iter().zip(&ids) {
         if local_results.contains_key(id) {
             continue;
         }
         match check_incremental(session, resource, request.validate_only) {
-            Ok(NextStep::Forward) => {}
+            Ok(NextStep::Forward(change)) => listener_changes.extend(change.map(|change| (id.clone(), change))),
             Ok(NextStep::Done) => drop(local_results.insert(id.clone(), Failure::default())),
             Err(failure) => drop(local_results.insert(id.clone(), failure)),
         }
     }
-    let mut remaining = request.clone();
-    remaining
-        .resources
-        .retain(|r| !local_results.contains_key(&(r.resource_type, r.resource_name.clone())));
+    let mut remaining = request;
     let (forwarder, to) = (session.broker.forwarder.clone(), session.call.to);
-    let envelope = envelope(session.call, |e| remaining.encode(e, to.version))?;
+    let header = envelope(session.call, |_| Ok(()))?;
     Ok(HandlerOutcome::defer(to, async move {
+        local_results.extend(rehearse(listener_changes).await);
+        remaining
+            .resources
+            .retain(|r| !local_results.contains_key(&(r.resource_type, r.resource_name.clone())));
+        let envelope = with_body(header, &remaining, to.version)?;
         let response = if remaining.resources.is_empty() {
             IncrementalAlterConfigsResponse::default()
         } else {
@@ -180,13 +186,16 @@ fn resource_ids(request: &IncrementalAlterConfigsRequest) -> Vec<ResourceId> {
 }
 
 /// Whether a resource still has to go to the controller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextStep {
-    Forward,
+    /// The resource is forwarded, unless it has a listener change whose rehearsal fails.
+    Forward(Option<ListenerChange>),
     Done,
 }
 
-fn check_legacy(session: &Session<'_>, resource: &alter_configs_request::AlterConfigsResource) -> Result<(), Failure> {
+fn check_legacy(
+    session: &Session<'_>,
+    resource: &alter_configs_request::AlterConfigsResource,
+) -> Result<Option<ListenerChange>, Failure> {
     let configs = &resource.configs;
     check_keys(
         configs
@@ -204,7 +213,7 @@ fn check_legacy(session: &Session<'_>, resource: &alter_configs_request::AlterCo
             let stored = stored_overrides(session, &resource.resource_name)?;
             check_broker(session.broker, &resource.resource_name, &stored, &updated)
         }
-        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => Ok(()),
+        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => Ok(None),
         // Only IncrementalAlterConfigs can change log levels.
         Some(ResourceType::BrokerLogger) | None => Err(unknown_type(resource.resource_type)),
     }
@@ -229,10 +238,9 @@ fn check_incremental(
         Some(ResourceType::Broker) => {
             let stored = stored_overrides(session, &resource.resource_name)?;
             let updated = apply(&stored, configs)?;
-            check_broker(broker, &resource.resource_name, &stored, &updated)?;
-            Ok(NextStep::Forward)
+            check_broker(broker, &resource.resource_name, &stored, &updated).map(NextStep::Forward)
         }
-        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => Ok(NextStep::Forward),
+        Some(ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group) => Ok(NextStep::Forward(None)),
         None => Err(unknown_type(resource.resource_type)),
     }
 }
@@ -275,7 +283,12 @@ fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(), Fai
 }
 
 /// Validates new configs for this broker, or for all brokers if the name is empty.
-fn check_broker(broker: &Broker, name: &str, stored: &Overrides, updated: &Overrides) -> Result<(), Failure> {
+fn check_broker(
+    broker: &Broker,
+    name: &str,
+    stored: &Overrides,
+    updated: &Overrides,
+) -> Result<Option<ListenerChange>, Failure> {
     let is_per_broker = !name.is_empty();
     if is_per_broker {
         let id: i32 = name
@@ -299,37 +312,60 @@ fn check_broker(broker: &Broker, name: &str, stored: &Overrides, updated: &Overr
         .map(String::as_str)
         .collect();
     if is_per_broker {
-        check_security(broker, &layers, updated, &changed)?;
+        check_security(broker, &layers, updated, &changed)
+    } else {
+        Ok(None)
     }
-    Ok(())
 }
 
-/// Checks that the listeners can use the new settings, and that the new key stores and trust stores can replace the current
-/// stores. The stores are read on the calling thread, because they are small and only an operator changes them.
+/// Checks that the new key stores and trust stores can replace the current stores, and returns the change to the listeners.
+/// The stores are read on the calling thread, because they are small and only an operator changes them.
 fn check_security(
     broker: &Broker,
     layers: &BrokerConfigs,
     updated: &Overrides,
     changed: &BTreeSet<&str>,
-) -> Result<(), Failure> {
+) -> Result<Option<ListenerChange>, Failure> {
     let config = layers.with_broker_overrides(updated);
     let config = config.map_err(|errors| invalid(errors.to_string()))?;
-    let rejected = |reason: String| {
-        invalid(format!(
-            "Invalid value org.apache.kafka.common.config.ConfigException: {reason} for configuration Invalid dynamic \
-             configuration"
-        ))
-    };
     if !changed.is_empty() {
         broker.security.check_stores(&config, changed).map_err(|error| {
-            rejected(format!(
+            invalid_dynamic_config(&format!(
                 "Validation of dynamic config update of SSLFactory failed: \
                  org.apache.kafka.common.config.ConfigException: {error}"
             ))
         })?;
     }
-    let checked = broker.security.check_listeners(layers.current(), &config);
-    checked.map_err(|error| rejected(error.to_string()))
+    Ok(ListenerChange::between(&broker.security, broker.configs.node(), config))
+}
+
+/// Returns an error for each resource whose listener change would prevent the broker's next start.
+async fn rehearse(changes: Vec<(ResourceId, ListenerChange)>) -> ResourceResults {
+    let mut failures = ResourceResults::new();
+    for (id, change) in changes {
+        if let Err(reason) = change.rehearse().await {
+            failures.insert(id, invalid_dynamic_config(&reason));
+        }
+    }
+    failures
+}
+
+/// Appends a request's body to an envelope that has only the request's header.
+fn with_body(
+    mut envelope: EnvelopeRequest,
+    request: &impl Message,
+    version: i16,
+) -> Result<EnvelopeRequest, EncodeError> {
+    let mut body = Encoder::new();
+    request.encode(&mut body, version)?;
+    envelope.request_data = [&envelope.request_data[..], &body.into_vec()].concat().into();
+    Ok(envelope)
+}
+
+fn invalid_dynamic_config(reason: &str) -> Failure {
+    invalid(format!(
+        "Invalid value org.apache.kafka.common.config.ConfigException: {reason} for configuration Invalid dynamic configuration"
+    ))
 }
 
 /// Returns a broker's dynamic configs, or the cluster-wide defaults, from the metadata.
