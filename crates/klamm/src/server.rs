@@ -162,7 +162,8 @@ async fn leave_cluster(node: &Node, io: &Io, signals: &mut StopSignals) {
 pub(crate) fn parse_override(pair: &str) -> anyhow::Result<(String, String)> {
     match pair.split_once('=') {
         Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
-        None => bail!("--override expects KEY=VALUE, not '{pair}'"),
+        None if klamm_config::is_node_key(pair) => bail!("--override expects KEY=VALUE, not '{pair}'"),
+        None => bail!("--override expects KEY=VALUE, but an argument has no '='. Quote a value that contains spaces."),
     }
 }
 

@@ -84,7 +84,12 @@ impl TestNode {
     }
 
     /// Writes a metadata log such as Apache Kafka could have left.
-    fn write_metadata(&self, share_version: i16, broker_config: (&str, &str)) {
+    fn write_metadata(&self, share_version: i16, (key, value): (&str, &str)) {
+        self.write_configs(share_version, &[(4, "1", key, value)]);
+    }
+
+    /// Like [`Self::write_metadata`], for configs that are given as resource type, resource name, key and value.
+    fn write_configs(&self, share_version: i16, configs: &[(i8, &str, &str, &str)]) {
         let feature = |name: &str, feature_level| {
             MetadataRecord::FeatureLevel(FeatureLevelRecord {
                 name: name.to_owned(),
@@ -92,19 +97,18 @@ impl TestNode {
                 ..Default::default()
             })
         };
-        let config = MetadataRecord::Config(ConfigRecord {
-            resource_type: 4,
-            resource_name: "1".to_owned(),
-            name: broker_config.0.to_owned(),
-            value: Some(broker_config.1.to_owned()),
-            ..Default::default()
+        let configs = configs.iter().map(|&(resource_type, resource, key, value)| {
+            MetadataRecord::Config(ConfigRecord {
+                resource_type,
+                resource_name: resource.to_owned(),
+                name: key.to_owned(),
+                value: Some(value.to_owned()),
+                ..Default::default()
+            })
         });
         let mut batch = BatchBuilder::new(BatchSpec::default());
-        for record in [
-            feature("metadata.version", 30),
-            feature("share.version", share_version),
-            config,
-        ] {
+        let features = [feature("metadata.version", 30), feature("share.version", share_version)];
+        for record in features.into_iter().chain(configs) {
             batch.push(Timestamp(0), None, Some(&record.encode(0).unwrap()));
         }
         fs::create_dir_all(self.path("a/__cluster_metadata-0")).unwrap();
@@ -290,6 +294,38 @@ fn listeners_are_also_loaded_with_their_dynamic_configs() {
         ]),
         &[],
     );
+}
+
+#[test]
+fn stored_configs_that_do_not_apply_as_written_are_named() {
+    let node = TestNode::formatted();
+    node.configure(
+        "min.insync.replicas=3\nssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIIcanary\n-----END PRIVATE KEY-----",
+    );
+    node.write_configs(
+        1,
+        &[
+            (0, "g", "consumer.session.timeout.ms", "50000"),
+            (2, "t", "message.format.version", "2.8"),
+            (2, "t", "segment.bytes", "16384"),
+            (2, "__remote_log_metadata", "retention.ms", "1000"),
+            (4, "", "min.insync.replicas", "1"),
+        ],
+    );
+    let text = report(&mut node.check(), &[]);
+    for expected in [
+        "consumer.session.timeout.ms of 'g' will be ignored",
+        "the topic t: message.format.version does not exist",
+        "Klamm uses the minimum instead",
+        "--topic __remote_log_metadata --add-config retention.ms=-1",
+        "min.insync.replicas=1 overrides min.insync.replicas=3",
+        "lines 10 to 11 of the properties file",
+    ] {
+        assert!(
+            text.contains(expected) && !text.contains("canary"),
+            "{expected}: {text}"
+        );
+    }
 }
 
 #[test]

@@ -93,7 +93,7 @@ pub fn resolve(properties: &Properties, source: &dyn ProviderSource) -> Result<R
     for property in properties.iter() {
         let value = lookup.resolve(&property.value)?;
         if value != property.value {
-            resolved.set(property.key.clone(), value);
+            resolved.set_resolved(property, value);
             provided_keys.push(property.key.clone());
         }
     }

@@ -5,6 +5,7 @@ use crate::dynamic::{BrokerConfigs, broker_key_synonyms, is_read_only};
 use crate::error::ConfigErrors;
 use crate::group::{GroupConfig, group_broker_synonym};
 use crate::keys::{Scope, quota};
+use crate::secrets::has_printable_key;
 use crate::topic::{Overrides, TopicConfig, broker_synonyms};
 use crate::value::{ConfigType, Value};
 use crate::values::Values;
@@ -77,20 +78,23 @@ impl ConfigEntry {
     }
 }
 
-/// Returns all DescribeConfigs entries of a topic with the given `overrides`.
-pub fn describe_topic(configs: &BrokerConfigs, overrides: &Overrides) -> Result<Vec<ConfigEntry>, ConfigErrors> {
-    let config = TopicConfig::resolve(overrides, configs.current())?;
+/// Returns all DescribeConfigs entries of a topic with the given `overrides`, with the values that are in effect.
+pub fn describe_topic(configs: &BrokerConfigs, overrides: &Overrides) -> Vec<ConfigEntry> {
+    let (config, _) = TopicConfig::resolve_lenient(overrides, configs.current());
     let synonyms_for = |name: &str| match broker_synonyms(name) {
         [first, ..] => layered_synonyms(configs, first, Scope::Topic.find(name)),
         [] => Vec::new(),
     };
-    Ok(describe_resource(
+    let mut entries = describe_resource(
         Scope::Topic,
         config.values(),
         overrides,
         ConfigSource::Topic,
         synonyms_for,
-    ))
+    );
+    // Omit the stored keys of other Kafka versions, because a tool that copies the configuration could not set them.
+    entries.retain(|entry| entry.config_type.is_some());
+    entries
 }
 
 /// Returns all DescribeConfigs entries of a group with the given `overrides`.
@@ -143,7 +147,8 @@ pub fn describe_broker(configs: &BrokerConfigs) -> Vec<ConfigEntry> {
         let is_listed = Scope::Broker
             .find(&property.key)
             .is_some_and(|definition| !definition.is_internal);
-        if !is_listed {
+        // The name of a dynamic config is always listed, so that it can be deleted.
+        if !is_listed && (property.line == 0 || has_printable_key(property)) {
             entries.push(broker_entry(configs, &property.key, Some(property.value.clone()), true));
         }
     }

@@ -10,7 +10,7 @@ use crate::keys::{self, Scope};
 use crate::no_effect_keys::NO_EFFECT_KEYS;
 use crate::node::NodeConfig;
 use crate::properties::Properties;
-use crate::topic::{Overrides, ensure_local_retention_within_total};
+use crate::topic::{Overrides, ensure_local_retention_within_total, substitute};
 use crate::validator::Validator;
 use crate::value::split_list;
 
@@ -20,6 +20,10 @@ pub struct BrokerConfigs {
     node: NodeConfig,
     default: Overrides,
     broker: Overrides,
+    /// The cluster-wide defaults in the metadata log, including those that are skipped.
+    stored_default: Overrides,
+    /// The per-broker overrides in the metadata log, including those that are skipped.
+    stored_broker: Overrides,
     current: NodeConfig,
     /// One message for each skipped override that concerns security or contains a config provider variable.
     security_errors: Vec<String>,
@@ -73,6 +77,8 @@ impl BrokerConfigs {
             node,
             default: Overrides::new(),
             broker: Overrides::new(),
+            stored_default: Overrides::new(),
+            stored_broker: Overrides::new(),
             security_errors: Vec::new(),
             dynamic_providers: Vec::new(),
         }
@@ -109,6 +115,7 @@ impl BrokerConfigs {
     pub fn set_broker_overrides(&mut self, overrides: &Overrides) -> Vec<String> {
         let (valid, mut warnings) = self.filter_valid(overrides, true);
         self.broker = valid;
+        self.stored_broker.clone_from(overrides);
         self.security_errors.clear();
         self.dynamic_providers = provider_names([&self.default, &self.broker]);
         warnings.extend(self.apply());
@@ -121,12 +128,14 @@ impl BrokerConfigs {
     pub fn set_all_overrides(&mut self, default: &Overrides, broker: &Overrides) -> Vec<String> {
         let (valid, mut warnings) = self.filter_valid(default, false);
         self.default = valid;
+        self.stored_default.clone_from(default);
         warnings.extend(self.set_broker_overrides(broker));
         warnings
     }
 
     /// Validates `overrides` as a replacement for the per-broker overrides or the cluster-wide defaults.
     pub fn validate(&self, overrides: &Overrides, per_broker: bool) -> Result<(), ConfigError> {
+        let overrides = &self.applicable_overrides(overrides, per_broker);
         validate_broker(overrides, per_broker)?;
         let (default, broker) = if per_broker {
             (&self.default, overrides)
@@ -152,7 +161,34 @@ impl BrokerConfigs {
 
     /// Returns the configuration that this broker would have if `overrides` replaced its current per-broker overrides.
     pub fn with_broker_overrides(&self, overrides: &Overrides) -> Result<NodeConfig, ConfigErrors> {
-        self.merge_layers(&self.default, overrides)
+        self.merge_layers(&self.default, &self.applicable_overrides(overrides, true))
+    }
+
+    /// Returns `requested` with each unchanged value as this node applies it, so that a stored value that is invalid here does not
+    /// block other changes. A change to security settings keeps the skipped ones, because it may put them into effect.
+    fn applicable_overrides(&self, requested: &Overrides, per_broker: bool) -> Overrides {
+        let (stored, applied) = if per_broker {
+            (&self.stored_broker, &self.broker)
+        } else {
+            (&self.stored_default, &self.default)
+        };
+        let is_changed = |name: &String| requested.get(name) != stored.get(name);
+        let changes_security = requested
+            .keys()
+            .chain(stored.keys())
+            .any(|name| is_changed(name) && is_security_key(name));
+        let (permitted, _) = self.filter_valid(requested, per_broker);
+        let applicable = requested.keys().filter_map(|name| {
+            let source = if is_changed(name) {
+                requested
+            } else if changes_security && is_security_key(name) {
+                &permitted
+            } else {
+                applied
+            };
+            Some((name.clone(), source.get(name)?.clone()))
+        });
+        applicable.collect()
     }
 
     fn apply(&mut self) -> Vec<String> {
@@ -249,6 +285,11 @@ impl BrokerConfigs {
             let reason = if ignored.contains(name) {
                 format!("it is listed in {}", keys::KLAMM_IGNORED_DYNAMIC_CONFIGS.name())
             } else if let Some(error) = validate_type(name, value).err().filter(|_| !has_variable(value)) {
+                if let Some(nearest) = substitute(name, value) {
+                    valid.insert(name.clone(), nearest.to_owned());
+                    warnings.push(format!("Dynamic config {name} is applied as {nearest}: {error}"));
+                    continue;
+                }
                 error.to_string()
             } else if is_static(name) {
                 "it cannot change while the broker runs".to_owned()
@@ -388,6 +429,13 @@ pub fn validate_broker(overrides: &Overrides, per_broker: bool) -> Result<(), Co
         [] => Ok(()),
         names => Err(ConfigError::new(format!("{message}: [{}]", names.join(", ")))),
     };
+    // Config names are logged and described, so the lines of a private key must not be stored as names.
+    if overrides.keys().any(|name| name.starts_with("-----END")) {
+        return Err(ConfigError::new(
+            "The lines of a PEM text were sent as config names. In a properties file, end each line of the value except the last \
+             with a backslash.",
+        ));
+    }
     reject(
         names_matching(overrides, is_static),
         "Cannot update these configs dynamically",

@@ -1,6 +1,6 @@
 //! Maps environment variables to properties, as Kafka's container images do: `KAFKA_NUM_PARTITIONS` is
-//! `num.partitions`, `__` stands for `_` and `___` for `-`. The prefix `KAFKA_CFG_` is accepted as `KAFKA_`, for
-//! compatibility with other images. Key stores, and the files that hold their passwords, are named relative to
+//! `num.partitions`, `__` stands for `_` and `___` for `-`. The prefix `KAFKA_CFG_` is accepted as `KAFKA_` in a
+//! configuration for Bitnami's image. Key stores, and the files that hold their passwords, are named relative to
 //! `/etc/kafka/secrets`.
 //!
 //! The images write `key=value` lines to a file in UTF-8, which Kafka reads as a properties file in ISO 8859-1. Values
@@ -8,6 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::bitnami_variables;
 use crate::config_providers::ProviderSource;
 use crate::error::ConfigError;
 use crate::ignored_keys::is_node_key;
@@ -61,8 +62,11 @@ impl Environment {
         let mut variables: Vec<(String, String)> = variables.into_iter().collect();
         // Sort so that errors are reproducible. "KAFKA_CFG_…" comes first, so that the official image's spelling of the
         // same key takes precedence.
-        variables.sort_by_key(|(name, _)| (!name.starts_with("KAFKA_CFG_"), name.clone()));
+        variables.sort_by_key(|(name, _)| (!name.starts_with(bitnami_variables::PREFIX), name.clone()));
         let mut environment = Self::default();
+        environment
+            .warnings
+            .extend(bitnami_variables::remove_leftovers(&mut variables)?);
         for (name, value) in variables {
             match name.as_str() {
                 // The images treat an empty value as unset.
@@ -269,7 +273,7 @@ pub fn property_key(variable: &str) -> Option<String> {
         return None;
     }
     let name = variable
-        .strip_prefix("KAFKA_CFG_")
+        .strip_prefix(bitnami_variables::PREFIX)
         .or(variable.strip_prefix("KAFKA_"))?;
     // Replace characters in the same order as Kafka's container images: first every underscore becomes a dot, and then runs
     // of dots are replaced.
@@ -500,7 +504,7 @@ mod tests {
     fn store_locations_can_be_set_directly() {
         let environment = read(&[
             ("KAFKA_ADVERTISED_LISTENERS", "SSL://h:1"),
-            ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "/k.p12"),
+            ("KAFKA_SSL_KEYSTORE_LOCATION", "/k.p12"),
             ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "store"),
             ("KAFKA_SSL_CLIENT_AUTH", "required"),
             ("KAFKA_SSL_TRUSTSTORE_LOCATION", "/t.p12"),
@@ -530,5 +534,27 @@ mod tests {
         check(&[confluent, "/tmp/kafka-logs"], "KAFKA_NODE_ID", None);
         check(&[confluent], "KAFKA_LOG_DIRS", None);
         check(&[confluent], "PATH", None);
+    }
+
+    #[test]
+    fn bitnami_variables_apply_only_if_they_define_the_node() {
+        let (plain, bitnami) = (("KAFKA_PROCESS_ROLES", "broker"), ("KAFKA_CFG_PROCESS_ROLES", "broker"));
+        for name in [
+            "KAFKA_CFG_LOG_RETENTION_MS",
+            "KAFKA_CFG_LOG_DIRS",
+            "KAFKA_CFG_SSL_CLIENT_AUTH",
+        ] {
+            let (variable, key) = ((name, "1000"), property_key(name).unwrap());
+            for variables in [&[plain, variable][..], &[plain, bitnami, variable], &[variable]] {
+                assert!(read(variables).unwrap_err().message().starts_with(name));
+            }
+            let applied = read(&[bitnami, ("KAFKA_BROKER_ID", "1"), variable]).unwrap();
+            assert_eq!(applied.properties.get(&key), Some("1000"));
+            let replaced = read(&[plain, variable, (&variable_name(&key), "5")]).unwrap();
+            assert_eq!(replaced.properties.get(&key), Some("5"));
+        }
+        let ignored = read(&[plain, ("KAFKA_CFG_NUM_PARTITIONS", "3")]).unwrap();
+        assert!(!ignored.properties.contains("num.partitions"));
+        assert!(ignored.warnings[0].starts_with("KAFKA_CFG_NUM_PARTITIONS: ignored"));
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::secrets::hide_secrets;
+
 /// One configuration error. It displays as Kafka's message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -33,6 +35,7 @@ impl ConfigError {
 
     /// Creates the error for an invalid value of the key `name`.
     pub fn invalid(name: &str, value: &str, reason: &str) -> Self {
+        let value = hide_secrets(value);
         Self::new(format!("Invalid value {value} for configuration {name}: {reason}"))
     }
 

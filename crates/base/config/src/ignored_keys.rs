@@ -10,6 +10,7 @@ use crate::keys::{self, Scope};
 use crate::no_effect_keys::NO_EFFECT_KEYS;
 use crate::node::NodeConfig;
 use crate::properties::Properties;
+use crate::secrets::{has_printable_key, unprintable_keys_warning};
 use crate::value::java_trim;
 
 /// Keys that apply only to a JVM.
@@ -43,7 +44,7 @@ pub(crate) fn unknown_algorithms(properties: &Properties) -> Vec<ConfigError> {
 pub(crate) fn node_warnings(config: &NodeConfig) -> Vec<String> {
     let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
     let mut warnings = CruiseControlConfig::warnings(config.properties());
-    let mut no_effect_keys = Vec::new();
+    let (mut no_effect_keys, mut unprintable) = (Vec::new(), Vec::new());
     for property in config.properties().iter() {
         let (name, key) = (property.key.as_str(), without_listener_prefix(&property.key));
         let definition = Scope::Broker.find(key);
@@ -65,12 +66,15 @@ pub(crate) fn node_warnings(config: &NodeConfig) -> Vec<String> {
             }
         } else if is_tiered_storage_key(config, name) {
             // Tiered storage reports the keys under its prefixes that it does not use.
+        } else if !has_printable_key(property) {
+            unprintable.push(property);
         } else if !is_node_key(name) || (!has_authorizer && AUTHORIZER_KEYS.contains(&name)) {
             warnings.push(format!(
                 "The configuration '{name}' was supplied but isn't a known config."
             ));
         }
     }
+    warnings.extend(unprintable_keys_warning(&unprintable));
     if !no_effect_keys.is_empty() {
         warnings.push(format!(
             "These configurations have no effect on Klamm: {}",

@@ -4,6 +4,7 @@
 //! values (`config.get(keys::NUM_NETWORK_THREADS)`) and as DescribeConfigs entries. This crate reads neither files nor
 //! the environment: callers pass the data in. Error messages match Kafka's, because users search for them.
 
+mod bitnami_variables;
 mod classes;
 mod client_metrics;
 pub mod config_providers;
@@ -27,10 +28,13 @@ mod log_text;
 mod no_effect_keys;
 mod node;
 mod node_rules;
+mod overridden_settings;
 mod properties;
 mod quorum_voters;
 mod reference;
+mod secrets;
 mod security_warnings;
+mod state_topics;
 pub mod strimzi;
 mod topic;
 mod topic_policy;
@@ -66,9 +70,12 @@ pub use listeners::{Endpoint, Listeners, SecurityProtocol};
 pub use log_text::{loggable_value, non_default_settings};
 pub use no_effect_keys::NO_EFFECT_KEYS;
 pub use node::NodeConfig;
+pub use overridden_settings::overridden_file_settings;
 pub use properties::{Properties, PropertiesError, Property};
 pub use quorum_voters::{HostPort, parse_bootstrap_servers, parse_voters};
 pub use reference::configuration_reference;
+pub use secrets::{has_printable_key, hide_secrets, unprintable_keys_warning};
+pub use state_topics::StateTopic;
 pub use topic::{Overrides, TopicConfig, broker_synonyms, validate_topic};
 pub use topic_policy::{PolicyViolation, TopicPolicy};
 pub use validator::Validator;

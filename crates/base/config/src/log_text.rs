@@ -4,6 +4,7 @@ use crate::describe::is_hidden;
 use crate::ignored_keys::{AUTHORIZER_KEYS, is_node_key};
 use crate::keys::Scope;
 use crate::node::NodeConfig;
+use crate::secrets::{hide_secrets, hide_url_secrets};
 use crate::value::{HIDDEN, java_trim};
 
 /// Returns `key=value` for each known key that a node sets to a value other than the default, sorted by key.
@@ -42,27 +43,13 @@ pub fn loggable_value(scope: Scope, key: &str, value: &str) -> String {
     let mut text = if key.ends_with(".url") {
         hide_url_secrets(value)
     } else {
-        value.to_owned()
+        hide_secrets(value)
     };
     if text.len() > VALUE_BYTES_MAX {
         text.truncate(text.floor_char_boundary(VALUE_BYTES_MAX));
         text.push_str("...");
     }
     text
-}
-
-fn hide_url_secrets(url: &str) -> String {
-    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
-    let (address, query) = match rest.split_once('?') {
-        // The `?` may be a part of the password, so no part after the scheme is safe to show.
-        Some((_, query)) if query.contains('@') => return format!("{scheme}{HIDDEN}"),
-        Some((address, _)) => (address, format!("?{HIDDEN}")),
-        None => (rest, String::new()),
-    };
-    match address.rsplit_once('@') {
-        Some((_, host)) => format!("{scheme}{HIDDEN}@{host}{query}"),
-        None => format!("{scheme}{address}{query}"),
-    }
 }
 
 const VALUE_BYTES_MAX: usize = 1024;

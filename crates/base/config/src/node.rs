@@ -16,6 +16,7 @@ use crate::listeners::{Listeners, RawListenerConfig};
 use crate::node_rules;
 use crate::properties::Properties;
 use crate::quorum_voters::{HostPort, parse_bootstrap_servers, parse_voters};
+use crate::secrets;
 use crate::strimzi::StrimziPlugins;
 use crate::topic_policy::{self, TopicPolicy};
 use crate::value::ConfigValue;
@@ -39,6 +40,9 @@ impl NodeConfig {
     /// Parses a node's properties. `overrides` (`--override key=value`) take precedence.
     pub fn from_properties(properties: &Properties, overrides: &[(String, String)]) -> Result<Self, ConfigErrors> {
         Self::parse(properties, overrides).map_err(|mut errors| {
+            for error in &mut errors.0 {
+                *error = secrets::hide_provided_values(error, properties);
+            }
             // A byte-order mark hides the first key, which may be the cause of the errors.
             let first = properties.iter().next();
             let message = first.and_then(|property| ignored_keys::byte_order_mark_message(&property.key));
@@ -53,6 +57,7 @@ impl NodeConfig {
             properties.set(key.clone(), value.clone());
         }
         reject_zookeeper(&properties).map_err(|error| ConfigErrors(vec![error]))?;
+        secrets::reject_embedded_secrets(&properties).map_err(|error| ConfigErrors(vec![error]))?;
         populate_node_id(&mut properties);
         let tiering = keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name();
         if properties.contains(keys::KLAMM_REMOTE_STORAGE_URL.name()) && !properties.contains(tiering) {

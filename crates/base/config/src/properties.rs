@@ -18,6 +18,8 @@ pub struct Property {
     pub value: String,
     /// The 1-based line on which the entry starts, or 0 if it did not come from a file.
     pub line: u32,
+    /// The configured text, if a config provider has substituted a variable in it.
+    pub(crate) unresolved: Option<String>,
 }
 
 /// A syntax error that Java would also reject.
@@ -56,6 +58,7 @@ impl Properties {
                 key: unescape(key)?,
                 value: unescape(value)?,
                 line,
+                unresolved: None,
             });
         }
         Ok(properties)
@@ -78,6 +81,17 @@ impl Properties {
             key: key.into(),
             value: value.into(),
             line: 0,
+            unresolved: None,
+        });
+    }
+
+    /// Replaces the value of `property` with the result of substituting its config provider variables.
+    pub(crate) fn set_resolved(&mut self, property: &Property, value: String) {
+        self.put(Property {
+            key: property.key.clone(),
+            value,
+            line: property.line,
+            unresolved: Some(property.value.clone()),
         });
     }
 

@@ -92,13 +92,13 @@ impl TopicConfig {
 
     /// Like [`Self::resolve`], but for overrides that another version or node validated by different rules. Invalid
     /// overrides are skipped and returned as errors, and the rest apply. An invalid retention or cleanup setting falls
-    /// back to a value that deletes nothing.
+    /// back to a value that deletes nothing, and a small segment size to the minimum.
     pub fn resolve_lenient(overrides: &Overrides, node: &NodeConfig) -> (Self, Vec<ConfigError>) {
         let defaults = broker_defaults(node);
         let (mut texts, mut skipped) = (BTreeMap::new(), Vec::new());
         for (name, definition) in Scope::Topic.definitions() {
             let overridden = overrides.get(*name).map(String::as_str);
-            let fallback = overridden.and_then(|_| safe_fallback(name));
+            let fallback = overridden.and_then(|text| substitute(name, text));
             let candidates = [overridden, fallback, defaults.get(*name).map(String::as_str)];
             for text in candidates.into_iter().flatten() {
                 match definition.parse(Some(text)) {
@@ -162,9 +162,11 @@ impl TopicConfig {
     }
 }
 
-/// Returns the safe fallback for a key that controls deletion, used while the topic's own value is invalid.
-fn safe_fallback(name: &str) -> Option<&'static str> {
+/// Returns the value to use instead of the invalid stored value `text`, or `None` if the default is the best substitute.
+pub(crate) fn substitute(name: &str, text: &str) -> Option<&'static str> {
     match name {
+        // Kafka 3.x accepts smaller segments.
+        "segment.bytes" | "log.segment.bytes" if text.trim().parse::<i32>().is_ok() => Some("1048576"),
         "cleanup.policy" => Some(""),
         "retention.bytes" | "retention.ms" => Some("-1"),
         _ => None,
@@ -193,12 +195,32 @@ pub(crate) fn broker_defaults(node: &NodeConfig) -> BTreeMap<&'static str, Strin
 }
 
 /// Validates `overrides` as a replacement for a topic's `existing` overrides (LogConfig.validate). `existing` is empty
-/// for a new topic.
+/// for a new topic. Only the changes are validated, because another Kafka version may have stored the other values.
 pub fn validate_topic(overrides: &Overrides, existing: &Overrides, node: &NodeConfig) -> Result<(), ConfigError> {
-    if let Some(name) = overrides.keys().find(|name| Scope::Topic.find(name).is_none()) {
+    let is_changed = |name: &String| overrides.get(name) != existing.get(name);
+    let mut changed = overrides.clone();
+    changed.retain(|name, _| is_changed(name));
+    if let Some(name) = changed.keys().find(|name| Scope::Topic.find(name).is_none()) {
         return Err(ConfigError::new(format!("Unknown topic config name: {name}")));
     }
-    let config = TopicConfig::resolve(overrides, node).map_err(ConfigErrors::into_first)?;
+    TopicConfig::resolve(&changed, node).map_err(ConfigErrors::into_first)?;
+    let is_interdependent = |name: &str| {
+        ["cleanup", "compaction", "remote", "retention"]
+            .iter()
+            .any(|part| name.contains(part))
+    };
+    if overrides
+        .keys()
+        .chain(existing.keys())
+        .any(|name| is_changed(name) && is_interdependent(name))
+    {
+        validate_combination(&TopicConfig::resolve_lenient(overrides, node).0, existing, node)?;
+    }
+    Ok(())
+}
+
+/// Checks the rules that involve more than one key.
+fn validate_combination(config: &TopicConfig, existing: &Overrides, node: &NodeConfig) -> Result<(), ConfigError> {
     let (min_ms, max_ms) = (
         config.get(keys::MIN_COMPACTION_LAG_MS),
         config.get(keys::MAX_COMPACTION_LAG_MS),
@@ -209,11 +231,11 @@ pub fn validate_topic(overrides: &Overrides, existing: &Overrides, node: &NodeCo
         )));
     }
     if config.get(keys::REMOTE_STORAGE_ENABLE) {
-        return validate_tiered(&config, node);
+        return validate_tiered(config, node);
     }
     let was_tiered = existing
         .get("remote.storage.enable")
-        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     if was_tiered && !config.get(keys::REMOTE_LOG_DELETE_ON_DISABLE) {
         return Err(ConfigError::new(
             "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote \

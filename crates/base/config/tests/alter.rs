@@ -2,8 +2,8 @@
 //! that Kafka 4.3.1 returned to `kafka-configs --alter` for the same settings.
 
 use klamm_config::{
-    BrokerConfigs, ConfigError, GroupConfig, NodeConfig, Overrides, Properties, TopicConfig, keys,
-    validate_client_metrics, validate_group, validate_topic,
+    BrokerConfigs, ConfigError, GroupConfig, NodeConfig, Overrides, Properties, TopicConfig, describe_topic, keys,
+    overridden_file_settings, validate_client_metrics, validate_group, validate_topic,
 };
 
 fn overrides(text: &str) -> Overrides {
@@ -308,7 +308,7 @@ fn an_invalid_topic_override_does_not_affect_the_others() {
     let (config, skipped) = resolve("segment.bytes=1000000\ncleanup.policy=compact\nmin.insync.replicas=2");
     assert!(config.is_compacted() && !config.has_delete_policy());
     assert_eq!(config.get(keys::topic::MIN_INSYNC_REPLICAS), 2);
-    assert_eq!((config.segment_bytes(), skipped.len()), (1 << 30, 1));
+    assert_eq!((config.segment_bytes(), skipped.len()), (1 << 20, 1));
     let (config, _) = resolve("cleanup.policy=compact,archive\nretention.ms=forever");
     assert!(!config.has_delete_policy());
     assert_eq!(config.get(keys::topic::RETENTION_MS), -1);
@@ -323,4 +323,58 @@ fn a_cluster_default_can_depend_on_a_per_broker_override() {
     let warnings = configs.set_all_overrides(&default, &per_broker);
     assert!(warnings.is_empty(), "{warnings:?}");
     assert_eq!(configs.current().get(keys::MAX_CONNECTIONS_PER_IP), 0);
+}
+
+#[test]
+fn stored_topic_configs_of_older_kafka_versions_block_no_change() {
+    let stored = "message.format.version=2.8\nsegment.bytes=16384\n";
+    let check = |change: &str, expected: &str| {
+        let result = validate_topic(&overrides(&format!("{stored}{change}")), &overrides(stored), &node(""));
+        assert!(result_text(result).contains(expected), "{change}");
+    };
+    check("retention.ms=5", "accepted");
+    check("leader.replication.throttled.replicas=*", "accepted");
+    check("message.format.version=2.7", "Unknown topic config name");
+    check("segment.bytes=16385", "Value must be at least 1048576");
+
+    let entries = describe_topic(&BrokerConfigs::new(node("")), &overrides(stored));
+    let overridden = entries.iter().filter(|entry| !entry.is_default());
+    let described: Vec<_> = overridden
+        .map(|entry| (entry.name.as_str(), entry.value.as_deref()))
+        .collect();
+    assert_eq!(described, [("segment.bytes", Some("1048576"))]);
+}
+
+#[test]
+fn stored_broker_configs_that_are_invalid_block_no_change() {
+    let stored = "log.segment.bytes=500000\nmetric.reporters=com.example.Reporter\n";
+    let mut configs = BrokerConfigs::new(node(""));
+    configs.set_all_overrides(&overrides(stored), &overrides(stored));
+    assert_eq!(configs.current().get(keys::LOG_SEGMENT_BYTES), 1 << 20);
+    for (change, is_valid) in [("log.retention.ms=5", true), ("log.segment.bytes=500001", false)] {
+        let requested = overrides(&format!("{stored}{change}"));
+        assert_eq!(configs.validate(&requested, false).is_ok(), is_valid);
+        assert_eq!(configs.validate(&requested, true).is_ok(), is_valid);
+        assert_eq!(configs.with_broker_overrides(&requested).is_ok(), is_valid);
+    }
+}
+
+#[test]
+fn a_cluster_default_that_overrides_the_file_is_reported() {
+    for (file, default, is_reported) in [
+        ("min.insync.replicas=3", "min.insync.replicas=1", true),
+        ("min.insync.replicas=03 ", "min.insync.replicas=3", false),
+        ("", "min.insync.replicas=2", false),
+        ("log.retention.hours=1", "log.retention.ms=1000", true),
+        ("log.retention.hours=1", "log.retention.ms=3600000", false),
+    ] {
+        let mut configs = BrokerConfigs::new(node(file));
+        configs.set_all_overrides(&overrides(default), &Overrides::new());
+        let warnings = overridden_file_settings(&configs);
+        assert_eq!(warnings.len(), usize::from(is_reported), "{file}");
+        assert_eq!(
+            warnings.concat().contains(&format!("{default} overrides {file} ")),
+            is_reported
+        );
+    }
 }

@@ -95,7 +95,7 @@ fn check(entries: &[ConfigEntry], expected: &str) {
 #[test]
 fn topics_are_described_as_kafka_does() {
     let topic = overrides(&[("retention.ms", "1000"), ("cleanup.policy", "compact,delete")]);
-    let entries = describe_topic(&configs(), &topic).unwrap();
+    let entries = describe_topic(&configs(), &topic);
     check(&entries, include_str!("fixtures/describe-topic.txt"));
     assert!(
         entries

@@ -5,6 +5,7 @@ mod describe;
 mod dynamic_listeners;
 mod node;
 mod roles;
+mod secrets;
 mod security;
 mod strimzi;
 mod table;

@@ -3,26 +3,38 @@
 //! Other unknown keys cause no warning, because files that are shared with applications often hold keys for serializers and
 //! plugins. A warning never includes a value, because a misspelled key may hold a password.
 
-use klamm_config::{Properties, Scope};
+use klamm_config::{Properties, Scope, has_printable_key, unprintable_keys_warning};
 
 use crate::suggestion;
 
 pub(crate) fn warnings(properties: &Properties) -> Vec<String> {
-    let warnings = properties.iter().filter_map(|property| {
+    let has_pem_lines = properties.contains("-----END");
+    let (mut warnings, mut unprintable) = (Vec::new(), Vec::new());
+    for property in properties.iter() {
         let key = property.key.as_str();
-        let hint = unknown_key_hint(key)?;
-        Some(format!(
-            "The configuration '{}' was supplied but isn't a known config.{hint}",
-            key.escape_debug()
-        ))
-    });
-    warnings.collect()
+        match unknown_key_hint(key) {
+            // A key that gets advice differs from a known key in only a few characters, so it is not a secret.
+            Some(hint) if !hint.is_empty() || has_printable_key(property) => warnings.push(format!(
+                "The configuration '{}' was supplied but isn't a known config.{hint}",
+                key.escape_debug()
+            )),
+            Some(_) => unprintable.push(property),
+            None if has_pem_lines && !is_known(key) && !has_printable_key(property) => unprintable.push(property),
+            None => {}
+        }
+    }
+    warnings.extend(unprintable_keys_warning(&unprintable));
+    warnings
+}
+
+fn is_known(key: &str) -> bool {
+    // Accept a node's keys, because `metadata-quorum add-controller` takes a node's properties file.
+    CLIENT_KEYS.split_whitespace().any(|known| known == key) || Scope::Broker.find(key).is_some()
 }
 
 /// Returns the advice on an unknown key, which may be empty, or `None` if the key needs no warning.
 fn unknown_key_hint(key: &str) -> Option<String> {
-    // Accept a node's keys, because `metadata-quorum add-controller` takes a node's properties file.
-    if CLIENT_KEYS.split_whitespace().any(|known| known == key) || Scope::Broker.find(key).is_some() {
+    if is_known(key) {
         return None;
     }
     if let Some((_, java)) = LIBRDKAFKA_KEYS.iter().find(|(name, _)| *name == key) {
@@ -150,6 +162,20 @@ mod tests {
                 CLIENT_KEYS.split_whitespace().any(|known| known == key) || Scope::Broker.find(key).is_some(),
                 "{key}"
             );
+        }
+    }
+
+    #[test]
+    fn the_lines_of_a_secret_are_located_but_not_shown() {
+        for (text, expected) in [
+            (
+                "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIIcanary\n-----END PRIVATE KEY-----\nacks=1",
+                "lines 2 to 3 of",
+            ),
+            ("ssl.key.password\"canary\"", "line 1 of"),
+        ] {
+            let output = warnings(&Properties::parse_text(text).unwrap()).concat();
+            assert!(output.contains(expected) && !output.contains("canary"), "{output}");
         }
     }
 }

@@ -301,7 +301,10 @@ fn producer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
         .chain(parsed.values("--command-property"))
     {
         let Some((key, value)) = pair.split_once('=').filter(|(_, value)| !value.contains('=')) else {
-            return Err(Failure::message(format!("Invalid property: {pair}")));
+            return Err(Failure::message(format!(
+                "Invalid property: {}",
+                klamm_config::hide_secrets(pair)
+            )));
         };
         properties.set(key, value);
     }

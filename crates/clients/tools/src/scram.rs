@@ -2,13 +2,14 @@
 //! `kafka-configs`.
 //!
 //! The format is the mechanism followed by key-value pairs: `SCRAM-SHA-256=[name=alice,password=secret]`. Error
-//! messages match Kafka's.
+//! messages match Kafka's, except that text which may be part of a password is hidden.
 
 use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use klamm_config::{HIDDEN, hide_secrets};
 use klamm_io::Random;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -28,7 +29,7 @@ fn parse(argument: &str, random: &dyn Random) -> Result<UserScramCredentialRecor
     let argument = argument.trim();
     let (mechanism, pairs) = argument
         .split_once('=')
-        .ok_or_else(|| format!("Failed to find equals sign in SCRAM argument '{argument}'"))?;
+        .ok_or_else(|| format!("Failed to find equals sign in SCRAM argument '{HIDDEN}'"))?;
     let mechanism = ScramMechanism::from_name(mechanism)
         .ok_or_else(|| format!("The add-scram mechanism {mechanism} is not supported."))?;
     let pairs = pairs
@@ -40,13 +41,15 @@ fn parse(argument: &str, random: &dyn Random) -> Result<UserScramCredentialRecor
     let mut given = parse_components(pairs)?;
     let name = given.remove("name").ok_or("You must supply 'name' to add-scram")?;
     let salt = match given.remove("salt") {
-        Some(text) => Some(decode(&text).ok_or_else(|| format!("Failed to decode given salt: {text}"))?),
+        Some(text) => {
+            Some(decode(&text).ok_or_else(|| format!("Failed to decode given salt: {}", hide_secrets(&text)))?)
+        }
         None => None,
     };
     let iterations = match given.remove("iterations") {
         Some(text) => text
             .parse()
-            .map_err(|_| format!("Failed to parse iterations count: {text}"))?,
+            .map_err(|_| format!("Failed to parse iterations count: {}", hide_secrets(&text)))?,
         None => ITERATIONS_MIN,
     };
     let (password, salted) = (given.remove("password"), given.remove("saltedpassword"));
@@ -57,7 +60,7 @@ fn parse(argument: &str, random: &dyn Random) -> Result<UserScramCredentialRecor
             return Err("You must supply 'salt' with 'saltedpassword' to add-scram".to_owned());
         }
         (None, Some(text)) => {
-            Some(decode(&text).ok_or_else(|| format!("Failed to decode given saltedPassword: {text}"))?)
+            Some(decode(&text).ok_or_else(|| format!("Failed to decode given saltedPassword: {HIDDEN}"))?)
         }
     };
     if !given.is_empty() {
@@ -128,7 +131,7 @@ fn parse_components(pairs: &str) -> Result<BTreeMap<String, String>, String> {
     for pair in trimmed.split(',') {
         let (key, value) = pair
             .split_once('=')
-            .ok_or_else(|| format!("No equals sign found in SCRAM component: {pair}"))?;
+            .ok_or_else(|| format!("No equals sign found in SCRAM component: {HIDDEN}"))?;
         let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
         found.insert(key.to_owned(), unquoted.unwrap_or(value).to_owned());
     }
@@ -174,10 +177,10 @@ mod tests {
             let error = parse(argument, &SimRandom::new(1)).unwrap_err();
             assert_eq!(error, expected, "{argument}");
         };
-        // The expected messages are those of kafka-storage 4.3.1.
+        // The expected messages are those of kafka-storage 4.3.1, apart from the hidden text.
         check(
             "SCRAM-SHA-256",
-            "Failed to find equals sign in SCRAM argument 'SCRAM-SHA-256'",
+            "Failed to find equals sign in SCRAM argument '[hidden]'",
         );
         check(
             "SCRAM-SHA-1=[name=a]",
@@ -210,16 +213,19 @@ mod tests {
             "SCRAM-SHA-256=[name=a,password=x,salt=!!]",
             "Failed to decode given salt: !!",
         );
-        check("SCRAM-SHA-256=[name=a,x]", "No equals sign found in SCRAM component: x");
+        check(
+            "SCRAM-SHA-256=[name=a,x]",
+            "No equals sign found in SCRAM component: [hidden]",
+        );
         check(
             "SCRAM-SHA-256=[name=a,password=x,iterations=z]",
             "Failed to parse iterations count: z",
         );
         check(
             "SCRAM-SHA-256=[name=a,saltedpassword=?,salt=AAAA]",
-            "Failed to decode given saltedPassword: ?",
+            "Failed to decode given saltedPassword: [hidden]",
         );
-        check("SCRAM-SHA-256=[]", "No equals sign found in SCRAM component: ");
+        check("SCRAM-SHA-256=[]", "No equals sign found in SCRAM component: [hidden]");
     }
 
     #[test]

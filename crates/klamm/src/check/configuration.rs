@@ -120,11 +120,10 @@ fn remove_rejected(source: LocalSource<'_>, mut properties: Properties, report: 
             Err(errors) => errors,
         };
         for error in &errors {
-            let message = hide_provided_values(source, &properties, error.message());
             report_with_advice(
                 report,
                 Area::Configuration,
-                &message,
+                error.message(),
                 "Correct the setting in the node's configuration.",
             );
         }
@@ -160,20 +159,6 @@ fn without_cause(source: LocalSource<'_>, properties: &Properties, error: &Confi
         let remains = validate(source, &reduced).is_err_and(|errors| errors.contains(error));
         (!remains).then_some(reduced)
     })
-}
-
-/// Replaces each quoted value that a config provider supplied with its variable, because the value may be a secret.
-fn hide_provided_values(source: LocalSource<'_>, properties: &Properties, message: &str) -> String {
-    let mut message = message.to_owned();
-    let resolved = resolve_node_properties(source, properties.clone(), &[]).map(|resolved| resolved.properties);
-    for property in properties.iter() {
-        let value = resolved.as_ref().ok().and_then(|resolved| resolved.get(&property.key));
-        let provided = value.filter(|value| *value != property.value).map(str::trim);
-        if let Some(value) = provided.filter(|value| !value.is_empty() && message.contains(&property.key)) {
-            message = message.replace(value, &property.value);
-        }
-    }
-    message
 }
 
 /// Reports an obstacle. If the node's message ends with its own advice, that advice is the remedy.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_config::{NodeConfig, Overrides, TopicConfig, keys};
+use klamm_config::{NodeConfig, Overrides, Scope, StateTopic, TopicConfig, keys};
 use klamm_io::Io;
 use klamm_metadata::{ConfigResource, METADATA_VERSION, MetadataVersion, ResourceType, VersionRange};
 use klamm_quorum::{QuorumError, RecordsError, StoredSettings};
@@ -145,20 +145,31 @@ fn check_topics(config: &NodeConfig, settings: &StoredSettings, report: &mut Rep
     for (resource, values) in &settings.image.configs.resources {
         if resource.kind == ResourceType::Topic {
             let overrides = values.iter().map(|(key, value)| (key.clone(), value.clone()));
-            by_overrides
-                .entry(overrides.collect())
-                .or_default()
-                .push(&resource.name);
+            let overrides = overrides.collect();
+            check_state_topic(&resource.name, &overrides, report);
+            by_overrides.entry(overrides).or_default().push(&resource.name);
         }
     }
-    let (mut tiered, mut by_error) = (Vec::new(), BTreeMap::<String, Vec<&str>>::new());
+    let (mut tiered, mut by_error) = (Vec::new(), BTreeMap::<(String, &str), Vec<&str>>::new());
     for (overrides, topics) in by_overrides {
         let (resolved, ignored) = TopicConfig::resolve_lenient(&overrides, config);
         if resolved.get(keys::topic::REMOTE_STORAGE_ENABLE) {
             tiered.extend(&topics);
         }
         for error in ignored {
-            by_error.entry(error.to_string()).or_default().extend(&topics);
+            let remedy = if error.message().contains(" segment.bytes: Value must be at least") {
+                "Klamm uses the minimum instead. Correct or delete the config with kafka-configs.sh."
+            } else {
+                "Correct or delete the config with kafka-configs.sh."
+            };
+            by_error.entry((error.to_string(), remedy)).or_default().extend(&topics);
+        }
+        for key in overrides.keys().filter(|key| Scope::Topic.find(key).is_none()) {
+            let remedy = "Check that no application depends on the config. It stays stored for a rollback.";
+            by_error
+                .entry((format!("{key} does not exist in Kafka 4.4."), remedy))
+                .or_default()
+                .extend(&topics);
         }
     }
     if !tiered.is_empty() && !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
@@ -169,13 +180,20 @@ fn check_topics(config: &NodeConfig, settings: &StoredSettings, report: &mut Rep
         let remedy = "Give this node the tiered storage settings of the other brokers.";
         report.obstacle(Area::DynamicConfigs, problem, remedy);
     }
-    for (error, topics) in by_error.into_iter().take(TOPIC_WARNINGS_MAX) {
+    for ((error, remedy), topics) in by_error.into_iter().take(TOPIC_WARNINGS_MAX) {
         let problem = format!("Klamm would ignore a config of {}: {error}", name_topics(topics));
-        report.warning(
-            Area::DynamicConfigs,
-            problem,
-            Some("Correct or delete the config with kafka-configs.sh."),
-        );
+        report.warning(Area::DynamicConfigs, problem, Some(remedy));
+    }
+}
+
+/// Warns about the stored configs that would expire the state in an internal topic.
+fn check_state_topic(name: &str, overrides: &Overrides, report: &mut Report) {
+    let Some(topic) = StateTopic::find(name) else { return };
+    for (key, safe_value) in topic.unsafe_overrides(overrides) {
+        let problem =
+            format!("The {key} of the internal topic {name} lets a Kafka broker delete state that the cluster needs.");
+        let remedy = format!("Run kafka-configs.sh --alter --topic {name} --add-config {key}={safe_value}");
+        report.warning(Area::DynamicConfigs, problem, Some(&remedy));
     }
 }
 

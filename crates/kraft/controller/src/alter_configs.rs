@@ -254,7 +254,7 @@ impl Controller {
     ) -> Result<(), ApiError> {
         let name = resource.name.as_str();
         check_resource_name(resource.kind, name)?;
-        let validated = self.config.schema.validate(resource.kind, requested, existing);
+        let validated = self.config.schema.validate(resource, requested, existing);
         validated.map_err(|error| {
             let code = if error.is_invalid_request() {
                 ErrorCode::INVALID_REQUEST

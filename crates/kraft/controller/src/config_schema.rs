@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_config::{
-    BrokerConfigs, ConfigEntry, ConfigError, ConfigType, DefaultValue, Definition, NodeConfig, Overrides, Scope, Value,
-    describe_topic, validate_client_metrics, validate_group, validate_topic,
+    BrokerConfigs, ConfigEntry, ConfigError, ConfigType, DefaultValue, Definition, NodeConfig, Overrides, Scope,
+    StateTopic, Value, describe_topic, validate_client_metrics, validate_group, validate_topic,
 };
 use klamm_metadata::{ConfigResource, ConfigsImage, ResourceType};
 use klamm_types::NodeId;
@@ -31,14 +31,27 @@ impl ConfigSchema {
     /// Validates the change of a resource's configuration from `existing` to `requested`.
     pub(crate) fn validate(
         &self,
-        kind: ResourceType,
+        resource: &ConfigResource,
         requested: &Overrides,
         existing: &Overrides,
     ) -> Result<(), ConfigError> {
-        match kind {
-            ResourceType::Topic => validate_topic(requested, existing, &self.node),
-            ResourceType::Group => validate_group(requested, &self.node),
-            ResourceType::ClientMetrics => validate_client_metrics(requested),
+        // Another Kafka version may have stored keys and values that this node would reject.
+        let without_stored_errors = || {
+            let mut checked = requested.clone();
+            checked.retain(|key, value| {
+                let is_valid =
+                    definition(resource.kind, key).is_some_and(|known| known.parse(Some(value.as_str())).is_ok());
+                is_valid || existing.get(key) != Some(&*value)
+            });
+            checked
+        };
+        match resource.kind {
+            ResourceType::Topic => {
+                validate_topic(requested, existing, &self.node)?;
+                StateTopic::find(&resource.name).map_or(Ok(()), |topic| topic.validate(requested, existing))
+            }
+            ResourceType::Group => validate_group(&without_stored_errors(), &self.node),
+            ResourceType::ClientMetrics => validate_client_metrics(&without_stored_errors()),
             // The broker that forwarded the request has already validated the change, because only that broker knows which
             // settings it can change at runtime.
             ResourceType::Broker | ResourceType::BrokerLogger => Ok(()),
@@ -72,9 +85,7 @@ impl ConfigSchema {
         // Values that another node accepted but this node considers invalid are treated as unset.
         let (default, own) = (ConfigResource::default_broker(), ConfigResource::broker(node));
         layers.set_all_overrides(&overrides(&default), &overrides(&own));
-        let mut entries = describe_topic(&layers, topic_overrides).unwrap_or_default();
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        entries
+        describe_topic(&layers, topic_overrides)
     }
 
     /// Like [`Self::effective_topic_configs`], but returns only the values by key.

@@ -1,17 +1,20 @@
 //! Tests changes to dynamic configurations. The expected error messages match Apache Kafka's.
 
 use klamm_metadata::{ConfigResource, MetadataVersion, ResourceType};
+use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::alter_configs_request::{
     self as legacy, AlterConfigsRequest, AlterConfigsResource as LegacyResource,
 };
 use klamm_protocol::messages::alter_configs_response::AlterConfigsResponse;
+use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
+use klamm_protocol::messages::{ConfigRecord, CreateTopicsResponse};
 use klamm_types::ErrorCode;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, create_request};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -274,4 +277,105 @@ fn an_append_beyond_the_maximum_value_size_is_rejected() {
     };
     assert_eq!(append("ü"), "NONE");
     assert!(append("ö").starts_with("INVALID_CONFIG: The configuration value cannot be added"));
+}
+
+/// Stores a `key=value` setting without validation, as another controller could have done.
+fn store(cluster: &mut Cluster, resource_type: i8, name: &str, setting: &str) {
+    let (key, value) = setting.split_once('=').unwrap();
+    cluster.write(&MetadataRecord::Config(ConfigRecord {
+        resource_type,
+        resource_name: name.to_owned(),
+        name: key.to_owned(),
+        value: Some(value.to_owned()),
+        ..Default::default()
+    }));
+}
+
+#[test]
+fn a_change_that_would_expire_the_state_of_an_internal_topic_is_rejected() {
+    let compacted = [
+        ("cleanup.policy=compact", ("cleanup.policy", SET, Some("delete")), false),
+        (
+            "cleanup.policy=compact",
+            ("cleanup.policy", APPEND, Some("delete")),
+            false,
+        ),
+        ("cleanup.policy=compact", ("cleanup.policy", DELETE, None), false),
+        ("cleanup.policy=compact", ("retention.ms", SET, Some("1")), true),
+        ("cleanup.policy=delete", ("retention.ms", SET, Some("1")), false),
+        ("cleanup.policy=delete", ("segment.ms", SET, Some("1")), true),
+        ("cleanup.policy=delete", ("cleanup.policy", SET, Some("compact")), true),
+    ];
+    let uncompacted = [
+        ("retention.ms=-1", ("retention.ms", SET, Some("1")), false),
+        ("retention.ms=-1", ("retention.ms", DELETE, None), false),
+        ("retention.ms=-1", ("retention.bytes", SET, Some(" 0")), false),
+        ("retention.ms=-1", ("retention.bytes", DELETE, None), true),
+        ("retention.ms=-1", ("cleanup.policy", SET, Some("compact")), false),
+        ("retention.ms=1", ("segment.ms", SET, Some("1")), true),
+        ("retention.ms=1", ("retention.ms", SET, Some("-1")), true),
+    ];
+    for (topic, cases) in [
+        ("__consumer_offsets", compacted),
+        ("__transaction_state", compacted),
+        ("__share_group_state", uncompacted),
+        ("__remote_log_metadata", uncompacted),
+    ] {
+        for (stored, config, is_accepted) in cases {
+            let mut cluster = Cluster::with_brokers(1, "");
+            cluster.create(topic, 1, 1);
+            store(&mut cluster, TOPIC, topic, stored);
+            let result = results(&cluster.request_response(request(vec![change(TOPIC, topic, &[config])]))).concat();
+            let expected = if is_accepted { "NONE" } else { "INVALID_CONFIG: Cannot " };
+            assert!(result.starts_with(expected), "{topic} {stored} {config:?}: {result}");
+        }
+    }
+}
+
+#[test]
+fn an_internal_topic_is_created_without_retention_and_keeps_that_override() {
+    let (mut cluster, name) = (Cluster::with_brokers(1, ""), "__remote_log_metadata");
+    for (retention_ms, expected) in [("1000", ErrorCode::INVALID_CONFIG), ("-1", ErrorCode::NONE)] {
+        let response: CreateTopicsResponse = cluster.request_response(create_request(vec![CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: 1,
+            replication_factor: 1,
+            configs: vec![CreatableTopicConfig {
+                name: "retention.ms".to_owned(),
+                value: Some(retention_ms.to_owned()),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }]));
+        assert_eq!(ErrorCode(response.topics[0].error_code), expected);
+    }
+    let response: AlterConfigsResponse = cluster.request_response(AlterConfigsRequest {
+        resources: vec![LegacyResource {
+            resource_type: TOPIC,
+            resource_name: name.to_owned(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    });
+    assert_eq!(ErrorCode(response.responses[0].error_code), ErrorCode::INVALID_CONFIG);
+}
+
+#[test]
+fn a_stored_key_of_another_kafka_version_is_kept_and_blocks_no_change() {
+    for (kind, key) in [
+        (TOPIC, "retention.ms"),
+        (GROUP, "consumer.session.timeout.ms"),
+        (METRICS, "interval.ms"),
+    ] {
+        let mut cluster = Cluster::with_brokers(1, "");
+        cluster.create("t", 1, 1);
+        store(&mut cluster, kind, "t", "message.format.version=2.8");
+        let response = cluster.request_response(request(vec![change(kind, "t", &[(key, SET, Some("50000"))])]));
+        assert_eq!(results(&response), ["NONE"]);
+        let resource = ConfigResource::new(ResourceType::from_id(kind).unwrap(), "t");
+        assert_eq!(
+            cluster.image().configs.get(&resource, "message.format.version"),
+            Some("2.8")
+        );
+    }
 }

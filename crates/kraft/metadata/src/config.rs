@@ -1,8 +1,6 @@
 //! Dynamic configuration, by resource.
 
-use imbl::OrdMap;
-
-use crate::ReplayError;
+use imbl::{OrdMap, OrdSet};
 
 /// The resource that a configuration applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,6 +24,9 @@ pub enum ResourceType {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigsImage {
     pub resources: OrdMap<ConfigResource, OrdMap<String, String>>,
+    /// The resource name and key of each replayed config whose resource type is unknown. Kafka 3.x writes the type 0 to its
+    /// snapshots for the types that it lacks. These configs are only reported, and new snapshots omit them.
+    pub untyped: OrdSet<(String, String)>,
 }
 
 impl ConfigsImage {
@@ -82,12 +83,5 @@ impl ResourceType {
             Self::ClientMetrics => 16,
             Self::Group => 32,
         }
-    }
-
-    pub(crate) fn from_record(id: i8) -> Result<Self, ReplayError> {
-        Self::from_id(id).ok_or(ReplayError::UnknownValue {
-            field: "config resource type",
-            value: id.into(),
-        })
     }
 }

@@ -209,7 +209,7 @@ impl MetadataDelta {
             MetadataRecord::Partition(record) => self.replay_partition(record)?,
             MetadataRecord::PartitionChange(record) => self.replay_partition_change(record)?,
             MetadataRecord::ClearElr(record) => self.clear_elr(&record.topic_name)?,
-            MetadataRecord::Config(record) => self.replay_config(record)?,
+            MetadataRecord::Config(record) => self.replay_config(record),
             MetadataRecord::FeatureLevel(record) => self.replay_feature_level(record)?,
             MetadataRecord::ProducerIds(record) => {
                 self.image.next_producer_id = Some(ProducerId(record.next_producer_id));
@@ -418,8 +418,12 @@ impl MetadataDelta {
         Ok(())
     }
 
-    fn replay_config(&mut self, record: &ConfigRecord) -> Result<(), ReplayError> {
-        let kind = ResourceType::from_record(record.resource_type)?;
+    fn replay_config(&mut self, record: &ConfigRecord) {
+        let Some(kind) = ResourceType::from_id(record.resource_type) else {
+            let config = (record.resource_name.clone(), record.name.clone());
+            self.image.configs.untyped.insert(config);
+            return;
+        };
         let resource = ConfigResource::new(kind, &record.resource_name);
         let resources = &mut self.image.configs.resources;
         let values = resources.entry(resource.clone()).or_default();
@@ -431,7 +435,6 @@ impl MetadataDelta {
             resources.remove(&resource);
         }
         self.configs.insert(resource);
-        Ok(())
     }
 
     fn replay_feature_level(&mut self, record: &FeatureLevelRecord) -> Result<(), ReplayError> {

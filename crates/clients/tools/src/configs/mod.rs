@@ -8,7 +8,7 @@ mod quotas;
 pub(crate) mod resources;
 
 use klamm_client::{Admin, ClientError, EndpointKind};
-use klamm_config::{HIDDEN, Properties};
+use klamm_config::{Properties, hide_secrets};
 
 use crate::admin;
 use crate::failure::{Failure, Outcome};
@@ -150,11 +150,8 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             if let ClientError::UnsupportedVersion { .. } = error {
                 return Err(Failure::message(java::error_message(&error)));
             }
-            let line = args
-                .iter()
-                .map(|arg| redact_password(arg))
-                .collect::<Vec<_>>()
-                .join(" ");
+            // Kafka's tool prints the arguments with their secrets.
+            let line = args.iter().map(|arg| hide_secrets(arg)).collect::<Vec<_>>().join(" ");
             terminal.error_line(format!("Error while executing config command with args '{line}'"))?;
             terminal.error_line(format!(
                 "java.util.concurrent.ExecutionException: {}",
@@ -163,14 +160,6 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             Err(Failure::Reported)
         }
         other => other,
-    }
-}
-
-/// Redacts the password in an argument and everything after the password. Kafka's tool prints the whole argument instead.
-fn redact_password(argument: &str) -> String {
-    match argument.split_once("password=") {
-        Some((before, _)) => format!("{before}password={HIDDEN}"),
-        None => argument.to_owned(),
     }
 }
 
@@ -422,7 +411,12 @@ mod tests {
 
     #[test]
     fn passwords_are_redacted() {
-        let check = |argument: &str, expected: &str| assert_eq!(redact_password(argument), expected);
+        let check = |argument: &str, expected: &str| assert_eq!(hide_secrets(argument), expected);
+        check(
+            "a.sasl.jaas.config=a.B required user_a=\"canary\";",
+            "a.sasl.jaas.config=[hidden]",
+        );
+        check("a=1,b.ssl.keystore.key=canary", "a=1,b.ssl.keystore.key=[hidden]");
         check("--alter", "--alter");
         check("SCRAM-SHA-256=[password=a b],x=y", "SCRAM-SHA-256=[password=[hidden]");
         check("ssl.key.password=a", "ssl.key.password=[hidden]");

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use klamm_config::{BrokerConfigs, NodeConfig, Overrides, keys};
+use klamm_config::{BrokerConfigs, NodeConfig, Overrides, keys, overridden_file_settings};
 use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, ResourceType};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -52,7 +52,9 @@ impl DynamicConfigs {
         let (this_broker, default) = (ConfigResource::broker(self.node_id), ConfigResource::default_broker());
         let mut layers = BrokerConfigs::clone(&self.layers.load());
         let warnings = layers.set_all_overrides(&overrides(image, &default), &overrides(image, &this_broker));
-        let warnings: BTreeSet<String> = warnings.into_iter().collect();
+        let mut warnings: BTreeSet<String> = warnings.into_iter().collect();
+        warnings.extend(overridden_file_settings(&layers));
+        warnings.extend(untyped_config_warnings(image));
         let mut logged = self.warnings.lock();
         for warning in warnings.difference(&logged) {
             tracing::warn!(target: "kafka.server.DynamicBrokerConfig", "{warning}");
@@ -77,6 +79,22 @@ impl DynamicConfigs {
     pub fn node(&self) -> Arc<NodeConfig> {
         self.effective.load_full()
     }
+}
+
+/// Returns a warning for each config that has lost its resource type and has not been set again.
+fn untyped_config_warnings(image: &MetadataImage) -> impl Iterator<Item = String> {
+    let is_missing = move |(name, key): &&(String, String)| {
+        let kinds = [ResourceType::Group, ResourceType::ClientMetrics];
+        kinds
+            .iter()
+            .all(|kind| image.configs.get(&ConfigResource::new(*kind, name), key).is_none())
+    };
+    image.configs.untyped.iter().filter(is_missing).map(|(name, key)| {
+        format!(
+            "Dynamic config {key} of '{name}' will be ignored: its resource type is unknown. Kafka 3.x does not preserve the \
+             configs of groups and client metrics subscriptions in its snapshots; set it again with kafka-configs.sh"
+        )
+    })
 }
 
 /// Returns whether two configurations differ, but only in throttle rates and in the balancer's state. The readers of these

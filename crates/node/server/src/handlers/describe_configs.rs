@@ -139,7 +139,7 @@ impl Sources<'_> {
         validate_topic_name(name)
             .map_err(|error| Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, error.to_string()))?;
         self.metadata.topic(name, Operation::DescribeConfigs)?;
-        describe_topic(self.layers, overrides).map_err(map_config_errors)
+        Ok(describe_topic(self.layers, overrides))
     }
 }
 
