@@ -273,7 +273,7 @@ fn variables_in_the_properties_are_resolved() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     start_dev(&data, reserve_port_pair()).stop();
-    std::fs::write(dir.path().join("more.properties"), "threads=none\n").unwrap();
+    std::fs::write(dir.path().join("more.properties"), "threads=0\n").unwrap();
     let class = "org.apache.kafka.common.config.provider.";
     let providers = format!(
         "config.providers=file,env\nconfig.providers.file.class={class}FileConfigProvider\n\
@@ -285,18 +285,18 @@ fn variables_in_the_properties_are_resolved() {
         let output = klamm()
             .arg("server")
             .arg(properties(dir.path(), &data, reserve_port_pair(), &extra))
-            .env("SEGMENT", "seven")
+            .env("SEGMENT", "7")
             .output()
             .unwrap();
         check_rejected(&output, expected);
     };
     check(
         &format!("num.network.threads=${{file:{provider_file}:threads}}"),
-        "Invalid value none for configuration num.network.threads",
+        ":threads} for configuration num.network.threads: Value must be at least 1",
     );
     check(
         "log.segment.bytes=${env:SEGMENT}",
-        "Invalid value seven for configuration log.segment.bytes",
+        "Invalid value ${env:SEGMENT} for configuration log.segment.bytes: Value must be at least",
     );
     check(
         "config.providers.env.class=com.example.Vault",
