@@ -41,7 +41,10 @@ pub(crate) fn client_config(
             "Invalid value for configuration {key}: Not a number of type INT"
         ))),
     };
-    config.on_outage = Some(terminal::report_outage);
+    // The notice goes to the standard error of the process, which a simulated host does not own.
+    if io.net.is_real() {
+        config.on_outage = Some(terminal::report_outage);
+    }
     config.detects_missing_sasl = true;
     config.connection.security = security;
     config.connection.client_id = properties.get("client.id").unwrap_or("adminclient-1").to_owned();
