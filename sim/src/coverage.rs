@@ -130,6 +130,22 @@ coverage! {
     BalancerInterrupted "balancer commands that were killed";
     BalancerCancelled "cancellations of the balancer's moves";
     BalancerConverged "clusters that the balancer left balanced";
+    TopicSettingChanged "topic settings that the operator changed";
+    BrokerSettingChanged "broker settings that the operator changed";
+    DefaultSettingChanged "cluster defaults that the operator changed";
+    InternalRetentionRequested "requests for a short retention of an internal topic";
+    CommandKilled "commands of the operator that were killed";
+    StatusChecked "positive verdicts of status compared with the true state";
+    DecommissionChecked "completed decommissions compared with the true state";
+    ExportChecked "exports compared with the true state";
+    ImportChecked "imports compared with the true state";
+    RestoreChecked "restored topics compared with their source";
+    VerifyChecked "buckets that were verified before and after a loss";
+    FailedDiskReplaced "failed disks whose replicas were replaced";
+    LongAbsence "absences that outlasted the retention of tombstones";
+    TombstoneWritten "tombstones acknowledged";
+    CompactedTransactionEnded "transactions that ended in a compacted topic";
+    ReplicaKeysCompared "replicas compared key by key";
 }
 
 /// The number of times each state was reached. Clones share the same counters.

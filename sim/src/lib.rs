@@ -2,8 +2,8 @@
 //!
 //! [`scenario`] executes one run. [`swarm`] derives the cluster, settings, faults and clients from the seed, and
 //! [`cluster`] starts, kills and restarts the nodes. The [`actors`] send Kafka requests and record the responses in the
-//! [`history`], which the [`checkers`] verify against the [`durability`] model. [`runner`] runs many seeds. See
-//! `docs/internals/simulator.md` for the manual.
+//! [`history`], which the [`checkers`] verify against the [`durability`] model. Some seeds also have an
+//! [`operator`] run. [`runner`] runs many seeds. See `docs/internals/simulator.md` for the manual.
 
 #![cfg(any(test, feature = "simulator"))]
 
@@ -24,6 +24,7 @@ pub mod holes;
 pub mod link;
 pub mod nemesis;
 pub mod operations;
+pub mod operator;
 pub mod outages;
 pub mod ownership;
 pub mod phase;

@@ -115,6 +115,14 @@ impl Link {
         }
     }
 
+    /// Handles the error code of a response to `request`, and describes it unless it is `NONE`.
+    pub fn check(&mut self, request: &str, code: i16) -> Result<(), String> {
+        self.handle_error(ErrorCode(code));
+        (code == 0)
+            .then_some(())
+            .ok_or_else(|| format!("{request}: {}", ErrorCode(code)))
+    }
+
     /// Returns the cached leader of a partition, or an arbitrary node.
     pub fn known_leader(&self, topic: Uuid, partition: i32) -> NodeId {
         let known = self.leaders.get(&(topic, partition)).copied();

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use klamm_sim::runner::{self, Run};
+use klamm_sim::operator::Feature;
+use klamm_sim::runner::{self, Run, RunKind};
 
 #[global_allocator]
 static ALLOCATOR: klamm_io::Allocator = klamm_io::Allocator;
@@ -28,6 +29,15 @@ struct Arguments {
     /// Skip seeds whose configuration, as --verbose prints it, lacks this text, for example 'damage: true'
     #[arg(long, value_name = "TEXT")]
     with: Vec<String>,
+    /// Execute only this run of each seed
+    #[arg(long, value_name = "RUN")]
+    only: Option<RunKind>,
+    /// Turn these features of the operator runs off
+    #[arg(long, value_name = "FEATURE,...", value_delimiter = ',')]
+    without: Vec<Feature>,
+    /// Exit with 2 if a seed takes more real time than this; raise it for a debugger
+    #[arg(long, value_name = "SECONDS", default_value_t = 900, value_parser = clap::value_parser!(u32).range(1..))]
+    seed_timeout: u32,
     /// Print a trace; set KLAMM_LOG=debug to include the nodes' logs
     #[arg(long)]
     verbose: bool,
@@ -58,6 +68,9 @@ fn main() -> ExitCode {
         time_max: minutes,
         is_verbose: arguments.verbose,
         required_texts: &arguments.with,
+        only: arguments.only,
+        disabled_features: &arguments.without,
+        seed_timeout: Duration::from_secs(arguments.seed_timeout.into()),
     });
     ExitCode::from(conclusion as u8)
 }

@@ -6,9 +6,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
 use parking_lot::Mutex;
 
 use crate::coverage::{Counters, Coverage};
+use crate::operator::{self, Feature, Plan};
 use crate::scenario::{self, Report};
 use crate::watchdog::Watchdog;
 
@@ -23,6 +25,27 @@ pub struct Run<'a> {
     pub is_verbose: bool,
     /// The texts that a swarm's description must contain. A seed is skipped if any of them is missing.
     pub required_texts: &'a [String],
+    /// The only run of each seed to execute, or `None` for both.
+    pub only: Option<RunKind>,
+    pub disabled_features: &'a [Feature],
+    /// The real time after which a seed counts as stuck. A seed normally takes seconds.
+    pub seed_timeout: Duration,
+}
+
+/// The runs of a seed, each with a cluster of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum RunKind {
+    /// Many clients, with fixed settings
+    Clients,
+    /// An operator who changes settings and runs commands; only some seeds have this run
+    Operator,
+}
+
+/// One run of a seed.
+struct Job {
+    seed: u64,
+    /// `None` for the client run.
+    plan: Option<Plan>,
 }
 
 /// The overall result of all seeds. Its value is the exit code.
@@ -45,6 +68,13 @@ struct Totals {
 
 /// Runs the seeds and prints a report.
 pub fn run(run: Run<'_>) -> Conclusion {
+    run_with(run, |job| match &job.plan {
+        Some(plan) => operator::run(job.seed, plan, run.is_verbose),
+        None => scenario::run(job.seed, run.is_verbose),
+    })
+}
+
+fn run_with(run: Run<'_>, simulate: impl Fn(&Job) -> anyhow::Result<Report> + Sync) -> Conclusion {
     let (start, commit) = (now(), commit());
     let (next, counters) = (AtomicU64::new(run.first_seed), Counters::default());
     let totals = Mutex::new(Totals::default());
@@ -59,20 +89,27 @@ pub fn run(run: Run<'_>) -> Conclusion {
             if seed >= run.first_seed.saturating_add(run.seeds) || is_over() {
                 return;
             }
-            let swarm = || format!("{:#?}", scenario::swarm_of(seed));
-            if !run.required_texts.iter().all(|text| swarm().contains(text)) {
-                continue;
+            let jobs = select_jobs(seed, &run);
+            for job in &jobs {
+                let is_repeated = run.seeds > 1 && seed.is_multiple_of(REPEAT_EVERY);
+                let outcome = watchdog.watch(seed, now(), || run_job(|| simulate(job), is_repeated));
+                let only = if job.plan.is_some() {
+                    RunKind::Operator
+                } else {
+                    RunKind::Clients
+                };
+                let reproduce = reproduction(seed, Some(only), &run, &commit);
+                record_outcome(&mut totals.lock(), &counters, outcome, &reproduce, &run);
             }
-            let is_repeated = run.seeds > 1 && (seed - run.first_seed).is_multiple_of(REPEAT_EVERY);
-            let outcome = watchdog.watch(seed, now(), || run_seed(seed, &run, is_repeated));
-            record_outcome(&totals, &counters, outcome, seed, &commit, &run, start);
+            if !jobs.is_empty() {
+                let mut totals = totals.lock();
+                totals.done += 1;
+                progress(totals.done, run.seeds, start);
+            }
         }
     };
     std::thread::scope(|scope| {
-        // A single seed has no time limit, because it may run in a debugger.
-        if run.seeds > 1 {
-            scope.spawn(|| exit_if_stuck(&watchdog, &commit));
-        }
+        scope.spawn(|| exit_if_stuck(&watchdog, &run, &commit));
         let workers: Vec<_> = (0..threads.max(1)).map(|_| scope.spawn(run_seeds)).collect();
         for worker in workers {
             if worker.join().is_err() {
@@ -82,27 +119,55 @@ pub fn run(run: Run<'_>) -> Conclusion {
         watchdog.stop();
     });
     let totals = totals.into_inner();
-    conclude(&totals, &counters, start.elapsed(), run.required_texts.is_empty())
+    let is_unfiltered = run.required_texts.is_empty() && run.only.is_none() && run.disabled_features.is_empty();
+    conclude(&totals, &counters, start.elapsed(), is_unfiltered)
+}
+
+fn select_jobs(seed: u64, run: &Run<'_>) -> Vec<Job> {
+    let is_selected = |kind: RunKind, choices: &dyn std::fmt::Debug| {
+        run.only.is_none_or(|only| only == kind)
+            && run
+                .required_texts
+                .iter()
+                .all(|text| format!("{choices:#?}").contains(text))
+    };
+    let mut jobs = Vec::new();
+    if is_selected(RunKind::Clients, &scenario::swarm_of(seed)) {
+        jobs.push(Job { seed, plan: None });
+    }
+    let plan = Plan::draw(seed, run.disabled_features);
+    if plan.as_ref().is_some_and(|plan| is_selected(RunKind::Operator, plan)) {
+        jobs.push(Job { seed, plan });
+    }
+    jobs
 }
 
 /// Ends the process if a seed does not end, because its thread cannot be interrupted.
-fn exit_if_stuck(watchdog: &Watchdog, commit: &str) {
-    if let Some(seed) = watchdog.wait_for_stuck_seed(Duration::from_mins(SEED_MINUTES_MAX)) {
+fn exit_if_stuck(watchdog: &Watchdog, run: &Run<'_>, commit: &str) {
+    if let Some(seed) = watchdog.wait_for_stuck_seed(run.seed_timeout) {
         clear_line();
-        let reproduce = reproduction(seed, commit);
-        println!("HARNESS the seed has not ended after {SEED_MINUTES_MAX} minutes\n  {reproduce}");
+        let reproduce = reproduction(seed, run.only, run, commit);
+        println!(
+            "HARNESS the seed has not ended after {:?}\n  {reproduce}",
+            run.seed_timeout
+        );
         std::process::exit(Conclusion::HarnessFailed as i32);
     }
 }
 
-fn reproduction(seed: u64, commit: &str) -> String {
-    format!("cargo xtask sim --seed {seed}   (commit {commit})")
+fn reproduction(seed: u64, only: Option<RunKind>, run: &Run<'_>, commit: &str) -> String {
+    let only = only.iter().filter_map(ValueEnum::to_possible_value);
+    let disabled = run.disabled_features.iter().filter_map(ValueEnum::to_possible_value);
+    let mut command = format!("cargo xtask sim --seed {seed}");
+    command.extend(only.map(|kind| format!(" --only {}", kind.get_name())));
+    command.extend(disabled.map(|feature| format!(" --without {}", feature.get_name())));
+    format!("{command}   (commit {commit})")
 }
 
-/// Runs a seed, twice if `is_repeated`. An error is a failure of the simulator itself.
-fn run_seed(seed: u64, run: &Run<'_>, is_repeated: bool) -> Result<Report, String> {
+/// Executes a run, twice if `is_repeated`. An error is a failure of the simulator itself.
+fn run_job(simulate: impl Fn() -> anyhow::Result<Report>, is_repeated: bool) -> Result<Report, String> {
     let run_once = || {
-        let report = catch_unwind(AssertUnwindSafe(|| scenario::run(seed, run.is_verbose)));
+        let report = catch_unwind(AssertUnwindSafe(&simulate));
         match report {
             Ok(Ok(report)) => Ok(report),
             Ok(Err(e)) => Err(format!("{e:#}")),
@@ -123,17 +188,12 @@ fn run_seed(seed: u64, run: &Run<'_>, is_repeated: bool) -> Result<Report, Strin
 }
 
 fn record_outcome(
-    totals: &Mutex<Totals>,
+    totals: &mut Totals,
     counters: &Counters,
     outcome: Result<Report, String>,
-    seed: u64,
-    commit: &str,
+    reproduce: &str,
     run: &Run<'_>,
-    start: Instant,
 ) {
-    let mut totals = totals.lock();
-    totals.done += 1;
-    let reproduce = reproduction(seed, commit);
     match outcome {
         Ok(report) => {
             totals.simulated += report.simulated;
@@ -145,7 +205,10 @@ fn record_outcome(
                 println!("VIOLATION {first}\n  {reproduce}");
             }
             if run.seeds == 1 {
-                println!("seed {seed}: trace {:016x}, {} events", report.trace, report.events);
+                println!(
+                    "seed {}: trace {:016x}, {} events",
+                    report.seed, report.trace, report.events
+                );
             }
         }
         Err(reason) => {
@@ -154,7 +217,6 @@ fn record_outcome(
             println!("HARNESS {reason}\n  {reproduce}");
         }
     }
-    progress(totals.done, run.seeds, start);
 }
 
 fn progress(done: u64, seeds: u64, start: Instant) {
@@ -220,8 +282,48 @@ fn commit() -> String {
 
 /// The determinism check runs one seed twice out of every `REPEAT_EVERY` seeds.
 const REPEAT_EVERY: u64 = 50;
-/// The real time after which a seed counts as stuck. A seed normally takes seconds.
-const SEED_MINUTES_MAX: u64 = 15;
 const LOG_EVERY: u64 = 25;
 /// A run with at least this many seeds must reach every state in [`Coverage`].
 const SEEDS_FOR_FULL_COVERAGE: u64 = 200;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The test starts itself as a child process, because the watchdog ends the whole process.
+    #[test]
+    fn the_watchdog_ends_a_seed_that_spins() {
+        const IS_CHILD: &str = "KLAMM_SIM_TEST_SPINS";
+        if std::env::var_os(IS_CHILD).is_some() {
+            let run = Run {
+                first_seed: 7,
+                seeds: 1,
+                time_max: None,
+                is_verbose: false,
+                required_texts: &[],
+                only: None,
+                disabled_features: &[],
+                seed_timeout: Duration::from_millis(100),
+            };
+            run_with(run, |job| {
+                klamm_io::sim::run(job.seed, |_| async {
+                    let start = now();
+                    while start.elapsed() < Duration::from_secs(60) {
+                        std::hint::spin_loop();
+                    }
+                    anyhow::bail!("the watchdog did not end the process")
+                })
+            });
+            return;
+        }
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args(["the_watchdog_ends_a_seed_that_spins", "--nocapture"]);
+        let output = child.env(IS_CHILD, "1").output().unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(2), "{printed}");
+        assert!(
+            printed.contains("has not ended after 100ms\n  cargo xtask sim --seed 7 "),
+            "{printed}"
+        );
+    }
+}

@@ -2,7 +2,6 @@
 //! must serve all clients, and final restarts. The checkers verify all data after each restart.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::sim::{
@@ -11,7 +10,6 @@ use klamm_io::sim::{
 use klamm_io::{Disk, time};
 
 use crate::actors;
-use crate::batch_cache::BatchCache;
 use crate::checkers::partition_history::PartitionHistory;
 use crate::checkers::quorum::QuorumHistory;
 use crate::checkers::{self, liveness};
@@ -19,24 +17,16 @@ use crate::cleaner;
 use crate::cluster::Cluster;
 use crate::coverage::{Counters, Coverage};
 use crate::damage;
-use crate::deliveries::Deliveries;
 use crate::durability::StopKind;
-use crate::groups::Groups;
-use crate::history::History;
 use crate::link::Link;
 use crate::nemesis::{self, FaultEvent};
-use crate::ownership::Ownership;
-use crate::phase::Phase;
 use crate::server::crashed;
-use crate::subscriptions::Subscriptions;
 use crate::swarm::Swarm;
 use crate::tiering;
-use crate::topics::Topics;
-use crate::transaction_history::TransactionHistory;
-use crate::verdict::{Verdict, Violation};
+use crate::verdict::Violation;
 use crate::world::World;
 
-/// The result of one seed.
+/// The result of one run.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub seed: u64,
@@ -46,6 +36,19 @@ pub struct Report {
     pub simulated: Duration,
     pub violations: Vec<Violation>,
     pub counters: Counters,
+}
+
+impl Report {
+    pub(crate) fn new(seed: u64, simulation: &Simulation, world: &World) -> Self {
+        Self {
+            seed,
+            trace: simulation.trace.hash(),
+            events: simulation.trace.events(),
+            simulated: Duration::from_millis(world.verdict.now_ms()),
+            violations: world.verdict.violations(),
+            counters: world.counters.clone(),
+        }
+    }
 }
 
 /// The cluster, faults and clients of a seed.
@@ -59,38 +62,15 @@ pub fn swarm_of(seed: u64) -> Swarm {
 /// The simulator itself failed, so the run says nothing about the nodes.
 pub fn run(seed: u64, verbose: bool) -> anyhow::Result<Report> {
     sim::run(seed, |simulation| async move {
-        let swarm = swarm_of(seed);
-        let verdict = Verdict::new(verbose);
-        verdict.trace(|| format!("{swarm:#?}"));
-        let world = World {
-            swarm: Arc::new(swarm),
-            random: simulation.random.fork("world"),
-            history: History::default(),
-            topics: Topics::default(),
-            groups: Groups::default(),
-            transactions: TransactionHistory::default(),
-            deliveries: Deliveries::default(),
-            subscriptions: Subscriptions::default(),
-            ownership: Ownership::default(),
-            batch_cache: BatchCache::default(),
-            phase: Phase::default(),
-            verdict,
-            counters: Counters::default(),
-        };
+        let world = World::new(&simulation, swarm_of(seed), verbose);
+        world.verdict.trace(|| format!("{:#?}", world.swarm));
         if world.swarm.operations.unclean_elections {
             world.history.allow_unclean_elections();
         }
         let mut scenario = Scenario::new(&simulation, world.clone())?;
         scenario.run(&simulation).await;
         scenario.find_violations();
-        Ok(Report {
-            seed,
-            trace: simulation.trace.hash(),
-            events: simulation.trace.events(),
-            simulated: Duration::from_millis(world.verdict.now_ms()),
-            violations: world.verdict.violations(),
-            counters: world.counters,
-        })
+        Ok(Report::new(seed, &simulation, &world))
     })
 }
 
@@ -108,7 +88,7 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    fn new(simulation: &Simulation, world: World) -> anyhow::Result<Self> {
+    pub(crate) fn new(simulation: &Simulation, world: World) -> anyhow::Result<Self> {
         let cluster = Cluster::new(simulation, &world)?;
         let checker_host = simulation.host("checker");
         Ok(Self {
@@ -183,24 +163,29 @@ impl Scenario {
     async fn run_safety_phase(&mut self, simulation: &Simulation) {
         let deadline = self.cluster.now_ms() + self.world.swarm.duration.as_millis() as u64;
         while self.cluster.now_ms() < deadline && !self.world.verdict.is_violated() {
-            if let Some(bucket) = &self.bucket {
-                let behavior = tiering::draw_behavior(&self.random);
-                self.world
-                    .counters
-                    .add(Coverage::BucketFaulty, (behavior != BucketBehavior::default()).into());
-                self.world.verdict.trace(|| format!("bucket: {behavior:?}"));
-                bucket.set_behavior(behavior);
-            }
-            self.run_for(Duration::from_millis(self.random.between(100, 4000)))
-                .await;
-            if self.world.verdict.is_violated() {
-                return;
-            }
-            let event = nemesis::draw(&self.random, &self.world.swarm.faults);
-            let node = self.cluster.pick(&self.random);
-            self.world.verdict.trace(|| format!("fault: {event:?}"));
-            self.inject(event, node, simulation).await;
+            self.inject_next_fault(simulation).await;
         }
+    }
+
+    /// Changes the behavior of the bucket, lets the nodes run for a while, and injects a random fault.
+    pub(crate) async fn inject_next_fault(&mut self, simulation: &Simulation) {
+        if let Some(bucket) = &self.bucket {
+            let behavior = tiering::draw_behavior(&self.random);
+            self.world
+                .counters
+                .add(Coverage::BucketFaulty, (behavior != BucketBehavior::default()).into());
+            self.world.verdict.trace(|| format!("bucket: {behavior:?}"));
+            bucket.set_behavior(behavior);
+        }
+        self.run_for(Duration::from_millis(self.random.between(100, 4000)))
+            .await;
+        if self.world.verdict.is_violated() {
+            return;
+        }
+        let event = nemesis::draw(&self.random, &self.world.swarm.faults);
+        let node = self.cluster.pick(&self.random);
+        self.world.verdict.trace(|| format!("fault: {event:?}"));
+        self.inject(event, node, simulation).await;
     }
 
     /// Lets the nodes run for `duration`. A node that stops itself in this time is a violation.
@@ -411,7 +396,7 @@ impl Scenario {
         world.phase.reduce_load(false);
     }
 
-    fn heal_bucket(&self) {
+    pub(crate) fn heal_bucket(&self) {
         self.bucket
             .iter()
             .for_each(|bucket| bucket.set_behavior(BucketBehavior::default()));

@@ -64,12 +64,10 @@ impl Server {
 
     pub fn config(&self) -> anyhow::Result<Arc<NodeConfig>> {
         let (id, host) = (self.member.id, &self.member.host);
-        let client_listener = format!("PLAINTEXT://{host}:{CLIENT_PORT}");
-        let controller_listener = format!("CONTROLLER://{host}:{CONTROLLER_PORT}");
-        let (roles, listeners) = match self.member.roles {
-            Roles::Combined => ("broker,controller", format!("{client_listener},{controller_listener}")),
-            Roles::Controller => ("controller", controller_listener),
-            Roles::Broker => ("broker", client_listener),
+        let roles = match self.member.roles {
+            Roles::Combined => "broker,controller",
+            Roles::Controller => "controller",
+            Roles::Broker => "broker",
         };
         let mut properties = Properties::default();
         for (key, value) in &self.world.swarm.properties {
@@ -77,7 +75,7 @@ impl Server {
         }
         properties.set("node.id", id.to_string());
         properties.set("process.roles", roles.to_owned());
-        properties.set("listeners", listeners);
+        properties.set("listeners", listeners(&self.member));
         if self.world.swarm.operations.follower_fetching {
             properties.set("broker.rack", host.clone());
         }
@@ -231,6 +229,9 @@ impl Server {
         let read = move |previous: &PublishedImage, published: &PublishedImage| {
             if let Some(violation) = world.history.record_published(id, &published.image) {
                 world.verdict.report("registrations", violation);
+            }
+            if let Some(timeline) = &world.timeline {
+                timeline.record(world.verdict.now_ms(), id, published);
             }
             if world.swarm.operations.balancer {
                 crate::checkers::balancer::check_changes(&world, previous, published);
@@ -424,6 +425,17 @@ impl Server {
             );
             self.world.verdict.report("invariants", message);
         }
+    }
+}
+
+/// Returns the value of `listeners` in a node's properties.
+pub fn listeners(member: &Member) -> String {
+    let client = format!("PLAINTEXT://{}:{CLIENT_PORT}", member.host);
+    let controller = format!("CONTROLLER://{}:{CONTROLLER_PORT}", member.host);
+    match member.roles {
+        Roles::Combined => format!("{client},{controller}"),
+        Roles::Controller => controller,
+        Roles::Broker => client,
     }
 }
 

@@ -146,7 +146,7 @@ impl Swarm {
         swarm
     }
 
-    fn draw_without_operations(random: &SimRandom) -> Self {
+    pub(crate) fn draw_without_operations(random: &SimRandom) -> Self {
         let cluster_random = random.fork("cluster");
         let members = members(SHAPES[cluster_random.below(SHAPES.len() as u64) as usize]);
         let log_dirs = [1, 1, 2, 3][cluster_random.below(4) as usize];
@@ -477,8 +477,7 @@ fn replication_properties(random: &SimRandom, brokers: usize) -> Vec<(String, St
 
 /// Returns settings that make `__consumer_offsets` roll segments and compact within seconds.
 ///
-/// As in Apache Kafka, a replica that is offline for longer than the tombstone retention keeps the deleted records.
-/// With several brokers, the retention therefore exceeds the longest downtime.
+/// With several brokers, the tombstone retention exceeds the longest downtime. Operator runs cover longer absences.
 fn compaction_properties(random: &SimRandom, brokers: usize) -> Vec<(String, String)> {
     let downtime_ms_max = if brokers > 1 { 30_000 } else { 0 };
     let tombstones_ms = downtime_ms_max + random.between(0, 5000);

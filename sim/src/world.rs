@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use klamm_io::sim::SimRandom;
+use klamm_io::sim::{SimRandom, Simulation};
 
 use crate::batch_cache::BatchCache;
 use crate::coverage::Counters;
 use crate::deliveries::Deliveries;
 use crate::groups::Groups;
 use crate::history::{History, Moment};
+use crate::operator::Timeline;
 use crate::ownership::Ownership;
 use crate::phase::Phase;
 use crate::subscriptions::Subscriptions;
@@ -34,9 +35,30 @@ pub struct World {
     pub phase: Phase,
     pub verdict: Verdict,
     pub counters: Counters,
+    /// `None` in a client run.
+    pub timeline: Option<Timeline>,
 }
 
 impl World {
+    pub fn new(simulation: &Simulation, swarm: Swarm, verbose: bool) -> Self {
+        Self {
+            swarm: Arc::new(swarm),
+            random: simulation.random.fork("world"),
+            history: History::default(),
+            topics: Topics::default(),
+            groups: Groups::default(),
+            transactions: TransactionHistory::default(),
+            deliveries: Deliveries::default(),
+            subscriptions: Subscriptions::default(),
+            ownership: Ownership::default(),
+            batch_cache: BatchCache::default(),
+            phase: Phase::default(),
+            verdict: Verdict::new(verbose),
+            counters: Counters::default(),
+            timeline: None,
+        }
+    }
+
     /// Returns the current moment, together with the tick since which group coordinators must have kept their state. The
     /// coordinators' log is stored on all nodes and is never explicitly flushed, so a power loss on any node may discard
     /// coordinator state.

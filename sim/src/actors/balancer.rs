@@ -111,6 +111,15 @@ impl Operator {
         Ok(journal)
     }
 
+    /// Completes the run of a killed command, if there is one.
+    pub async fn resume_interrupted_run(&mut self) -> Result<(), ClientError> {
+        let journal = Journal::read(&self.cluster).await?;
+        if journal.run().is_some_and(|run| run.holder == RunHolder::Tool) {
+            self.execute(false).await?;
+        }
+        Ok(())
+    }
+
     /// Does what `klamm balance cancel` or `klamm balance apply` does.
     pub async fn execute(&mut self, is_cancellation: bool) -> Result<(), ClientError> {
         let request = RunRequest {

@@ -9,8 +9,8 @@ use klamm_protocol::messages::FetchRequest;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_records::control::ControlRecord;
-use klamm_records::{Batches, DecompressionLimits};
-use klamm_types::{ErrorCode, Uuid};
+use klamm_records::{Batches, DecompressionLimits, Record};
+use klamm_types::Uuid;
 
 use crate::link::{Link, NEWEST, Route};
 use crate::transaction_history::{Entry, PARTITIONS};
@@ -48,6 +48,27 @@ pub async fn run(world: World, mut link: Link) {
 
 /// Fetches once. Returns `None` if the request or the partition fails.
 pub async fn read(link: &mut Link, topic: Uuid, partition: i32, from: i64) -> Option<CommittedRead> {
+    let data = fetch(link, Route::Leader(topic, partition), topic, partition, from)
+        .await
+        .ok()?;
+    let mut entries = Vec::new();
+    let next_offset = visit_committed(&data, from, |record| entries.extend(record.value.and_then(parse_entry)));
+    Some(CommittedRead {
+        entries,
+        next_offset,
+        last_stable_offset: data.last_stable_offset,
+        high_watermark: data.high_watermark,
+    })
+}
+
+/// Sends one `read_committed` fetch to a replica.
+pub async fn fetch(
+    link: &mut Link,
+    to: Route<'_>,
+    topic: Uuid,
+    partition: i32,
+    from: i64,
+) -> Result<PartitionData, String> {
     let request = FetchRequest {
         max_wait_ms: 100,
         min_bytes: 1,
@@ -66,25 +87,21 @@ pub async fn read(link: &mut Link, topic: Uuid, partition: i32, from: i64) -> Op
         ..Default::default()
     };
     let reply = link
-        .call(Route::Leader(topic, partition), &request, NEWEST)
+        .call(to, &request, NEWEST)
         .await
-        .ok()?;
-    let data = reply.responses.first()?.partitions.first()?;
-    link.handle_error(ErrorCode(data.error_code));
-    (data.error_code == 0).then(|| extract_committed(data, from))
+        .map_err(|error| error.to_string())?;
+    let data = reply.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    let data = data.ok_or("Fetch returned no partition")?;
+    link.check("Fetch", data.error_code)?;
+    Ok(data)
 }
 
-/// Extracts the entries of committed transactions, starting at offset `from`.
-fn extract_committed(data: &PartitionData, from: i64) -> CommittedRead {
+/// Visits the records from offset `from` that belong to no aborted transaction, and returns the next offset to fetch.
+pub fn visit_committed(data: &PartitionData, from: i64, mut visit: impl FnMut(&Record<'_>)) -> i64 {
     let mut aborted: Vec<_> = data.aborted_transactions.iter().flatten().collect();
     aborted.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
     let mut open: BTreeSet<i64> = BTreeSet::new();
-    let mut result = CommittedRead {
-        next_offset: from,
-        last_stable_offset: data.last_stable_offset,
-        high_watermark: data.high_watermark,
-        ..CommittedRead::default()
-    };
+    let mut next_offset = from;
     let bytes = match &data.records {
         Some(Records::Bytes(bytes)) => &bytes[..],
         _ => &[],
@@ -104,12 +121,12 @@ fn extract_committed(data: &PartitionData, from: i64) -> CommittedRead {
                     open.remove(&producer);
                 }
             } else if record.offset.0 >= from && !(batch.is_transactional() && open.contains(&producer)) {
-                result.entries.extend(record.value.and_then(parse_entry));
+                visit(&record);
             }
         }
-        result.next_offset = batch.next_offset().0;
+        next_offset = batch.next_offset().0;
     }
-    result
+    next_offset
 }
 
 fn parse_entry(value: &[u8]) -> Option<Entry> {

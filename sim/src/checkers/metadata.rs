@@ -50,7 +50,9 @@ async fn observe(link: &mut Link) -> Result<BTreeMap<String, Topic>, String> {
     for topic in response.topics {
         let name = topic.name.unwrap_or_default();
         // Internal and dedicated topics are created on first use, not by the admin client.
-        if topic.is_internal || name == "__remote_log_metadata" || dedicated_topic::NAMES.contains(&name.as_str()) {
+        let is_dedicated =
+            dedicated_topic::NAMES.contains(&name.as_str()) || name.starts_with(crate::operator::TOPIC_PREFIX);
+        if topic.is_internal || name == "__remote_log_metadata" || is_dedicated {
             continue;
         }
         let mut indexes: Vec<i32> = topic.partitions.iter().map(|p| p.partition_index).collect();
