@@ -76,6 +76,10 @@ impl Server {
         properties.set("node.id", id.to_string());
         properties.set("process.roles", roles.to_owned());
         properties.set("listeners", listeners(&self.member));
+        if self.is_broker() && self.world.timeline.is_some() {
+            // As in Kafka, a dynamically added listener could otherwise never be removed, because it would be advertised.
+            properties.set("advertised.listeners", listeners(&self.member));
+        }
         if self.world.swarm.operations.follower_fetching {
             properties.set("broker.rack", host.clone());
         }

@@ -9,7 +9,7 @@ use klamm_types::NodeId;
 use super::context::{Context, choose};
 use super::plan::Feature;
 use super::settings;
-use super::shell::Shell;
+use super::shell::{LIMIT_MS, Shell};
 use super::timeline::{Facts, partition_facts};
 use crate::actors::balancer::Operator;
 use crate::coverage::Coverage;
@@ -95,9 +95,12 @@ async fn fail_disk(scenario: &mut Scenario, shell: &mut Shell<'_>, link: &mut Li
     let line = format!("brokers decommission {id} --log-dir {directory}");
     if detection.is_ok() && leaderless.is_empty() {
         let uses_command = !context.plan.replaces_offline_replicas() || shell.random.one_in(2);
+        if uses_command {
+            shell.run_for(&line, shell.random.between(1, 3000)).await;
+        }
         let replace = async || {
             if uses_command {
-                let output = shell.run(&line).await;
+                let output = shell.run_for(&line, LIMIT_MS).await;
                 shell
                     .check_success(&output, Coverage::DecommissionChecked, |image| {
                         offline_replicas(image, id)

@@ -59,10 +59,11 @@ impl KeyModel {
             return Some(format!("key {key} was never written"));
         }
         let first_offset = content.values().copied().min().unwrap_or(i64::MAX);
-        self.writes
+        let problems = self
+            .writes
             .iter()
             .enumerate()
-            .find_map(|(key, &Write { sent_ms, state })| {
+            .filter_map(|(key, &Write { sent_ms, state })| {
                 let problem = match (state, content.get(&key)) {
                     (KeyState::Stored { offset }, None) if sent_ms >= expired_before_ms || offset > first_offset => {
                         format!("is lost at offset {offset}")
@@ -75,9 +76,14 @@ impl KeyModel {
                     _ => return None,
                 };
                 Some(format!("key {key}, sent at {sent_ms} ms, {problem}"))
-            })
+            });
+        let problems: Vec<String> = problems.take(PROBLEMS_MAX).collect();
+        (!problems.is_empty()).then(|| problems.join("; "))
     }
 }
+
+/// The number of keys that a violation lists.
+const PROBLEMS_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {

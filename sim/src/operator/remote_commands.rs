@@ -1,7 +1,5 @@
 //! Runs `remote verify`, `gc` and `restore` in any order next to the live topics, and checks their results at the end.
 
-use klamm_metadata::ConfigResource;
-
 use super::context::{Context, RETAINED, choose};
 use super::records;
 use super::shell::{Output, Shell};
@@ -21,22 +19,10 @@ pub(super) async fn run_any(shell: &mut Shell<'_>) {
 /// Completes the restore and compares its result with the source. Call it after the faults have stopped.
 pub(super) async fn check_restore(shell: &mut Shell<'_>, link: &mut Link) -> Option<()> {
     let context = shell.context;
-    if context.topic_id(RESTORED).is_ok() {
-        let complete = async || {
-            let newest = context.timeline.newest();
-            // A restore keeps producers out until it is complete.
-            match newest
-                .image
-                .configs
-                .get(&ConfigResource::topic(RESTORED), "max.message.bytes")
-            {
-                Some("0") => run(shell, RESTORE).await.to_result(),
-                _ => Ok(()),
-            }
-        };
-        context.require("restore", complete).await?;
-        // A command that was killed after its last change to the topic may not have recorded its completion.
-        run(shell, RESTORE).await;
+    if !object_keys(context, ".rsm-manifest").is_empty() {
+        context
+            .require("restore", async || run(shell, RESTORE).await.to_result())
+            .await?;
         context
             .require("restore", async || compare_restored(context, link).await)
             .await?;
@@ -53,8 +39,7 @@ pub(super) async fn check_verify(shell: &mut Shell<'_>) -> Option<()> {
     context
         .require("verdicts", async || run(shell, VERIFY).await.to_result())
         .await?;
-    let mut segments = context.bucket.keys();
-    segments.retain(|key| key.starts_with(RETAINED) && key.ends_with(".log"));
+    let segments = object_keys(context, ".log");
     // Each partition may have one upload in progress, which `verify` rightly ignores.
     if segments.len() > context.partitions.len() {
         segments.iter().for_each(|key| context.bucket.set_object(key, None));
@@ -65,6 +50,13 @@ pub(super) async fn check_verify(shell: &mut Shell<'_>) -> Option<()> {
         context.world.counters.hit(Coverage::VerifyChecked);
     }
     Some(())
+}
+
+/// Returns the keys of the objects of [`RETAINED`] that end with `suffix`.
+fn object_keys(context: &Context, suffix: &str) -> Vec<String> {
+    let mut keys = context.bucket.keys();
+    keys.retain(|key| key.starts_with(RETAINED) && key.ends_with(suffix));
+    keys
 }
 
 async fn run(shell: &mut Shell<'_>, line: &str) -> Output {

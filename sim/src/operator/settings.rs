@@ -124,6 +124,12 @@ pub(super) async fn revert(context: &Context, link: &mut Link) -> Result<(), Str
         if !values.is_empty() {
             let outcome = alter(context, link, &resource, &values).await;
             result = Err(format!("cannot revert {resource:?} to {values:?}: {outcome:?}"));
+            // As in Kafka, one request cannot change both the listeners and the security settings of a listener.
+            if outcome.is_err_and(|reason| reason.starts_with("INVALID_")) {
+                for value in values {
+                    let _ = alter(context, link, &resource, &Values::from([value])).await;
+                }
+            }
         }
     }
     result

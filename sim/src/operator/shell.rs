@@ -148,7 +148,7 @@ async fn execute(io: Io, words: &[String], out: &mut Vec<u8>, err: &mut Vec<u8>)
     result.is_err().into()
 }
 
-const LIMIT_MS: u64 = 60_000;
+pub(super) const LIMIT_MS: u64 = 60_000;
 const LIMIT_DURING_FAULTS_MS: u64 = 10_000;
 /// The time between the controller's response to a change and the first publication of the change.
 const PUBLICATION_DELAY: Duration = Duration::from_millis(200);
