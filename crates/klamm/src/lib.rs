@@ -28,4 +28,5 @@ mod start_error;
 mod stop_signals;
 
 pub use node::{Node, NodeOptions};
+pub use remote_command::execute as execute_remote_command;
 pub use start_error::StartError;

@@ -6,7 +6,7 @@ use anyhow::bail;
 use klamm_remote::tools::{self, Orphan, OrphanFilter};
 use klamm_types::Uuid;
 
-use super::{Connection, Session, format_size, plural, print};
+use super::{Connection, Session, format_size, plural};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct VerifyOptions {
@@ -36,24 +36,24 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
     let found = tools::verify(&session.client, &session.storage, options.deep).await?;
     for problem in &found.problems {
         let (partition, first, last) = (&problem.partition, problem.first_offset, problem.last_offset);
-        print(&format!(
+        session.print(&format!(
             "{partition}, offsets {first} to {last}: {}",
             problem.description
         ));
     }
     for (id, name) in &found.unknown_topics {
-        print(&format!(
+        session.print(&format!(
             "The bucket has segments of the topic {name} with ID {id} that this cluster does not know."
         ));
     }
     if !found.orphans.is_empty() {
-        print(&format!(
+        session.print(&format!(
             "{} have no metadata; klamm remote gc deletes them.",
             summarize(&found.orphans)
         ));
     }
     let (segments, size) = (plural(found.segments, "segment"), format_size(found.bytes));
-    print(&format!(
+    session.print(&format!(
         "Checked {segments} ({size}) in {}.",
         session.storage.settings().describe()
     ));
@@ -63,7 +63,7 @@ pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow
             plural(found.problems.len(), "problem")
         );
     }
-    print("No records are missing.");
+    session.print("No records are missing.");
     Ok(())
 }
 
@@ -74,19 +74,19 @@ pub(super) async fn collect(session: &Session, options: &GcOptions) -> anyhow::R
     };
     let orphans = tools::find_orphans(&session.client, &session.storage, &filter).await?;
     for object in orphans.iter().flat_map(|orphan| &orphan.objects) {
-        print(&object.key);
+        session.print(&object.key);
     }
     if orphans.is_empty() {
-        print("Found no orphaned objects.");
+        session.print("Found no orphaned objects.");
         if options.min_age_hours > 0 {
             let age = plural(options.min_age_hours, "hour");
-            print(&format!("Objects newer than {age} are skipped; see --min-age-hours."));
+            session.print(&format!("Objects newer than {age} are skipped; see --min-age-hours."));
         }
     } else if options.execute {
         tools::delete_orphans(&session.storage, &orphans).await?;
-        print(&format!("Deleted {}.", summarize(&orphans)));
+        session.print(&format!("Deleted {}.", summarize(&orphans)));
     } else {
-        print(&format!(
+        session.print(&format!(
             "Would delete {}. Add --execute to delete them.",
             summarize(&orphans)
         ));

@@ -17,6 +17,13 @@ use klamm_tools::ClusterProbe;
 
 use crate::server::parse_override;
 
+#[derive(Debug, clap::Parser)]
+#[command(no_binary_name = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: RemoteCommand,
+}
+
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum RemoteCommand {
     /// Compare the remote log metadata with the bucket; exits with 1 if records are missing or corrupt
@@ -53,27 +60,41 @@ struct Session {
     config: NodeConfig,
     /// The cluster's bucket.
     storage: Arc<SegmentStorage>,
+    output: Output,
 }
+
+/// The receiver of the lines of standard output.
+type Output = Box<dyn Fn(&str) + Send + Sync>;
 
 pub(crate) fn run(command: &RemoteCommand) -> anyhow::Result<()> {
     let io = Io::real(1)?;
-    block_on(async {
-        match command {
-            RemoteCommand::Verify(options) => {
-                audit::verify(&Session::open(&io, &options.connection).await?, options).await
-            }
-            RemoteCommand::Gc(options) => {
-                audit::collect(&Session::open(&io, &options.connection).await?, options).await
-            }
-            RemoteCommand::Restore(options) => {
-                restore::run(&Session::open(&io, &options.connection).await?, options).await
-            }
-        }
-    })?
+    // Ignore a write error, so that a closed pipe does not interrupt a deletion or a restore.
+    let output = |line: &str| drop(writeln!(std::io::stdout(), "{line}"));
+    block_on(dispatch(&io, command, Box::new(output)))?
+}
+
+/// Runs `klamm remote` with the arguments after `remote`, and passes each line of standard output to `print`.
+pub async fn execute(io: &Io, args: &[String], print: Box<dyn Fn(&str) + Send + Sync>) -> anyhow::Result<()> {
+    let arguments = <Arguments as clap::Parser>::try_parse_from(args)?;
+    dispatch(io, &arguments.command, print).await
+}
+
+async fn dispatch(io: &Io, command: &RemoteCommand, output: Output) -> anyhow::Result<()> {
+    let connection = match command {
+        RemoteCommand::Verify(options) => &options.connection,
+        RemoteCommand::Gc(options) => &options.connection,
+        RemoteCommand::Restore(options) => &options.connection,
+    };
+    let session = Session::open(io, connection, output).await?;
+    match command {
+        RemoteCommand::Verify(options) => audit::verify(&session, options).await,
+        RemoteCommand::Gc(options) => audit::collect(&session, options).await,
+        RemoteCommand::Restore(options) => restore::run(&session, options).await,
+    }
 }
 
 impl Session {
-    async fn open(io: &Io, connection: &Connection) -> anyhow::Result<Self> {
+    async fn open(io: &Io, connection: &Connection, output: Output) -> anyhow::Result<Self> {
         let config = read_config(LocalSource::new(io), connection)?;
         let settings = StorageSettings::of_node(&config)?;
         let settings = settings.context("No bucket is configured. Pass a broker's properties file, or --url.")?;
@@ -82,7 +103,13 @@ impl Session {
             client: cluster.map_err(|reason| anyhow!(reason))?.client(),
             storage: open_bucket(io, settings).await?,
             config,
+            output,
         })
+    }
+
+    /// Prints a line. Control characters are replaced, because a terminal would interpret them in the keys of a bucket.
+    fn print(&self, line: &str) {
+        (self.output)(&line.replace(char::is_control, " "));
     }
 }
 
@@ -125,12 +152,6 @@ fn with_identity(mut properties: Properties) -> Properties {
         properties.set(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS.name(), "localhost:9093");
     }
     properties
-}
-
-/// Prints a line. Control characters are replaced, because a terminal would interpret them in the keys of a bucket.
-fn print(line: &str) {
-    // Ignore a write error, so that a closed pipe does not interrupt a deletion or a restore.
-    let _ = writeln!(std::io::stdout(), "{}", line.replace(char::is_control, " "));
 }
 
 fn plural(count: impl TryInto<u64>, noun: &str) -> String {

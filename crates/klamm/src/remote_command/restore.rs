@@ -8,7 +8,7 @@ use klamm_remote::tools::{self, RestoreOptions, RestoredPartition, StoredTopic, 
 use klamm_remote::{SegmentStorage, StorageSettings};
 use klamm_types::{TopicName, Uuid};
 
-use super::{Connection, Session, format_size, open_bucket, plural, print};
+use super::{Connection, Session, format_size, open_bucket, plural};
 use crate::server::parse_override;
 
 #[derive(Debug, clap::Args)]
@@ -67,7 +67,7 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
             .any(|existing| existing.name.as_deref() == Some(topic.name.as_str()));
         let may_skip = command.selects_all() && command.rename.is_none() && is_name_taken && !is_existing(&topic);
         if may_skip && !tools::is_being_restored(&admin, &topic.name).await? {
-            print(&format!(
+            session.print(&format!(
                 "Skipping the topic {} with ID {}, because the cluster has a topic with that name. If that is not its \
                  restored copy, pass --topic-id and --rename.",
                 topic.name, topic.id
@@ -79,13 +79,13 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
     let topics = select(topics, command, is_existing)?;
     for topic in &topics {
         let plan = topic.plan(&source).await?;
-        print_plan(topic, &plan);
+        print_plan(session, topic, &plan);
         if command.execute {
             restore(session, &source, topic, &plan, command).await?;
         }
     }
     if !command.execute {
-        print(&format!("Add --execute to restore {}.", plural(topics.len(), "topic")));
+        session.print(&format!("Add --execute to restore {}.", plural(topics.len(), "topic")));
     }
     Ok(())
 }
@@ -127,17 +127,17 @@ fn select(
     Ok(topics)
 }
 
-fn print_plan(topic: &StoredTopic, plan: &TopicPlan) {
-    print(&format!("Topic {} with ID {}:", topic.name, topic.id));
+fn print_plan(session: &Session, topic: &StoredTopic, plan: &TopicPlan) {
+    session.print(&format!("Topic {} with ID {}:", topic.name, topic.id));
     for (partition, planned) in &plan.partitions {
         let (offsets, size) = (planned.offsets(), format_size(planned.size_bytes()));
-        print(&format!(
+        session.print(&format!(
             "  partition {partition}: offsets {} to {} ({size})",
             offsets.start,
             offsets.end - 1
         ));
         for gap in planned.gaps() {
-            print(&format!(
+            session.print(&format!(
                 "  partition {partition}: offsets {} to {} are missing",
                 gap.start,
                 gap.end - 1
@@ -145,7 +145,7 @@ fn print_plan(topic: &StoredTopic, plan: &TopicPlan) {
         }
     }
     for error in &plan.skipped {
-        print(&format!("  skipped: {error}"));
+        session.print(&format!("  skipped: {error}"));
     }
 }
 
@@ -166,9 +166,9 @@ async fn restore(
         configs: command.configs.clone(),
     };
     let restored = tools::restore(&session.client, [source, &session.storage], plan, &options).await?;
-    print(&format!("Restored as {}:", options.topic));
+    session.print(&format!("Restored as {}:", options.topic));
     for partition in &restored {
-        print(&describe_tail(partition));
+        session.print(&describe_tail(partition));
     }
     Ok(())
 }
