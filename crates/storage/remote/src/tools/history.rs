@@ -8,6 +8,7 @@ use klamm_protocol::Records;
 use klamm_remote_metadata::{Catalog, RemoteRecord, ReplayPosition, SegmentState, TOPIC};
 use klamm_types::{ErrorCode, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
 
+use super::provenance::RestoredTopic;
 use crate::error::{Result, TieringError};
 use crate::metadata_log::{decode_batches, encode_batch, metadata_partition};
 
@@ -19,6 +20,7 @@ pub(super) struct History {
     pub(super) first_offsets: BTreeMap<TopicIdPartition, Offset>,
     /// The partitions and start offsets of the segments that a restore has recorded.
     pub(super) restored: BTreeSet<(TopicIdPartition, Offset)>,
+    pub(super) restored_topics: BTreeMap<Uuid, RestoredTopic>,
     /// The segments whose deletion has finished.
     pub(super) deleted: BTreeSet<Uuid>,
     /// Whether the topic has lost its first records or has records that cannot be decoded.
@@ -72,6 +74,10 @@ impl History {
             *first = segment.start_offset.min(*first);
             if segment.broker_id == NodeId::NONE {
                 self.restored.insert((segment.id.partition, segment.start_offset));
+                self.restored_topics
+                    .entry(segment.id.partition.topic_id)
+                    .or_default()
+                    .add(segment);
             }
         }
         let deleted = match &record {

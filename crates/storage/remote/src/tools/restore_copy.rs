@@ -15,6 +15,7 @@ use klamm_remote_metadata::{
 use klamm_types::{LeaderEpoch, NodeId, Offset, Timestamp, TopicIdPartition, TopicName};
 
 use super::history;
+use super::provenance::copy_id;
 use super::restore::RestoredPartition;
 use crate::error::{Result, TieringError};
 use crate::storage::{BlockReader, IndexKind, SegmentStorage, SegmentWriter, StoredSegment};
@@ -83,6 +84,7 @@ impl PartitionCopy<'_> {
             start_offset = start_offset.min(first.unwrap_or(start_offset));
         }
         let (topic, partition, id) = (self.topic.clone(), self.partition, self.client.io().random.uuid());
+        let id = copy_id(part.segment.id.partition.topic_id, id);
         let id = SegmentId { topic, partition, id };
         let invalid = |error| TieringError::corrupt(&reader.stored.key(), error);
         let mut indexer =

@@ -1,0 +1,47 @@
+//! Determines from `__remote_log_metadata` alone which topics are restored copies, for tools without access to the bucket.
+//!
+//! A restore records its segments with the broker ID -1. The first half of such a segment's ID is the first half of the source's
+//! topic ID, and the second half is random.
+
+use std::collections::BTreeMap;
+
+use klamm_client::Client;
+use klamm_remote_metadata::RemoteSegment;
+use klamm_types::Uuid;
+
+use super::history::History;
+use crate::error::Result;
+
+/// A topic into which a restore has copied segments.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoredTopic {
+    /// The offset after the restored records of each partition that has any.
+    pub ends: BTreeMap<i32, i64>,
+    last_segment: Uuid,
+}
+
+impl RestoredTopic {
+    /// Returns whether the segments were copied directly from the topic `source`. Klamm 0.2 did not record the source.
+    pub fn is_copy_of(&self, source: Uuid) -> bool {
+        copy_id(source, self.last_segment) == self.last_segment
+    }
+
+    pub(super) fn add(&mut self, segment: &RemoteSegment) {
+        let end = self.ends.entry(segment.id.partition.partition.0).or_default();
+        *end = segment.next_offset().0.max(*end);
+        self.last_segment = segment.id.id;
+    }
+}
+
+/// Returns the restored topics by their new IDs, including unfinished and deleted ones. Reads the whole metadata topic.
+pub async fn restored_topics(client: &Client) -> Result<BTreeMap<Uuid, RestoredTopic>> {
+    let mut history = History::default();
+    history.catch_up(client).await?;
+    Ok(history.restored_topics)
+}
+
+/// Returns the ID for a segment that is copied from the topic `source`.
+pub(super) fn copy_id(source: Uuid, mut random: Uuid) -> Uuid {
+    random.0[..8].copy_from_slice(&source.0[..8]);
+    random
+}
