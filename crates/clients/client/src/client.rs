@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::outage::{OutageCallback, OutageMonitor};
 use crate::retry::Retry;
-use crate::{ClientError, Connection, ConnectionConfig};
+use crate::{ClientError, ClusterView, Connection, ConnectionConfig, UnknownView};
 
 /// The bootstrap servers, timeouts and retry settings of a client.
 #[derive(Clone, Debug)]
@@ -77,6 +77,8 @@ struct Shared {
     config: ClientConfig,
     state: Mutex<ClusterState>,
     outage_monitor: OutageMonitor,
+    /// The only broker that receives the requests for [`Target::Any`] and [`Target::Controller`], if there is one.
+    pinned: Option<ClusterNode>,
 }
 
 #[derive(Debug, Default)]
@@ -156,12 +158,23 @@ impl std::fmt::Display for Endpoint {
 impl Client {
     /// Creates a client. Connections are opened on demand.
     pub fn new(io: Io, config: ClientConfig) -> Self {
+        Self::with_pinned_broker(io, config, None)
+    }
+
+    pub(crate) fn with_pinned_broker(io: Io, config: ClientConfig, pinned: Option<ClusterNode>) -> Self {
         Self(Arc::new(Shared {
             io,
             outage_monitor: OutageMonitor::new(config.on_outage),
             config,
             state: Mutex::default(),
+            pinned,
         }))
+    }
+
+    /// Finds a broker whose metadata contains everything that was committed before this call. The view has its own
+    /// connections. One search takes at most the request timeout, and is repeated until the call timeout.
+    pub async fn current_view(&self) -> Result<ClusterView, UnknownView> {
+        Box::pin(ClusterView::find(self)).await
     }
 
     pub fn io(&self) -> &Io {
@@ -299,6 +312,11 @@ impl Client {
 
     /// Returns a connection to `target`, opening one if needed.
     pub async fn connection(&self, target: Target) -> Result<Connection, ClientError> {
+        if let Some(pinned) = &self.0.pinned
+            && !matches!(target, Target::Node(id) if id != pinned.id)
+        {
+            return self.open_connection(&pinned.endpoint).await;
+        }
         let node = match target {
             Target::Any => return self.any_connection().await,
             Target::Controller if self.forwards_through_any_broker() => return Box::pin(self.any_connection()).await,

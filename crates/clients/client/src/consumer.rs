@@ -68,7 +68,7 @@ pub struct PartitionConsumer {
     positions: BTreeMap<TopicPartition, Position>,
     leader_cache: LeaderCache,
     is_metadata_stale: bool,
-    fetches: InFlight<CompletedFetch>,
+    fetches: InFlight<'static, CompletedFetch>,
     busy_nodes: BTreeSet<i32>,
     ready: VecDeque<ConsumedRecord>,
 }

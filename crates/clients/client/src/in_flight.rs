@@ -4,22 +4,22 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
 
-pub(crate) struct InFlight<T>(Vec<Pin<Box<dyn Future<Output = T> + Send>>>);
+pub(crate) struct InFlight<'a, T>(Vec<Pin<Box<dyn Future<Output = T> + Send + 'a>>>);
 
-impl<T> Default for InFlight<T> {
+impl<T> Default for InFlight<'_, T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T> std::fmt::Debug for InFlight<T> {
+impl<T> std::fmt::Debug for InFlight<'_, T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "InFlight({})", self.0.len())
     }
 }
 
-impl<T> InFlight<T> {
-    pub(crate) fn push(&mut self, future: impl Future<Output = T> + Send + 'static) {
+impl<'a, T> InFlight<'a, T> {
+    pub(crate) fn push(&mut self, future: impl Future<Output = T> + Send + 'a) {
         self.0.push(Box::pin(future));
     }
 

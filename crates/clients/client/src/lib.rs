@@ -3,7 +3,8 @@
 //! [`Connection`] is one socket with pipelined requests and negotiated API versions. [`Client`] discovers brokers or
 //! controllers through bootstrap servers and sends typed requests to them. [`Admin`], [`Producer`],
 //! [`PartitionConsumer`], [`GroupConsumer`] and [`ShareConsumer`] are built on it. A broker already knows the leaders, so
-//! it uses [`PartitionClient`] and [`Admin::for_broker`] over its own connections.
+//! it uses [`PartitionClient`] and [`Admin::for_broker`] over its own connections. Verdicts and deletions rely on a
+//! [`ClusterView`] or a [`CurrentBroker`], because the metadata of an arbitrary broker may be stale.
 //!
 //! All I/O goes through [`klamm_io::Io`], so everything runs in the simulator. Every queue is bounded, and no response
 //! allocates more than the bytes that arrived.
@@ -34,6 +35,7 @@ mod share_consumer;
 mod software_version;
 mod transaction;
 mod unread;
+mod view;
 
 pub use admin::{
     Admin, AdminTransport, CommittedOffset, GroupDescription, MemberDescription, PartitionDescription,
@@ -68,3 +70,4 @@ pub use share_consumer::{
 };
 pub use software_version::{read_software_version, software_version_field, software_version_request};
 pub use unread::{BrokerSender, ReadPosition, UnreadByPosition, UnreadRecords, find_unread, list_at_leader};
+pub use view::{ClusterView, CurrentBroker, LeaderCheck, UnknownView};

@@ -39,7 +39,7 @@ pub(crate) struct Sender {
     sticky_partitions: BTreeMap<String, (i32, usize)>,
     producer: Option<(ProducerId, ProducerEpoch)>,
     transactions: Option<Transactions>,
-    requests: InFlight<CompletedRequest>,
+    requests: InFlight<'static, CompletedRequest>,
     busy_nodes: BTreeMap<i32, usize>,
     flushes: Vec<oneshot::Sender<()>>,
     commits: Vec<oneshot::Sender<Result<(), ClientError>>>,

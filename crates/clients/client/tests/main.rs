@@ -6,3 +6,4 @@ mod other_protocols;
 mod share_consumer;
 mod simulated_broker;
 mod unread;
+mod view;

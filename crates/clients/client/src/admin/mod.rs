@@ -95,15 +95,7 @@ impl<T: AdminTransport> Admin<T> {
 
     /// Describes the metadata quorum. Returns `None` if the response does not contain the metadata partition.
     pub async fn describe_quorum(&self) -> Result<Option<QuorumDescription>, ClientError> {
-        let topic = describe_quorum_request::TopicData {
-            topic_name: METADATA_TOPIC.to_owned(),
-            partitions: vec![describe_quorum_request::PartitionData::default()],
-            ..Default::default()
-        };
-        let request = DescribeQuorumRequest {
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let request = QuorumDescription::request();
         let code = |r: &DescribeQuorumResponse| {
             let partition = r.topics.first().and_then(|topic| topic.partitions.first());
             ErrorCode(partition.map_or(r.error_code, |p| p.error_code.max(r.error_code)))
@@ -111,16 +103,49 @@ impl<T: AdminTransport> Admin<T> {
         let response = self
             .call("describeMetadataQuorum", Target::Controller, &request, code)
             .await?;
+        QuorumDescription::from_response(response)
+    }
+}
+
+impl QuorumDescription {
+    pub(crate) fn request() -> DescribeQuorumRequest {
+        let topic = describe_quorum_request::TopicData {
+            topic_name: METADATA_TOPIC.to_owned(),
+            partitions: vec![describe_quorum_request::PartitionData::default()],
+            ..Default::default()
+        };
+        DescribeQuorumRequest {
+            topics: vec![topic],
+            ..Default::default()
+        }
+    }
+
+    pub(crate) fn from_response(response: DescribeQuorumResponse) -> Result<Option<Self>, ClientError> {
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         let topic = response.topics.into_iter().next();
         let Some(partition) = topic.and_then(|topic| topic.partitions.into_iter().next()) else {
             return Ok(None);
         };
         ClientError::check(partition.error_code, partition.error_message.as_deref())?;
-        Ok(Some(QuorumDescription {
+        Ok(Some(Self {
             partition,
             nodes: response.nodes,
         }))
+    }
+
+    /// Returns the leader's own entry, whose fetch timestamp is the time of the response. A leader that is being removed
+    /// from the voters is an observer.
+    pub fn leader_state(&self) -> Option<&describe_quorum_response::ReplicaState> {
+        let mut replicas = self.partition.current_voters.iter().chain(&self.partition.observers);
+        replicas.find(|replica| replica.replica_id == self.partition.leader_id)
+    }
+
+    /// Returns whether `voter` is the leader, or has fetched since an `earlier` response of the same leader.
+    pub fn has_fetched_since(&self, voter: &describe_quorum_response::ReplicaState, earlier: &Self) -> bool {
+        let since = earlier
+            .leader_state()
+            .map_or(i64::MAX, |leader| leader.last_fetch_timestamp);
+        voter.replica_id == self.partition.leader_id || voter.last_fetch_timestamp > since
     }
 }
 

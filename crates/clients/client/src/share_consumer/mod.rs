@@ -87,7 +87,7 @@ pub struct ShareConsumer {
     sessions: BTreeMap<i32, Session>,
     /// The leader that received the most recent fetch.
     last_leader: i32,
-    requests: InFlight<CompletedRequest>,
+    requests: InFlight<'static, CompletedRequest>,
     ready: VecDeque<AcquiredRecord>,
     /// The records returned by the last `poll`. In implicit mode, the next `poll` or `commit` accepts them.
     delivered: Vec<(Origin, i64)>,
