@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{Admin, ClientError, Target, resource_type};
+use klamm_client::{Admin, ClientError, ClusterView, Target, UnknownView, resource_type};
 use klamm_protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopicPartitionsRequest};
 use klamm_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, Uuid};
 
 /// A pass over all topics that the client is authorized to describe.
 pub(crate) struct TopicScan<'a> {
@@ -20,6 +20,7 @@ pub(crate) struct TopicScan<'a> {
 #[derive(Debug)]
 pub(crate) struct TopicSlice {
     pub(crate) name: String,
+    pub(crate) id: Uuid,
     pub(crate) is_internal: bool,
     pub(crate) partitions: Vec<PartitionState>,
 }
@@ -43,6 +44,7 @@ macro_rules! topic_slice {
         });
         ClientError::check($topic.error_code, None).map(|()| TopicSlice {
             name: $topic.name.unwrap_or_default(),
+            id: $topic.topic_id,
             is_internal: $topic.is_internal,
             partitions: partitions.collect(),
         })
@@ -103,6 +105,11 @@ impl<'a> TopicScan<'a> {
 
     pub(crate) fn topic_count(&self) -> usize {
         self.names.len()
+    }
+
+    /// Proves that ACLs have hidden no topic from the finished scan, which must have used the admin client of `view`.
+    pub(crate) async fn prove_complete(&self, view: &ClusterView) -> Result<(), UnknownView> {
+        view.prove_complete(|name| self.names.contains(name)).await
     }
 
     /// Returns a topic that the finished scan omitted because the client is not authorized to describe it. Returns `None`
