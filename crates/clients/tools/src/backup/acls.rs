@@ -55,7 +55,7 @@ async fn create(importer: &Importer, acls: &[AclCreation], journal: &mut Journal
     for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
         // CreateAcls has no validation mode.
         let mut results = vec![Ok(()); acls.len()];
-        if !importer.is_dry_run {
+        if !importer.options.is_dry_run {
             let request = CreateAclsRequest {
                 creations: acls.to_vec(),
                 ..Default::default()

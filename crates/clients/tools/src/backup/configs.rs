@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use klamm_client::{Admin, ClientError, Target, resource_type};
-use klamm_config::keys::BALANCER_STATE_PREFIX;
-use klamm_config::{Scope, is_hidden, is_secret_key};
+use klamm_config::keys::{BALANCER_STATE_PREFIX, MIN_INSYNC_REPLICAS};
+use klamm_config::{Scope, broker_synonyms, is_hidden, is_secret_key};
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -15,10 +15,8 @@ use super::file::{Backup, ConfigEntry, ConfigKind};
 use super::import::Importer;
 use super::journal::{HAS_OTHER_VALUE, Journal};
 use super::section::Section;
-use super::topics::read_topics;
 use crate::config_overrides::{VisibleOverrides, read_overrides};
 use crate::failure::{Failure, Outcome};
-use crate::topic_filter::is_internal;
 use crate::topic_scan::list_config_resources;
 
 /// The configs that the file specifies for one resource, and those that the resource has.
@@ -28,9 +26,9 @@ pub(super) struct ConfigComparison<'a> {
     /// The resource's name in messages.
     pub(super) subject: String,
     pub(super) wanted: &'a BTreeMap<String, String>,
-    pub(super) current: VisibleOverrides,
-    /// Whether the configs apply to topics that existed before the import.
-    pub(super) affects_existing_topics: bool,
+    pub(super) current: &'a VisibleOverrides,
+    /// Whether the configs apply to topics that applications may already use.
+    pub(super) affects_live_topics: bool,
 }
 
 /// Exports the broker defaults, and the configs of groups and client metrics subscriptions.
@@ -161,18 +159,13 @@ pub(super) async fn import(
             }
             Err(error) => return Err(error.into()),
         };
-        let mut affects_existing_topics = false;
-        if entry.configs.iter().any(|(key, value)| can_delete_records(key, value)) {
-            let topics = read_topics(&importer.admin, false).await?;
-            affects_existing_topics = topics.keys().any(|topic| !is_internal(topic));
-        }
         let comparison = ConfigComparison {
             resource_type,
             name,
             subject,
             wanted: &entry.configs,
-            current,
-            affects_existing_topics,
+            current: &current,
+            affects_live_topics: resource_type == resource_type::BROKER && importer.inventory.may_have_live_topics(),
         };
         if !apply(importer, section, &comparison, journal).await? {
             journal.unchanged(section);
@@ -181,7 +174,7 @@ pub(super) async fn import(
     Ok(())
 }
 
-/// Sets the missing configs of one resource. Configs that differ or that can delete existing records need `--overwrite`.
+/// Sets the missing configs of one resource. Configs that differ or that change a live topic need `--overwrite`.
 /// Returns whether the file and the resource differ.
 pub(super) async fn apply(
     importer: &Importer,
@@ -190,41 +183,57 @@ pub(super) async fn apply(
     journal: &mut Journal<'_, '_>,
 ) -> Result<bool, Failure> {
     let ConfigComparison { subject, current, .. } = comparison;
+    let scope = scope_of(comparison.resource_type);
     let (mut changes, mut differs) = (Vec::new(), false);
     for (key, value) in comparison.wanted {
         let existing = current.get(key);
-        if existing.is_some_and(|existing| existing.as_ref() == Some(value)) {
+        let visible = existing.and_then(Option::as_deref);
+        if visible.is_some_and(|visible| is_same_value(scope, key, visible, value)) {
             continue;
         }
         differs = true;
-        let is_destructive = comparison.affects_existing_topics && can_delete_records(key, value);
-        if (existing.is_some() || is_destructive) && !importer.overwrites {
+        let changes_live_topics = comparison.affects_live_topics && (scope == Scope::Topic || is_topic_default(key));
+        // The controller of every new cluster sets this default (KIP-966), so a lower value is not the operator's choice.
+        let raises_min_isr = scope == Scope::Broker
+            && key == MIN_INSYNC_REPLICAS.name()
+            && value.trim().parse::<i32>().ok() > visible.unwrap_or("1").parse().ok();
+        let setting = format!("{} of {subject}", describe_setting(scope, key, value));
+        if importer.options.overwrites || !changes_live_topics && (existing.is_none() || raises_min_isr) {
+            changes.push((key, value));
+        } else if raises_min_isr && importer.is_recovery {
+            journal.failed(section, &format!("set {setting}"), WEAKER_MIN_ISR)?;
+        } else {
             let reason = if existing.is_some() {
                 HAS_OTHER_VALUE
             } else {
-                DELETES_RECORDS
+                CHANGES_LIVE_TOPICS
             };
-            let setting = describe_setting(comparison.resource_type, key, value);
-            journal.skipped(section, &format!("{setting} of {subject}"), reason)?;
-        } else {
-            changes.push((key, value));
+            journal.skipped(section, &setting, reason)?;
         }
     }
     if !changes.is_empty() {
         let result = set_configs(importer, comparison, &changes).await?;
-        let settings = changes
-            .iter()
-            .map(|(key, value)| describe_setting(comparison.resource_type, key, value));
+        let settings = changes.iter().map(|(key, value)| describe_setting(scope, key, value));
         let change = format!("set {} for {subject}", settings.collect::<Vec<_>>().join(", "));
         journal.record(section, &change, result)?;
     }
     Ok(differs)
 }
 
-/// Returns whether a topic or broker setting can make the brokers delete records. A retention of -1 is unlimited.
-fn can_delete_records(key: &str, value: &str) -> bool {
-    let topic_key = key.strip_prefix("log.").unwrap_or(key);
-    matches!(topic_key, "cleanup.policy" | "retention.bytes" | "retention.ms") && value.trim() != "-1"
+/// Compares two values as the broker parses them, because it describes `0.50` as `0.5` and `a, b` as `a,b`.
+pub(super) fn is_same_value(scope: Scope, key: &str, first: &str, second: &str) -> bool {
+    let without_listener = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let definition = scope.find(without_listener.map_or(key, |(_, key)| key));
+    let parse = |text| definition?.config_type.parse(key, text).ok();
+    first == second || parse(first).is_some_and(|value| Some(value) == parse(second))
+}
+
+/// Returns whether topics inherit the value of a broker key.
+fn is_topic_default(key: &str) -> bool {
+    Scope::Topic
+        .definitions()
+        .keys()
+        .any(|topic_key| broker_synonyms(topic_key).contains(&key))
 }
 
 /// Sends one change. The outer error means that the cluster did not respond, and the inner one that it rejected the change.
@@ -247,7 +256,7 @@ async fn set_configs(
     };
     let request = IncrementalAlterConfigsRequest {
         resources: vec![resource],
-        validate_only: importer.is_dry_run,
+        validate_only: importer.options.is_dry_run,
         ..Default::default()
     };
     // A broker validates its own configs before it forwards the request.
@@ -268,17 +277,20 @@ async fn set_configs(
 }
 
 /// Formats a setting for the output. The value of a password or an unknown key, which a user may have added, is left out.
-fn describe_setting(kind: i8, key: &str, value: &str) -> String {
-    let scope = match kind {
-        resource_type::TOPIC => Scope::Topic,
-        resource_type::GROUP => Scope::Group,
-        resource_type::CLIENT_METRICS => Scope::ClientMetrics,
-        _ => Scope::Broker,
-    };
+fn describe_setting(scope: Scope, key: &str, value: &str) -> String {
     if is_hidden(scope, key) {
         key.to_owned()
     } else {
         format!("{key}={value}")
+    }
+}
+
+fn scope_of(kind: i8) -> Scope {
+    match kind {
+        resource_type::TOPIC => Scope::Topic,
+        resource_type::GROUP => Scope::Group,
+        resource_type::CLIENT_METRICS => Scope::ClientMetrics,
+        _ => Scope::Broker,
     }
 }
 
@@ -290,7 +302,8 @@ fn type_id(kind: ConfigKind) -> i8 {
     }
 }
 
-/// The reason for skipping a retention or cleanup setting that the cluster does not have.
-const DELETES_RECORDS: &str = "it could delete existing records; --overwrite sets it";
+const CHANGES_LIVE_TOPICS: &str = "it could change an existing topic; --overwrite sets it";
+const WEAKER_MIN_ISR: &str = "it could change an existing topic, but the imported topics are less durable without it; \
+    --only configs --overwrite sets it";
 /// The operation of IncrementalAlterConfigs that sets a value.
 const SET: i8 = 0;

@@ -1,16 +1,18 @@
 //! The backup file: a JSON object with one entry per line, sorted so that two backups can be compared with `diff`.
 //!
-//! Later releases must keep reading version 1. People edit the file, so an unknown field is an error rather than a setting
-//! that is silently lost. The whole file is validated before an import changes anything.
+//! Later releases must keep reading version 1. People edit the file, so an unknown field or a repeated key is an error
+//! rather than a setting that is silently lost. The whole file is validated before an import changes anything.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
+use std::fmt::{self, Display};
+use std::marker::PhantomData;
 
-use klamm_types::validate_topic_name;
+use klamm_types::{Uuid, validate_topic_name};
+use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use super::acls;
+use super::{acls, inventory};
 use crate::text_file;
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
@@ -34,6 +36,9 @@ pub(super) struct Backup {
     pub(super) quotas: Vec<QuotaEntry>,
     #[serde(default)]
     pub(super) offsets: Vec<OffsetEntry>,
+    /// The ID of each topic, which identifies the log that the offsets refer to. Files of Klamm 0.2 have none.
+    #[serde(default, deserialize_with = "unique_keys")]
+    pub(super) topic_ids: BTreeMap<String, String>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -86,7 +91,9 @@ pub(super) struct AclEntry {
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct QuotaEntry {
+    #[serde(deserialize_with = "unique_keys")]
     pub(super) entity: QuotaEntity,
+    #[serde(deserialize_with = "unique_keys")]
     pub(super) limits: BTreeMap<String, f64>,
 }
 
@@ -103,9 +110,14 @@ pub(super) struct OffsetEntry {
     pub(super) share_group: bool,
     pub(super) topic: String,
     /// The offset of each partition.
+    #[serde(deserialize_with = "unique_keys")]
     pub(super) partitions: BTreeMap<i32, i64>,
     /// The commit metadata of each partition that has any.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(
+        default,
+        deserialize_with = "unique_keys",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
     pub(super) metadata: BTreeMap<i32, String>,
 }
 
@@ -150,8 +162,32 @@ impl Backup {
         write_list(&mut json, "acls", &self.acls)?;
         write_list(&mut json, "quotas", &self.quotas)?;
         write_list(&mut json, "offsets", &self.offsets)?;
+        if !self.topic_ids.is_empty() {
+            let ids = serde_json::to_string_pretty(&self.topic_ids)?.replace('\n', "\n  ");
+            json.extend(format!(",\n  \"topic_ids\": {ids}").bytes());
+        }
         json.extend(b"\n}\n");
         Ok(json)
+    }
+
+    /// Returns the topics that have an entry or offsets.
+    pub(super) fn topic_names(&self) -> BTreeSet<&str> {
+        let with_offsets = self.offsets.iter().map(|entry| entry.topic.as_str());
+        self.topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .chain(with_offsets)
+            .collect()
+    }
+
+    pub(super) fn topic_id(&self, name: &str) -> Option<Uuid> {
+        self.topic_ids.get(name)?.parse().ok()
+    }
+
+    /// Returns the start of the second after `exported_at` in milliseconds, or `None` for a file without that field.
+    pub(super) fn first_timestamp_after_export(&self) -> Option<i64> {
+        let exported_at: jiff::Timestamp = self.exported_at.parse().ok()?;
+        Some((exported_at.as_second().max(0) + 1) * 1000)
     }
 
     fn validate_topics(&self) -> Result<(), String> {
@@ -163,6 +199,11 @@ impl Backup {
         } in &self.topics
         {
             validate_topic_name(name).map_err(|error| error.to_string())?;
+            if inventory::is_internal(name) {
+                return Err(format!(
+                    "topic {name} is internal, and only the brokers may create it; remove its entry"
+                ));
+            }
             if !(1..=PARTITIONS_MAX).contains(partitions) {
                 return Err(format!(
                     "topic {name} must have 1 to {PARTITIONS_MAX} partitions, not {partitions}"
@@ -194,6 +235,15 @@ impl Backup {
     }
 
     fn validate_offsets(&self) -> Result<(), String> {
+        if let Some(name) = self.topic_ids.keys().find(|name| self.topic_id(name).is_none()) {
+            return Err(format!("topic_ids has an invalid ID for topic {name}"));
+        }
+        if !self.exported_at.is_empty() && self.first_timestamp_after_export().is_none() {
+            return Err(format!(
+                "exported_at must be a time such as 2026-01-02T03:04:05Z, not '{}'",
+                self.exported_at
+            ));
+        }
         let mut group_types = BTreeMap::new();
         for entry in &self.offsets {
             let OffsetEntry { group, topic, .. } = entry;
@@ -268,9 +318,40 @@ fn config_values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<
     let to_text = |(key, value): (String, Value)| match value {
         Value::String(text) => Ok((key, text)),
         Value::Number(_) | Value::Bool(_) => Ok((key, value.to_string())),
-        _ => Err(serde::de::Error::custom(format!("the value of {key} must be a string"))),
+        _ => Err(Error::custom(format!("the value of {key} must be a string"))),
     };
-    BTreeMap::deserialize(deserializer)?.into_iter().map(to_text).collect()
+    unique_keys(deserializer)?.into_iter().map(to_text).collect()
+}
+
+/// Reads an object and rejects a repeated key, of which a plain map would keep only the last value.
+fn unique_keys<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
+where
+    D: Deserializer<'de>,
+    K: Deserialize<'de> + Ord + Display,
+    V: Deserialize<'de>,
+{
+    deserializer.deserialize_map(UniqueKeys(PhantomData))
+}
+
+struct UniqueKeys<K, V>(PhantomData<(K, V)>);
+
+impl<'de, K: Deserialize<'de> + Ord + Display, V: Deserialize<'de>> Visitor<'de> for UniqueKeys<K, V> {
+    type Value = BTreeMap<K, V>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        let mut map = BTreeMap::new();
+        while let Some((key, value)) = entries.next_entry::<K, V>()? {
+            if map.contains_key(&key) {
+                return Err(Error::custom(format!("the key {key} appears twice")));
+            }
+            map.insert(key, value);
+        }
+        Ok(map)
+    }
 }
 
 pub(super) const VERSION: u32 = 1;
@@ -367,6 +448,27 @@ mod tests {
         check("\"READ\"", "\"ANY\"", "operation 'ANY'");
         check("\"0\":7", "\"0\":-7", "negative partition or offset");
         check("\"group\":\"s\"", "\"group\":\"g\\n\"", "share_group in only some");
+        for entry in [
+            r#""retention.ms":"1000""#,
+            r#""user":"u""#,
+            r#""producer_byte_rate":1024.0"#,
+            r#""0":7"#,
+            r#""2":"m""#,
+        ] {
+            check(entry, &format!("{entry},{entry}"), "appears twice at line");
+        }
+        check(
+            "\"b\"",
+            "\"__consumer_offsets\"",
+            "topic __consumer_offsets is internal",
+        );
+        check("\"b\"", "\"__remote_log_metadata\"", "is internal");
+        check("T03:04:05Z", "", "exported_at must be a time");
+        check(
+            "\"not_exported\": []",
+            r#""topic_ids": {"a":"1"}"#,
+            "invalid ID for topic a",
+        );
         let nested = format!(
             "{{\"version\":1,\"topics\":[{{\"configs\":{{\"a\":{}",
             "[".repeat(100_000)

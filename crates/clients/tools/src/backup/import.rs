@@ -4,15 +4,19 @@
 //! output lists the changes that were applied.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use klamm_client::Admin;
+use klamm_client::{Admin, ClusterView};
+use klamm_io::{Io, OpenMode};
 
 use super::file::{Backup, ConfigEntry, ConfigKind};
+use super::inventory::Inventory;
 use super::journal::Journal;
 use super::section::Section;
-use super::{BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, STANDARD_STREAM, acls, configs, offsets, quotas, topics};
+use super::{
+    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets, quotas, topics,
+};
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::options::{Opt, Options, flag, integer, text};
@@ -22,6 +26,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ONLY,
+    UNVERIFIED,
     text(
         "topic",
         "topic",
@@ -30,11 +35,15 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("dry-run", "Print and validate the changes without applying them."),
     flag(
         "overwrite",
-        "Also change configs, quotas and offsets that have another value in the cluster, and the retention of existing topics.",
+        "Also change configs, quotas and offsets that have another value in the cluster, and the configs and partition counts of existing topics.",
     ),
     flag(
         "exact-offsets",
-        "Keep offsets that are past the end of their partition, instead of resetting them to its start.",
+        "Keep every offset as it is in the file, even if its group then skips records.",
+    ),
+    flag(
+        "empty-tiered-topics",
+        "Create missing tiered topics without records, instead of leaving them to klamm remote restore.",
     ),
     integer(
         "replication-factor",
@@ -49,10 +58,19 @@ const ABOUT: &str = "Usage: klamm import FILE --bootstrap-server HOST:PORT\n\
 /// The cluster and the options of an import.
 pub(super) struct Importer {
     pub(super) admin: Admin,
+    pub(super) inventory: Inventory,
+    pub(super) options: ImportOptions,
+    /// Whether the file is from another cluster, or this cluster has lost some of its topics.
+    pub(super) is_recovery: bool,
+}
+
+pub(super) struct ImportOptions {
     pub(super) is_dry_run: bool,
     pub(super) overwrites: bool,
     pub(super) keeps_exact_offsets: bool,
     pub(super) replication_factor: Option<i16>,
+    pub(super) creates_tiered_topics: bool,
+    is_unverified: bool,
     sections: BTreeSet<Section>,
     /// Whether `--only` selected the sections.
     are_sections_explicit: bool,
@@ -63,26 +81,36 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.handle_help_and_version(ABOUT, terminal)?;
     let file = super::file_operand(&options)?;
     let file = file.ok_or_else(|| Failure::usage("Give the file to import, or - for standard input"))?;
-    let importer = Importer {
-        admin: super::connect(&options, terminal)?,
-        is_dry_run: options.has("dry-run"),
+    let (admin, is_dry_run) = (super::connect(&options, terminal)?, options.has("dry-run"));
+    let import = ImportOptions {
+        is_dry_run,
+        is_unverified: options.has("unverified"),
+        creates_tiered_topics: options.has("empty-tiered-topics"),
         overwrites: options.has("overwrite"),
         keeps_exact_offsets: options.has("exact-offsets"),
         replication_factor: options.number("replication-factor")?,
         sections: Section::selected(&options)?,
         are_sections_explicit: options.has("only"),
     };
-    if importer.replication_factor.is_some_and(|factor| factor < 1) {
+    if import.replication_factor.is_some_and(|factor| factor < 1) {
         return Err(Failure::message("--replication-factor must be at least 1."));
     }
     let bytes = read(file, terminal).map_err(|error| Failure::message(format!("Cannot read {file}: {error}")))?;
     let backup = Backup::parse(&bytes).and_then(|backup| select_topics(backup, &options.values("topic").collect()));
-    let backup = backup.map_err(|reason| Failure::message(printable(&format!("Cannot import {file}: {reason}"))))?;
+    let mut backup =
+        backup.map_err(|reason| Failure::message(printable(&format!("Cannot import {file}: {reason}"))))?;
     drop(bytes);
+    // An import of only quotas and ACLs needs no permission on the file's topics.
+    if import.sections.is_subset(&[Section::Quotas, Section::Acls].into()) {
+        backup.topics.clear();
+        backup.offsets.clear();
+    }
 
     let mut signals = terminal.listen_for_signals()?;
-    let mut journal = Journal::new(terminal, importer.is_dry_run, importer.count_entries(&backup));
-    let result = signals.run_until_signal(importer.apply(&backup, &mut journal)).await;
+    let mut journal = Journal::new(terminal, is_dry_run, import.count_entries(&backup));
+    let result = signals
+        .run_until_signal(Box::pin(apply(admin, import, &backup, &mut journal)))
+        .await;
     let has_failures = journal.finish()?;
     print_not_exported(&backup, terminal)?;
     if result.is_ok() && !has_failures {
@@ -94,7 +122,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         Err(Failure::Exit(_)) => "The import was interrupted".to_owned(),
         Err(failure) => format!("The import stopped: {failure}"),
     };
-    let state = match (importer.is_dry_run, result.is_ok()) {
+    let state = match (is_dry_run, result.is_ok()) {
         (true, _) => "Nothing was changed.",
         (false, true) => "The other changes above were applied. Fix the cause and run the same command again.",
         (false, false) => {
@@ -108,31 +136,40 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     })
 }
 
-impl Importer {
-    async fn apply(&self, backup: &Backup, journal: &mut Journal<'_, '_>) -> Outcome {
-        let is_same_cluster = self.admin.describe_cluster(false).await?.cluster_id == backup.cluster_id;
-        let mut planned = topics::NewPartitions::new();
-        for &section in &self.sections {
-            let entries = config_entries(backup, section);
-            match section {
-                // These configs hold the addresses and paths of particular hosts, which another cluster does not have.
-                Section::BrokerConfigs if !is_same_cluster && !self.are_sections_explicit => {
-                    for entry in entries {
-                        let reason = "the file is from another cluster; --only broker-configs imports them";
-                        journal.skipped(section, &format!("the configs of {}", entry.subject()), reason)?;
-                    }
+async fn apply(admin: Admin, options: ImportOptions, backup: &Backup, journal: &mut Journal<'_, '_>) -> Outcome {
+    let view = super::find_view(&admin, options.is_unverified).await?;
+    let admin = view.as_ref().map_or(admin, ClusterView::admin);
+    let is_same_cluster = admin.describe_cluster(false).await?.cluster_id == backup.cluster_id;
+    let inventory = Inventory::read(&admin, view.as_ref(), backup).await?;
+    let importer = &Importer {
+        is_recovery: !is_same_cluster || inventory.has_lost_topics(backup),
+        admin,
+        inventory,
+        options,
+    };
+    let mut planned = topics::PartitionCounts::new();
+    for &section in &importer.options.sections {
+        let entries = config_entries(backup, section);
+        match section {
+            // These configs hold the addresses and paths of particular hosts, which another cluster does not have.
+            Section::BrokerConfigs if !is_same_cluster && !importer.options.are_sections_explicit => {
+                for entry in entries {
+                    let reason = "the file is from another cluster; --only broker-configs imports them";
+                    journal.skipped(section, &format!("the configs of {}", entry.subject()), reason)?;
                 }
-                Section::Configs | Section::BrokerConfigs => configs::import(self, section, &entries, journal).await?,
-                Section::Topics => planned = topics::import(self, &backup.topics, journal).await?,
-                Section::Quotas => quotas::import(self, &backup.quotas, journal).await?,
-                Section::Offsets => offsets::import(self, &backup.offsets, &planned, journal).await?,
-                // ACLs are last, because they may deny this client the other changes.
-                Section::Acls => acls::import(self, &backup.acls, journal).await?,
             }
+            Section::Configs | Section::BrokerConfigs => configs::import(importer, section, &entries, journal).await?,
+            Section::Topics => planned = topics::import(importer, backup, journal).await?,
+            Section::Quotas => quotas::import(importer, &backup.quotas, journal).await?,
+            Section::Offsets => offsets::import(importer, backup, &planned, journal).await?,
+            // ACLs are last, because they may deny this client the other changes.
+            Section::Acls => acls::import(importer, &backup.acls, journal).await?,
         }
-        Ok(())
     }
+    Ok(())
+}
 
+impl ImportOptions {
     /// Returns the number of journal entries that a complete import produces, not counting changes to existing topics.
     fn count_entries(&self, backup: &Backup) -> usize {
         let count = |&section: &Section| match section {
@@ -153,18 +190,37 @@ fn config_entries(backup: &Backup, section: Section) -> Vec<&ConfigEntry> {
 
 fn read(file: &str, terminal: &mut Terminal<'_>) -> io::Result<Vec<u8>> {
     if file != STANDARD_STREAM {
-        return terminal.io.disk.read_small(Path::new(file), FILE_BYTES_MAX);
+        return read_file(&terminal.io, Path::new(file));
     }
-    let mut bytes = Vec::new();
-    (&mut terminal.input)
-        .take(FILE_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut bytes)?;
-    if bytes.len() > FILE_BYTES_MAX {
+    let (mut bytes, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    loop {
+        let count = terminal.input.read(&mut buffer)?;
+        if count == 0 {
+            return Ok(bytes);
+        }
+        check_size((bytes.len() + count) as u64)?;
+        bytes.try_reserve(count)?;
+        bytes.extend(&buffer[..count]);
+    }
+}
+
+fn read_file(io: &Io, path: &Path) -> io::Result<Vec<u8>> {
+    // The empty read rejects a named pipe, which would block `open`.
+    match io.disk.read_small(path, 0) {
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => {}
+        empty => return empty,
+    }
+    check_size(io.disk.open(path, OpenMode::Read)?.len()?)?;
+    io.disk.read_small(path, FILE_BYTES_MAX)
+}
+
+fn check_size(bytes: u64) -> io::Result<()> {
+    if bytes > FILE_BYTES_MAX as u64 {
         return Err(io::Error::other(format!(
-            "the input has more than {FILE_BYTES_MAX} bytes"
+            "it has more than {FILE_BYTES_MAX} bytes; export the sections to separate files with --only"
         )));
     }
-    Ok(bytes)
+    Ok(())
 }
 
 /// Reduces the backup to the named topics and the offsets in them. An empty set selects the whole backup.
@@ -174,14 +230,13 @@ fn select_topics(mut backup: Backup, names: &BTreeSet<&str>) -> Result<Backup, S
     }
     backup.topics.retain(|topic| names.contains(topic.name.as_str()));
     backup.offsets.retain(|entry| names.contains(entry.topic.as_str()));
-    let has_topic = |name: &str| {
-        backup.topics.iter().any(|topic| topic.name == name) || backup.offsets.iter().any(|entry| entry.topic == name)
-    };
-    if let Some(missing) = names.iter().find(|name| !has_topic(name)) {
+    if let Some(missing) = names.difference(&backup.topic_names()).next() {
         return Err(format!("the file has no topic {missing}"));
     }
     Ok(Backup {
         cluster_id: backup.cluster_id,
+        exported_at: backup.exported_at,
+        topic_ids: backup.topic_ids,
         topics: backup.topics,
         offsets: backup.offsets,
         ..Backup::default()

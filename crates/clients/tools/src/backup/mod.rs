@@ -4,7 +4,7 @@
 //! `topics`, `configs`, `acls`, `quotas` and `offsets` exports and imports one part of the [`file`].
 //!
 //! An import compares the file with the cluster and sends only the differences, so it can be repeated. It never deletes
-//! anything, and changes an existing value only with `--overwrite`.
+//! anything, and changes an existing value or a topic that is in use only with `--overwrite`.
 
 mod acls;
 mod configs;
@@ -12,17 +12,19 @@ mod destination;
 pub(crate) mod export;
 mod file;
 pub(crate) mod import;
+mod inventory;
 mod journal;
+mod offset_translation;
 mod offsets;
 mod quotas;
 mod section;
 mod topics;
 
-use klamm_client::{Admin, EndpointKind};
+use klamm_client::{Admin, ClusterView, EndpointKind, UnknownView};
 
 use crate::failure::Failure;
-use crate::options::{Opt, Options, text};
-use crate::terminal::Terminal;
+use crate::options::{Opt, Options, flag, text};
+use crate::terminal::{Terminal, printable};
 use crate::{admin, properties};
 
 /// The option has no default, so that a forgotten option cannot select the wrong cluster.
@@ -41,12 +43,36 @@ const ONLY: Opt = text(
     "section,...",
     "Select some of topics, configs, broker-configs, acls, quotas and offsets. (default: all)",
 );
+const UNVERIFIED: Opt = flag(
+    "unverified",
+    "Do not require proof that the broker's metadata is current and that ACLs hide no topic.",
+);
 
 fn connect(options: &Options, terminal: &Terminal<'_>) -> Result<Admin, Failure> {
     options.require(&["bootstrap-server"])?;
     let properties = properties::from_option(options, "command-config", terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)
+}
+
+/// Finds a broker with current metadata. Returns `None` if the user has accepted unverified metadata.
+async fn find_view(admin: &Admin, is_unverified: bool) -> Result<Option<ClusterView>, Failure> {
+    if is_unverified {
+        return Ok(None);
+    }
+    Box::pin(admin.client.current_view())
+        .await
+        .map(Some)
+        .map_err(unproven_view)
+}
+
+fn unproven_view(cause: UnknownView) -> Failure {
+    match cause {
+        UnknownView::Request(error) => error.into(),
+        cause => Failure::message(printable(&format!(
+            "Cannot verify the cluster's metadata: {cause}. To accept stale or incomplete metadata, add --unverified."
+        ))),
+    }
 }
 
 /// Returns the file operand, or `None` if there is none.

@@ -1,22 +1,21 @@
 //! Exports and imports the committed offsets of consumer and streams groups, and the start offsets of share groups.
-//!
-//! The backup has no records, so an offset may be past the end of its restored partition. Such an offset belongs to
-//! another log, so it is reset to the start of the partition. Any later position would skip the records that producers
-//! have written since the partition was created.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use klamm_client::{Admin, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP, ListedOffsets};
+use klamm_client::{Admin, ClientError};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
 use super::file::{Backup, OffsetEntry};
 use super::import::Importer;
+use super::inventory::Topics;
 use super::journal::{HAS_OTHER_VALUE, Journal};
+use super::offset_translation::OffsetTranslator;
 use super::section::Section::Offsets;
-use super::topics::{NewPartitions, read_topics};
+use super::topics::PartitionCounts;
 use crate::failure::Outcome;
+use crate::java;
 
 /// The offset and the commit metadata of each partition.
 type Positions = BTreeMap<TopicPartition, (i64, String)>;
@@ -25,33 +24,28 @@ type Positions = BTreeMap<TopicPartition, (i64, String)>;
 #[derive(Debug, Default, PartialEq)]
 struct GroupPlan {
     changes: Positions,
-    /// The changes whose offset was lowered to the start of the partition.
-    lowered: usize,
+    /// The number of changes whose offset was lowered, by the description of the new position.
+    lowered: BTreeMap<&'static str, usize>,
     /// The offsets that are not imported because the group has another offset.
     conflicting: usize,
-    /// The partitions that do not exist.
-    missing: Vec<TopicPartition>,
-    /// The reason for each partition whose start or end offset could not be read.
-    unreadable: Vec<String>,
+    /// For each topic with offsets that cannot be imported, their number and the first reason.
+    failures: BTreeMap<String, (usize, String)>,
 }
 
-/// The partitions that the offsets are imported into.
-struct Partitions {
-    /// The number of partitions of each topic.
-    counts: BTreeMap<String, i32>,
-    /// The start offsets of the partitions that existed before the import.
-    starts: ListedOffsets,
-    /// The end offsets of the partitions that existed before the import.
-    ends: ListedOffsets,
-}
-
-pub(super) async fn export(admin: &Admin, backup: &mut Backup) -> Result<(), ClientError> {
+pub(super) async fn export(admin: &Admin, existing: &Topics, backup: &mut Backup) -> Result<(), ClientError> {
     let groups: Vec<ListedGroup> = list_groups(admin).await?.into_values().collect();
     for groups in groups.chunks(CONCURRENT_GROUPS_MAX) {
         let results = join_all(groups.iter().map(|group| read_positions(admin, group))).await;
         for (group, positions) in groups.iter().zip(results) {
             let mut entries: BTreeMap<TopicName, OffsetEntry> = BTreeMap::new();
             for (TopicPartition { topic, partition }, (offset, metadata)) in positions? {
+                // The partition was deleted, or was created after the export had started.
+                if existing
+                    .get(topic.as_str())
+                    .is_none_or(|topic| partition.0 >= topic.partitions)
+                {
+                    continue;
+                }
                 let entry = entries.entry(topic.clone()).or_insert_with(|| OffsetEntry {
                     group: group.group_id.clone(),
                     share_group: is_share_group(group),
@@ -110,8 +104,13 @@ async fn read_positions(admin: &Admin, group: &ListedGroup) -> Result<Positions,
     match positions {
         // The group was deleted after it was listed.
         Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(Positions::new()),
-        Err(ClientError::Code { code, message }) => {
-            let reason = message.unwrap_or_else(|| code.default_message().to_owned());
+        Err(ref error @ ClientError::Code { code, .. }) => {
+            let reason = match code {
+                ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+                    "this client is not authorized; grant it Describe on the group".to_owned()
+                }
+                _ => java::error_message(error),
+            };
             let message = Some(format!("group {id}: {reason}"));
             Err(ClientError::Code { code, message })
         }
@@ -132,22 +131,22 @@ pub(super) fn by_group(entries: &[OffsetEntry]) -> Vec<(&str, Vec<&OffsetEntry>)
     groups.into_iter().collect()
 }
 
-/// Imports the offsets. `planned` has the partitions that this import has created, which brokers may not report yet.
+/// Imports the offsets. `planned` includes the partitions that this import has created, which brokers may not report yet.
 pub(super) async fn import(
     importer: &Importer,
-    entries: &[OffsetEntry],
-    planned: &NewPartitions,
+    backup: &Backup,
+    planned: &PartitionCounts,
     journal: &mut Journal<'_, '_>,
 ) -> Outcome {
-    if entries.is_empty() {
+    if backup.offsets.is_empty() {
         return Ok(());
     }
-    let partitions = Partitions::read(importer, entries, planned).await?;
+    let translator = OffsetTranslator::read(importer, backup, planned).await?;
     let existing = list_groups(&importer.admin).await?;
-    for groups in by_group(entries).chunks(CONCURRENT_GROUPS_MAX) {
+    for groups in by_group(&backup.offsets).chunks(CONCURRENT_GROUPS_MAX) {
         let imports = groups
             .iter()
-            .map(|(id, entries)| import_group(importer, id, entries, existing.get(*id), &partitions));
+            .map(|(id, entries)| import_group(importer, id, entries, existing.get(*id), &translator));
         let mut outage = None;
         // Record every result before stopping, because the other groups of this batch may have been changed.
         for ((id, _), (plan, result)) in groups.iter().zip(join_all(imports).await) {
@@ -164,68 +163,13 @@ pub(super) async fn import(
     Ok(())
 }
 
-impl Partitions {
-    async fn read(importer: &Importer, entries: &[OffsetEntry], planned: &NewPartitions) -> Result<Self, ClientError> {
-        let topics = read_topics(&importer.admin, false).await?.into_iter();
-        let mut counts: BTreeMap<String, i32> = topics.map(|(name, topic)| (name, topic.partitions)).collect();
-        counts.extend(planned.iter().map(|(name, created)| (name.clone(), created.end)));
-        let mut wanted = BTreeSet::new();
-        for entry in entries.iter().filter(|_| !importer.keeps_exact_offsets) {
-            let first_new = planned.get(&entry.topic).map(|created| created.start);
-            let old_count = first_new.or(counts.get(&entry.topic).copied()).unwrap_or(0);
-            let indexes = entry.partitions.keys().filter(|index| **index < old_count);
-            wanted.extend(indexes.map(|index| TopicPartition::new(&entry.topic, *index)));
-        }
-        let wanted = Vec::from_iter(wanted);
-        Ok(Self {
-            counts,
-            starts: list_offsets(&importer.admin, &wanted, EARLIEST_TIMESTAMP).await?,
-            ends: list_offsets(&importer.admin, &wanted, LATEST_TIMESTAMP).await?,
-        })
-    }
-
-    /// Returns `offset`, or the start of the partition if the partition is new or ends before `offset`.
-    fn adjust_offset(&self, partition: &TopicPartition, offset: i64) -> Result<i64, String> {
-        match (self.starts.get(partition), self.ends.get(partition)) {
-            (_, Some(Ok(end))) if offset <= end.offset => Ok(offset),
-            (Some(Err(code)), _) | (_, Some(Err(code))) => Err(match *code {
-                ErrorCode::LEADER_NOT_AVAILABLE => format!("{partition} has no leader"),
-                code => format!("cannot read the offsets of {partition}: {code}"),
-            }),
-            (Some(Ok(start)), _) => Ok(start.offset),
-            (None, _) => Ok(0),
-        }
-    }
-}
-
-async fn list_offsets(
-    admin: &Admin,
-    partitions: &[TopicPartition],
-    timestamp: i64,
-) -> Result<ListedOffsets, ClientError> {
-    let mut listed = ListedOffsets::new();
-    for partitions in partitions.chunks(LISTED_PARTITIONS_MAX) {
-        let timestamps = partitions
-            .iter()
-            .map(|partition| (partition.clone(), timestamp))
-            .collect();
-        listed.extend(
-            admin
-                .client
-                .list_available_offsets(&timestamps, IsolationLevel::ReadUncommitted)
-                .await?,
-        );
-    }
-    Ok(listed)
-}
-
 /// Plans and applies the changes to one group. `listed` is `None` if the cluster has no such group.
 async fn import_group(
     importer: &Importer,
     id: &str,
     entries: &[&OffsetEntry],
     listed: Option<&ListedGroup>,
-    partitions: &Partitions,
+    translator: &OffsetTranslator<'_>,
 ) -> (GroupPlan, Result<(), ClientError>) {
     let reject = |code: ErrorCode, message: &str| ClientError::check(code.0, Some(message));
     let is_share = entries.iter().any(|entry| entry.share_group);
@@ -242,13 +186,13 @@ async fn import_group(
             current = read_positions(&importer.admin, group).await?;
         }
         for entry in entries {
-            plan.add(importer, entry, &current, partitions);
+            plan.add(importer, entry, &current, translator);
         }
         let is_active = listed.is_some_and(|group| !INACTIVE_STATES.contains(&group.group_state.as_str()));
         if is_active && !plan.changes.is_empty() {
             return reject(ErrorCode::NON_EMPTY_GROUP, "the group has members; stop them first");
         }
-        if importer.is_dry_run {
+        if importer.options.is_dry_run {
             return Ok(());
         }
         commit(&importer.admin, id, is_share, &plan.changes).await
@@ -288,30 +232,31 @@ async fn commit(admin: &Admin, group: &str, is_share: bool, changes: &Positions)
 }
 
 impl GroupPlan {
-    fn add(&mut self, importer: &Importer, entry: &OffsetEntry, current: &Positions, partitions: &Partitions) {
-        let count = partitions.counts.get(&entry.topic).copied().unwrap_or(0);
+    fn add(
+        &mut self,
+        importer: &Importer,
+        entry: &OffsetEntry,
+        current: &Positions,
+        translator: &OffsetTranslator<'_>,
+    ) {
         for (&index, &offset) in &entry.partitions {
             let partition = TopicPartition::new(&entry.topic, index);
-            if index >= count {
-                self.missing.push(partition);
-                continue;
-            }
-            let target = if importer.keeps_exact_offsets {
-                offset
-            } else {
-                match partitions.adjust_offset(&partition, offset) {
-                    Ok(target) => target,
-                    Err(reason) => {
-                        self.unreadable.push(reason);
-                        continue;
-                    }
+            let (target, position) = match translator.translate(&partition, offset) {
+                Ok(translation) => translation,
+                Err(reason) => {
+                    self.failures.entry(entry.topic.clone()).or_insert((0, reason)).0 += 1;
+                    continue;
                 }
             };
             match current.get(&partition) {
                 Some((existing, _)) if *existing == target => {}
-                Some((existing, _)) if !importer.overwrites => self.conflicting += usize::from(*existing != offset),
+                Some((existing, _)) if !importer.options.overwrites => {
+                    self.conflicting += usize::from(*existing != offset)
+                }
                 Some(_) | None => {
-                    self.lowered += usize::from(target < offset);
+                    if let Some(position) = position.filter(|_| target < offset) {
+                        *self.lowered.entry(position).or_default() += 1;
+                    }
                     // Metadata describes the state at its offset, so it is not valid for a lowered offset.
                     let metadata = entry.metadata.get(&index).filter(|_| target == offset);
                     self.changes
@@ -326,22 +271,15 @@ impl GroupPlan {
         if self.conflicting > 0 {
             journal.skipped(Offsets, &subject(self.conflicting), HAS_OTHER_VALUE)?;
         }
-        if let Some(partition) = self.missing.first() {
-            let change = format!("set {}", subject(self.missing.len()));
-            journal.failed(Offsets, &change, &format!("{partition} does not exist"))?;
-        }
-        if let Some(reason) = self.unreadable.first() {
-            journal.failed(Offsets, &format!("set {}", subject(self.unreadable.len())), reason)?;
+        for (count, reason) in self.failures.values() {
+            journal.failed(Offsets, &format!("set {}", subject(*count)), reason)?;
         }
         if result.is_err() {
             journal.record(Offsets, &format!("set the offsets of group {group}"), result)?;
         } else if !self.changes.is_empty() {
             let mut change = format!("set {}", subject(self.changes.len()));
-            if self.lowered > 0 {
-                change += &format!(
-                    " ({} lowered to the start of the partition; see --exact-offsets)",
-                    self.lowered
-                );
+            for (position, count) in &self.lowered {
+                change += &format!(" ({count} lowered to {position})");
             }
             journal.record(Offsets, &change, result)?;
         } else if *self == Self::default() {
@@ -355,7 +293,6 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The states in which a group has no members.
 const INACTIVE_STATES: [&str; 2] = ["Empty", "Dead"];
 const CONCURRENT_GROUPS_MAX: usize = 32;
-const LISTED_PARTITIONS_MAX: usize = 20_000;
 /// A quarter of the default `message.max.bytes`, which limits a batch in the coordinator's log.
 const COMMIT_BYTES_MAX: usize = 256 << 10;
 /// An upper bound on the size of an offset commit record, excluding its group ID, topic name and metadata.

@@ -32,7 +32,7 @@ pub(super) async fn import(importer: &Importer, entries: &[QuotaEntry], journal:
         if limits.is_empty() {
             journal.unchanged(Quotas);
         }
-        for (key, value) in limits.extract_if(.., |key, _| current(key).is_some() && !importer.overwrites) {
+        for (key, value) in limits.extract_if(.., |key, _| current(key).is_some() && !importer.options.overwrites) {
             journal.skipped(
                 Quotas,
                 &format!("{key}={value} of {}", entry.subject()),
@@ -70,7 +70,7 @@ async fn alter(importer: &Importer, changes: &[QuotaEntry], journal: &mut Journa
     };
     let request = AlterClientQuotasRequest {
         entries: changes.iter().map(entry_data).collect(),
-        validate_only: importer.is_dry_run,
+        validate_only: importer.options.is_dry_run,
         ..Default::default()
     };
     let code = |r: &AlterClientQuotasResponse| ErrorCode(r.entries.first().map_or(0, |entry| entry.error_code));

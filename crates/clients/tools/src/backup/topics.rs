@@ -4,131 +4,147 @@
 //! the internal topics themselves.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use klamm_client::{Admin, ClientError, Target, resource_type};
+use klamm_config::{Scope, keys};
 use klamm_io::time;
 use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_types::ErrorCode;
 
 use super::configs::{self, ConfigComparison};
 use super::file::{Backup, TopicEntry};
 use super::import::Importer;
+use super::inventory::{self, ExistingTopic, Origin, ends_at, is_being_restored, unfinished_restore};
 use super::journal::Journal;
 use super::section::Section::Topics;
 use crate::config_overrides::read_overrides;
 use crate::failure::{Failure, Outcome};
-use crate::topic_scan::TopicScan;
 
-/// The partitions that an import has created in each topic. A range ends at the topic's partition count.
-pub(super) type NewPartitions = BTreeMap<String, Range<i32>>;
+/// The partition count of each topic after an import or, in a dry run, the count that it would have.
+pub(super) type PartitionCounts = BTreeMap<String, i32>;
 
-pub(super) async fn export(admin: &Admin, backup: &mut Backup) -> Result<(), ClientError> {
-    let mut topics = read_topics(admin, true).await?;
-    let names: Vec<&str> = topics.keys().map(String::as_str).collect();
+pub(super) async fn export(
+    admin: &Admin,
+    existing: &inventory::Topics,
+    backup: &mut Backup,
+) -> Result<(), ClientError> {
+    let exported = existing.iter().filter(|(_, topic)| !topic.is_internal);
+    let names: Vec<&str> = exported.map(|(name, _)| name.as_str()).collect();
     // A topic that was deleted in the meantime has no overrides, and is therefore left out.
     for (name, mut overrides) in read_overrides(admin, resource_type::TOPIC, &names).await? {
-        let Some(mut topic) = topics.remove(&name) else {
+        let Some(topic) = existing.get(&name) else {
             continue;
         };
+        if is_being_restored(&overrides) {
+            return ClientError::check(ErrorCode::INVALID_CONFIG.0, Some(&unfinished_restore(&name)));
+        }
         overrides.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));
-        topic.configs = configs::remove_secrets(overrides, &format!("topic {name}"), &mut backup.not_exported);
-        backup.topics.push(topic);
+        backup.topics.push(TopicEntry {
+            configs: configs::remove_secrets(overrides, &format!("topic {name}"), &mut backup.not_exported),
+            partitions: topic.partitions,
+            replication_factor: topic.replication_factor,
+            name,
+        });
     }
     Ok(())
 }
 
-/// Reads the topics without their configs. For an export, internal topics are left out and hidden topics are an error.
-pub(super) async fn read_topics(admin: &Admin, is_export: bool) -> Result<BTreeMap<String, TopicEntry>, ClientError> {
-    let reassignments = match admin.reassignments(None).await {
-        Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => BTreeMap::new(),
-        reassignments => reassignments?,
-    };
-    let (mut scan, mut topics) = (TopicScan::new(admin), BTreeMap::new());
-    while let Some(page) = scan.next_page().await? {
-        for slice in page {
-            // Kafka does not flag the metadata topic of tiered storage as internal, but its partition count must never change.
-            if is_export && (slice.is_internal || slice.name == klamm_remote_metadata::TOPIC) {
-                continue;
-            }
-            let Some(first) = slice.partitions.iter().min_by_key(|partition| partition.index) else {
-                continue;
-            };
-            // During a reassignment, the replicas include both the old and the new ones.
-            let reassignment = reassignments.get(&TopicPartition::new(&slice.name, first.index));
-            let removing = reassignment.map_or(&[][..], |reassignment| &reassignment.removing);
-            let replicas = first.replicas.iter().filter(|replica| !removing.contains(replica));
-            let topic = topics.entry(slice.name.clone()).or_insert(TopicEntry {
-                name: slice.name.clone(),
-                partitions: 0,
-                replication_factor: i16::try_from(replicas.count()).unwrap_or(i16::MAX),
-                configs: BTreeMap::new(),
-            });
-            let counts = slice
-                .partitions
-                .iter()
-                .map(|partition| partition.index.saturating_add(1));
-            topic.partitions = counts.fold(topic.partitions, i32::max);
-        }
-    }
-    if is_export && let Some(topic) = scan.find_hidden_topic().await? {
-        let message = format!("this client is not authorized to describe all topics, for example {topic}");
-        ClientError::check(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0, Some(&message))?;
-    }
-    Ok(topics)
-}
-
-/// Creates the missing topics, and completes the existing ones. Returns the partitions that the import has created or,
-/// in a dry run, would create.
+/// Creates the missing topics, and compares the existing ones with the file.
 pub(super) async fn import(
     importer: &Importer,
-    entries: &[TopicEntry],
+    backup: &Backup,
     journal: &mut Journal<'_, '_>,
-) -> Result<NewPartitions, Failure> {
-    let mut planned = NewPartitions::new();
-    if entries.is_empty() {
-        return Ok(planned);
+) -> Result<PartitionCounts, Failure> {
+    let (mut planned, mut missing) = (PartitionCounts::new(), Vec::new());
+    // An exported tiered topic has records in a bucket, whose offsets producers would reuse in an empty topic.
+    let expects_restore = !backup.exported_at.is_empty() && !importer.options.creates_tiered_topics;
+    for topic in &backup.topics {
+        let name = &topic.name;
+        match importer.inventory.topics.get(name) {
+            Some(current) if current.origin == Origin::Restoring => {
+                journal.failed(Topics, &format!("configure topic {name}"), &unfinished_restore(name))?;
+            }
+            Some(current) => {
+                planned.insert(name.clone(), update(importer, topic, current, journal).await?);
+            }
+            None if expects_restore && is_tiered(topic) => {
+                journal.failed(Topics, &format!("create topic {name}"), RESTORE_FIRST)?
+            }
+            None => missing.push(topic),
+        }
     }
-    let existing = read_topics(&importer.admin, false).await?;
-    let (present, missing): (Vec<_>, Vec<_>) = entries.iter().partition(|topic| existing.contains_key(&topic.name));
     for batch in batches(&missing) {
         create(importer, batch, &mut planned, journal).await?;
     }
     for topic in &missing {
-        if let Some(created) = planned.get_mut(&topic.name) {
-            created.end = add_partitions(importer, topic, created.end, journal).await?;
-        }
-    }
-    let with_configs = present.iter().filter(|topic| !topic.configs.is_empty());
-    let names: Vec<&str> = with_configs.map(|topic| topic.name.as_str()).collect();
-    let mut overrides = read_overrides(&importer.admin, resource_type::TOPIC, &names).await?;
-    for topic in present {
-        let Some(current) = existing.get(&topic.name) else {
-            continue;
-        };
-        let comparison = ConfigComparison {
-            resource_type: resource_type::TOPIC,
-            name: &topic.name,
-            subject: format!("topic {}", topic.name),
-            wanted: &topic.configs,
-            current: overrides.remove(&topic.name).unwrap_or_default(),
-            affects_existing_topics: true,
-        };
-        let configs_differ = configs::apply(importer, Topics, &comparison, journal).await?;
-        let count = add_partitions(importer, topic, current.partitions, journal).await?;
-        planned.insert(topic.name.clone(), current.partitions..count);
-        let factor = importer.replication_factor.unwrap_or(topic.replication_factor);
-        if current.partitions > topic.partitions || current.replication_factor != factor {
-            let subject = format!("{} of topic {}", describe_size(topic.partitions, factor), topic.name);
-            let size = describe_size(current.partitions.max(topic.partitions), current.replication_factor);
-            journal.skipped(Topics, &subject, &format!("the topic keeps {size}"))?;
-        } else if !configs_differ && current.partitions == topic.partitions {
-            journal.unchanged(Topics);
+        // A topic that another client has created in the meantime is not in `planned`.
+        if let Some(count) = planned.get_mut(&topic.name) {
+            *count = add_partitions(importer, topic, *count, journal).await?;
         }
     }
     Ok(planned)
+}
+
+/// Applies the file's entry to an existing topic, as far as the options allow. Returns the topic's partition count.
+async fn update(
+    importer: &Importer,
+    topic: &TopicEntry,
+    current: &ExistingTopic,
+    journal: &mut Journal<'_, '_>,
+) -> Result<i32, Failure> {
+    let comparison = ConfigComparison {
+        resource_type: resource_type::TOPIC,
+        name: &topic.name,
+        subject: format!("topic {}", topic.name),
+        wanted: &topic.configs,
+        current: &current.overrides,
+        affects_live_topics: !current.is_newly_restored,
+    };
+    let configs_differ = configs::apply(importer, Topics, &comparison, journal).await?;
+    let mut count = current.partitions;
+    if count < topic.partitions {
+        if importer.options.overwrites
+            || current.is_newly_restored
+            || is_partly_created(importer, topic, current).await?
+        {
+            count = add_partitions(importer, topic, count, journal).await?;
+        } else {
+            let subject = format!("partitions={} of topic {}", topic.partitions, topic.name);
+            let reason =
+                format!("the topic has {count}, and more would change the placement of keys; --overwrite adds them");
+            journal.skipped(Topics, &subject, &reason)?;
+        }
+    }
+    let factor = importer.options.replication_factor.unwrap_or(topic.replication_factor);
+    if current.partitions > topic.partitions || current.replication_factor != factor {
+        let subject = format!("{} of topic {}", describe_size(topic.partitions, factor), topic.name);
+        let size = describe_size(count, current.replication_factor);
+        journal.skipped(Topics, &subject, &format!("the topic keeps {size}"))?;
+    } else if !configs_differ && current.partitions == topic.partitions {
+        journal.unchanged(Topics);
+    }
+    Ok(count)
+}
+
+/// Returns whether a topic is as an interrupted import leaves it between two steps of [`add_partitions`], and never had a record.
+async fn is_partly_created(
+    importer: &Importer,
+    topic: &TopicEntry,
+    current: &ExistingTopic,
+) -> Result<bool, ClientError> {
+    Ok(current.origin != Origin::Original
+        && current.partitions % PARTITIONS_PER_REQUEST_MAX == 0
+        && ends_at(&importer.admin, &topic.name, current.partitions, &BTreeMap::new()).await?)
+}
+
+fn is_tiered(topic: &TopicEntry) -> bool {
+    let key = keys::topic::REMOTE_STORAGE_ENABLE.name();
+    topic
+        .configs
+        .get(key)
+        .is_some_and(|value| configs::is_same_value(Scope::Topic, key, value, "true"))
 }
 
 /// Splits topics into requests that stay below the controller's limit on the records of one request.
@@ -159,13 +175,13 @@ fn describe_size(partitions: i32, replication_factor: i16) -> String {
 async fn create(
     importer: &Importer,
     batch: &[&TopicEntry],
-    planned: &mut NewPartitions,
+    planned: &mut PartitionCounts,
     journal: &mut Journal<'_, '_>,
 ) -> Outcome {
     let mut request = CreateTopicsRequest {
         topics: batch.iter().map(|topic| to_creatable(importer, topic)).collect(),
         timeout_ms: TIMEOUT_MS,
-        validate_only: importer.is_dry_run,
+        validate_only: importer.options.is_dry_run,
         ..Default::default()
     };
     let mut retry = importer.admin.client.retry();
@@ -188,16 +204,11 @@ async fn create(
                     retried_error = Some(error);
                     request.topics.push(topic);
                 }
-                // An earlier attempt has created the topic, and its response was lost.
-                Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
-                    planned.insert(topic.name, 0..topic.num_partitions);
-                    journal.unchanged(Topics);
-                }
                 result => {
                     let size = describe_size(topic.num_partitions, topic.replication_factor);
                     let change = format!("create topic {} with {size}", topic.name);
                     if result.is_ok() {
-                        planned.insert(topic.name, 0..topic.num_partitions);
+                        planned.insert(topic.name, topic.num_partitions);
                     }
                     journal.record(Topics, &change, result)?;
                 }
@@ -222,7 +233,7 @@ fn to_creatable(importer: &Importer, topic: &TopicEntry) -> CreatableTopic {
     CreatableTopic {
         name: topic.name.clone(),
         num_partitions: initial_partitions(topic),
-        replication_factor: importer.replication_factor.unwrap_or(topic.replication_factor),
+        replication_factor: importer.options.replication_factor.unwrap_or(topic.replication_factor),
         configs: configs.collect(),
         ..Default::default()
     }
@@ -240,7 +251,7 @@ async fn add_partitions(
         let next = topic.partitions.min(count.saturating_add(PARTITIONS_PER_REQUEST_MAX));
         let change = format!("increase the partitions of topic {} from {count} to {next}", topic.name);
         // A dry run cannot validate a step that depends on the previous one.
-        if !importer.is_dry_run {
+        if !importer.options.is_dry_run {
             let request = CreatePartitionsRequest {
                 topics: vec![CreatePartitionsTopic {
                     name: topic.name.clone(),
@@ -286,6 +297,8 @@ async fn wait_for_quota(error: &ClientError, throttle_time_ms: i32) -> bool {
     is_throttled
 }
 
+const RESTORE_FIRST: &str = "it is a tiered topic; run klamm remote restore first, or add --empty-tiered-topics if the bucket \
+    has no records to restore";
 /// The controller writes at most 10,000 records for one request. Smaller requests also delay other clients less.
 const RECORDS_PER_REQUEST_MAX: usize = 2_500;
 const PARTITIONS_PER_REQUEST_MAX: i32 = 2_000;

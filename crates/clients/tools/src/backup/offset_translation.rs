@@ -1,0 +1,165 @@
+//! Translates an exported offset into the log that the partition has now.
+//!
+//! A group must not skip a record that it has not read. It can have read only records that the exported topic had at the
+//! time of the export, so an offset is lowered to the end of those records. It is never raised above an existing record.
+
+use std::collections::BTreeSet;
+
+use klamm_client::{ClientError, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffsets};
+use klamm_types::{ErrorCode, TopicPartition};
+
+use super::file::Backup;
+use super::import::Importer;
+use super::inventory::{Origin, list_offsets, unfinished_restore};
+use super::topics::PartitionCounts;
+
+pub(super) struct OffsetTranslator<'a> {
+    importer: &'a Importer,
+    planned: &'a PartitionCounts,
+    starts: ListedOffsets,
+    ends: ListedOffsets,
+    /// The first record of each partition with a timestamp after the export, or `None` if the file has no export time.
+    newer: Option<ListedOffsets>,
+}
+
+/// The offset to commit, and a description of that position if the exported offset does not apply.
+pub(super) type Translation = (i64, Option<&'static str>);
+
+/// The offsets of a partition that existed before the import.
+#[derive(Clone, Copy)]
+struct LogOffsets {
+    start: i64,
+    end: i64,
+    /// The offset of the first record that is newer than the export, or `end` if there is none. `None` without an export time.
+    first_newer: Option<i64>,
+}
+
+impl<'a> OffsetTranslator<'a> {
+    /// Reads the offsets of the partitions. `planned` has the partition counts after the import of the topics.
+    pub(super) async fn read(
+        importer: &'a Importer,
+        backup: &Backup,
+        planned: &'a PartitionCounts,
+    ) -> Result<Self, ClientError> {
+        let mut wanted = BTreeSet::new();
+        for entry in backup.offsets.iter().filter(|_| !importer.options.keeps_exact_offsets) {
+            let topic = importer.inventory.topics.get(&entry.topic);
+            let count = topic
+                .filter(|topic| topic.origin != Origin::Restoring)
+                .map_or(0, |topic| topic.partitions);
+            let indexes = entry.partitions.keys().filter(|index| **index < count);
+            wanted.extend(indexes.map(|index| TopicPartition::new(&entry.topic, *index)));
+        }
+        let admin = &importer.admin;
+        Ok(Self {
+            importer,
+            planned,
+            starts: list_offsets(admin, &wanted, EARLIEST_TIMESTAMP).await?,
+            // The ends are read before the newer records, so that a record that arrives in between is not taken for an old one.
+            ends: list_offsets(admin, &wanted, LATEST_TIMESTAMP).await?,
+            newer: match backup.first_timestamp_after_export() {
+                Some(timestamp) => Some(list_offsets(admin, &wanted, timestamp).await?),
+                None => None,
+            },
+        })
+    }
+
+    /// Translates one offset. The error is the reason why it cannot be imported now.
+    pub(super) fn translate(&self, partition: &TopicPartition, offset: i64) -> Result<Translation, String> {
+        let (name, index) = (partition.topic.as_str(), partition.partition.0);
+        let topic = self.importer.inventory.topics.get(name);
+        if topic.is_some_and(|topic| topic.origin == Origin::Restoring) {
+            return Err(unfinished_restore(name));
+        }
+        let existing = topic.filter(|topic| index < topic.partitions);
+        if existing.is_none() && self.planned.get(name).is_none_or(|count| index >= *count) {
+            return Err(format!("{partition} does not exist"));
+        }
+        if self.importer.options.keeps_exact_offsets {
+            return Ok((offset, None));
+        }
+        let (limit, position) = match existing {
+            Some(topic) => offset_limit(&topic.origin, index, self.log_offsets(partition)?, offset),
+            None => (0, START),
+        };
+        // An offset of another log may also be below the start, where `auto.offset.reset` would decide.
+        let is_replaced = limit < offset || position == START && limit != offset;
+        Ok(if is_replaced {
+            (limit, Some(position))
+        } else {
+            (offset, None)
+        })
+    }
+
+    fn log_offsets(&self, partition: &TopicPartition) -> Result<LogOffsets, String> {
+        let find = |listed: &ListedOffsets| match listed.get(partition) {
+            Some(Ok(found)) => Ok(found.offset),
+            Some(Err(ErrorCode::LEADER_NOT_AVAILABLE)) => Err(format!("{partition} has no leader")),
+            Some(Err(code)) => Err(format!("cannot read the offsets of {partition}: {code}")),
+            None => Err(format!("the leader of {partition} did not report its offsets")),
+        };
+        let (start, end) = (find(&self.starts)?, find(&self.ends)?);
+        let newer = self.newer.as_ref().map(find).transpose()?;
+        let first_newer = newer.map(|offset| if offset < 0 { end } else { offset });
+        Ok(LogOffsets {
+            start,
+            end,
+            first_newer,
+        })
+    }
+}
+
+/// Returns the highest offset that skips no unread record, with its description.
+fn offset_limit(origin: &Origin, partition: i32, log: LogOffsets, offset: i64) -> (i64, &'static str) {
+    let older_end = log.first_newer.unwrap_or(log.end);
+    match origin {
+        Origin::Restored { ends } => match ends.get(&partition).copied().unwrap_or(0) {
+            end if end < log.start => (log.start, START),
+            end if end <= older_end => (end, RESTORED_END),
+            _ => (older_end, OLDER_END),
+        },
+        // A topic keeps its ID when it loses records with a disk or an offline backup, and new records then reuse the offsets.
+        Origin::Original if log.first_newer.is_some() => (older_end, OLDER_END),
+        Origin::Original | Origin::Unknown if offset <= log.end => (older_end, OLDER_END),
+        Origin::Original | Origin::Unknown | Origin::Recreated | Origin::Restoring => (log.start, START),
+    }
+}
+
+const START: &str = "the start of the partition";
+const RESTORED_END: &str = "the end of the restored records";
+const OLDER_END: &str = "the end of the records from before the export";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_is_limited_to_the_records_that_the_group_can_have_read() {
+        let check = |origin: Origin, first_newer, offset, expected| {
+            let log = LogOffsets {
+                start: 10,
+                end: 100,
+                first_newer,
+            };
+            assert_eq!(
+                offset_limit(&origin, 0, log, offset),
+                expected,
+                "{origin:?} {first_newer:?} {offset}"
+            );
+        };
+        let restored = |partition| Origin::Restored {
+            ends: [(partition, 45)].into(),
+        };
+        check(restored(0), Some(100), 50, (45, RESTORED_END));
+        check(restored(0), None, 500, (45, RESTORED_END));
+        check(restored(0), Some(20), 50, (20, OLDER_END));
+        check(restored(1), Some(100), 50, (10, START));
+        check(Origin::Recreated, Some(100), 50, (10, START));
+        check(Origin::Original, Some(30), 50, (30, OLDER_END));
+        check(Origin::Original, Some(100), 500, (100, OLDER_END));
+        check(Origin::Original, None, 500, (10, START));
+        check(Origin::Unknown, Some(10), 50, (10, OLDER_END));
+        check(Origin::Unknown, None, 50, (100, OLDER_END));
+        check(Origin::Unknown, Some(100), 500, (10, START));
+    }
+}
