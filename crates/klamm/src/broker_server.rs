@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
@@ -39,6 +39,8 @@ pub(crate) struct BrokerServer {
     lifecycle: BrokerLifecycle,
     quorum: watch::Receiver<QuorumStatus>,
     addresses: Vec<(String, SocketAddr)>,
+    /// The state of the request handlers, which the listeners own.
+    pub(crate) handlers: Weak<Broker>,
     /// The threads that run the replica fetchers.
     _fetcher_threads: Arc<NetworkThreads>,
     /// `None` if tiered storage is disabled.
@@ -113,7 +115,7 @@ impl BrokerServer {
             audit: shared.audit.clone(),
         });
         catch_up(&lifecycle, &replicas, applied).await?;
-        listeners.open(Apis::Broker(broker)).await?;
+        listeners.open(Apis::Broker(broker.clone())).await?;
         if !lifecycle.unfence().await {
             return Err(StartError::Stopped);
         }
@@ -124,6 +126,7 @@ impl BrokerServer {
             lifecycle,
             quorum: quorum.watch(),
             addresses,
+            handlers: Arc::downgrade(&broker),
             _fetcher_threads: fetcher_threads,
             _remote_logs: remote_logs,
         })

@@ -8,10 +8,10 @@ use klamm_config::{CONSOLE_LISTENER, NodeConfig, keys};
 use klamm_console::{ChangeLog, Console, ConsoleParts};
 use klamm_http::{HttpListener, Monitoring, NodeMetrics, Readiness};
 use klamm_io::{Io, NetworkThreads};
-use klamm_lifecycle::BrokerLifecycle;
 use klamm_quorum::MetadataPublisher;
 use klamm_server::NodeSecurity;
 
+use crate::broker_server::BrokerServer;
 use crate::shared_server::SharedServer;
 use crate::start_error::StartError;
 
@@ -50,15 +50,15 @@ impl HttpServer {
         }))
     }
 
-    /// Marks the node as started and opens the console. `broker` is the lifecycle of its broker, if it has one.
-    pub(crate) fn mark_started(&mut self, shared: &SharedServer, broker: Option<BrokerLifecycle>) {
+    /// Marks the node as started and opens the console.
+    pub(crate) fn mark_started(&mut self, shared: &SharedServer, broker: Option<&BrokerServer>) {
         let configs = shared.configs.clone();
         self.monitoring.mark_started(Readiness {
             node_id: shared.config.node_id(),
             metadata: shared.metadata.clone(),
             quorum: shared.quorum.clone(),
             config: Box::new(move || configs.node()),
-            broker: broker.map(|lifecycle| (lifecycle, shared.group_lags())),
+            broker: broker.map(|broker| (broker.lifecycle(), shared.group_lags())),
         });
         let Some(ConsoleServer { thread, pending, .. }) = &mut self.console else {
             return;
@@ -76,6 +76,7 @@ impl HttpServer {
             monitoring: self.monitoring.clone(),
             audit: shared.audit.clone(),
             authorization: shared.authorization.clone(),
+            broker: broker.map(|broker| broker.handlers.clone()).unwrap_or_default(),
             changes,
         };
         Console::open(parts, listeners, thread);

@@ -110,7 +110,7 @@ impl Node {
             None => None,
         };
         if let Some(http) = &mut http {
-            http.mark_started(&shared, broker.as_ref().map(BrokerServer::lifecycle));
+            http.mark_started(&shared, broker.as_ref());
         }
         shared.open_audit_topic();
         start_balancing(&shared, broker.as_ref());

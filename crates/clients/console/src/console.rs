@@ -1,6 +1,6 @@
 //! A broker's web console: its components and its routes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use axum::Router;
 use axum::body::Body;
@@ -12,11 +12,13 @@ use klamm_client::ClientSecurity;
 use klamm_http::{HttpListener, Monitoring};
 use klamm_io::{Io, NetworkThreads};
 use klamm_quorum::{MetadataCache, QuorumHandle};
-use klamm_server::{Audit, Authorization, DynamicConfigs};
+use klamm_server::{Audit, Authorization, Broker, DynamicConfigs};
 use tower_service::Service;
 
+use crate::cluster::disks::Disks;
 use crate::cluster::lags::Lags;
-use crate::cluster::{ChangeLog, Cluster, Surveys};
+use crate::cluster::traffic::Traffic;
+use crate::cluster::{ChangeLog, Cluster, Surveys, metadata_check};
 use crate::failure::Failure;
 use crate::guard::{self, Peer};
 use crate::pages::{
@@ -25,7 +27,7 @@ use crate::pages::{
 };
 use crate::sessions::Sessions;
 use crate::survey::SurveyResult;
-use crate::visitor::Visitor;
+use crate::visitor::{Permission, Visitor};
 
 /// The state shared by all pages.
 pub struct Console {
@@ -50,6 +52,8 @@ pub struct ConsoleParts {
     pub audit: Audit,
     /// The node's authorizer, or `None` if none is configured.
     pub authorization: Option<Authorization>,
+    /// The broker that applies the quotas of users who are limited by ACLs.
+    pub broker: Weak<Broker>,
 }
 
 impl Console {
@@ -89,9 +93,55 @@ impl Console {
         })
     }
 
+    /// Returns the log directories and sizes, if the visitor may describe them.
+    pub(crate) async fn disks(&self, visitor: &Visitor) -> Option<SurveyResult<Disks>> {
+        visitor
+            .may(Permission::DescribeCluster)
+            .then_some(&self.surveys.disks)?
+            .get()
+            .await
+    }
+
+    /// Returns the rates, remote sizes and requesters that the brokers report, if the visitor may see them.
+    pub(crate) async fn traffic(&self, visitor: &Visitor) -> Option<SurveyResult<Traffic>> {
+        visitor
+            .may(Permission::ViewActivity)
+            .then_some(&self.surveys.traffic)?
+            .get()
+            .await
+    }
+
+    /// Returns whether this broker's metadata was recently proven to be current. Load the image after this call.
+    pub(crate) async fn has_current_metadata(&self) -> bool {
+        let check = self.surveys.metadata.get().await;
+        check.is_some_and(|check| check.is_ok() && check.age < metadata_check::VALIDITY)
+            && self.cluster.has_controller()
+    }
+
+    /// Returns the warning for the top of every page if this broker's metadata may be out of date.
+    pub(crate) fn metadata_warning(&self, visitor: &Visitor) -> Option<String> {
+        let check = self
+            .surveys
+            .metadata
+            .peek()
+            .filter(|check| check.age < metadata_check::WARNING_AGE_MAX);
+        if self.lacks_controller() {
+            return Some(NO_CONTROLLER_WARNING.to_owned());
+        }
+        let cause = check?.as_ref().err()?.to_string();
+        // The cause can contain the address of an internal listener.
+        let cause = visitor
+            .sees_listeners()
+            .then(|| format!(": {}", cause.trim_end_matches('.')));
+        Some(format!(
+            "This broker's metadata may be out of date{}. Use the console of another broker.",
+            cause.unwrap_or_default()
+        ))
+    }
+
     /// Returns whether this broker has no active controller. A hung controller is detected only when a request to it gets
     /// no response.
-    pub(crate) fn lacks_controller(&self) -> bool {
+    fn lacks_controller(&self) -> bool {
         let quorum = self.surveys.quorum.peek().filter(|quorum| !quorum.is_stale());
         !self.cluster.has_controller() || quorum.is_some_and(|quorum| quorum.as_ref().is_err_and(Failure::is_transient))
     }
@@ -162,6 +212,8 @@ fn asset(kind: &'static str, text: &'static str) -> MethodRouter<Arc<Console>> {
     get(move || async move { ([(CONTENT_TYPE, kind)], text) })
 }
 
+const NO_CONTROLLER_WARNING: &str = "This broker has no active controller: a majority of the controllers is down or unreachable. \
+    The brokers, leaders and groups shown may be out of date, and changes are not possible.";
 /// The maximum size of a form body. It is large enough for a 1 MiB record with every byte percent-encoded.
 const FORM_BYTES_MAX: usize = 3 << 20;
 const LOGIN_BYTES_MAX: usize = 16 << 10;

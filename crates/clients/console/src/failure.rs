@@ -54,11 +54,14 @@ impl From<ErrorCode> for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let ClientError::Code { code, message } = error else {
-            return Self::unavailable(format!("A request to a broker failed: {error}."));
+            return Self::unavailable(format!("A request to a broker failed: {}.", without_address(&error)));
         };
         let message = message.filter(|message| !message.is_empty());
         let message = message.unwrap_or_else(|| describe(code));
         match code {
+            ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
+                Self::new(StatusCode::TOO_MANY_REQUESTS, format!("{message} ({code})"))
+            }
             _ if code.is_retriable() => Self::unavailable(format!("{message} ({code})")),
             ErrorCode::TOPIC_AUTHORIZATION_FAILED
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
@@ -70,6 +73,17 @@ impl From<ClientError> for Failure {
             ),
             _ => Self::invalid(format!("{message} ({code})")),
         }
+    }
+}
+
+/// Describes a connection error without the address of the inter-broker listener, which not every visitor may see.
+fn without_address(error: &ClientError) -> String {
+    match error {
+        ClientError::Connect { error, .. } => format!("cannot connect: {}", error.kind()),
+        ClientError::UnknownHost { .. } => "its host name does not resolve".to_owned(),
+        ClientError::Handshake { .. } => "the TLS handshake failed".to_owned(),
+        ClientError::Disconnected { reason, .. } => format!("the connection was lost: {reason}"),
+        error => error.to_string(),
     }
 }
 
@@ -152,7 +166,7 @@ const DESCRIPTIONS: &[(ErrorCode, &str)] = &[
     ),
     (
         ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-        "A quota throttles the console's principal or client ID.",
+        "A quota is exceeded. Try again later.",
     ),
     (
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
@@ -187,6 +201,18 @@ const DESCRIPTIONS: &[(ErrorCode, &str)] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connection_error_does_not_reveal_the_address() {
+        let error = ClientError::Connect {
+            endpoint: "internal:9093".to_owned(),
+            error: std::sync::Arc::new(std::io::ErrorKind::TimedOut.into()),
+        };
+        assert_eq!(
+            Failure::from(error).reason,
+            "A request to a broker failed: cannot connect: timed out."
+        );
+    }
 
     #[test]
     fn an_error_without_a_message_names_its_cause() {

@@ -4,7 +4,10 @@
 //! own pages (CSRF) and forbids embedding and framing. A console without a login accepts only loopback host names, because
 //! an attacker could point any other name at 127.0.0.1 (DNS rebinding).
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -13,7 +16,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use klamm_config::is_loopback;
-use klamm_io::SocketAddr;
+use klamm_io::{Io, SocketAddr, time};
 
 use crate::console::Console;
 use crate::failure::Failure;
@@ -56,17 +59,34 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
         None if is_change && let Err(failure) = visitor.require_write_access() => failure.into_response(),
         None if is_allowed => {
             request.extensions_mut().insert(visitor.clone());
-            with_error_page(next.run(request).await)
+            with_error_page(with_request_quota(&console.cluster.io, &visitor, next.run(request)).await)
         }
         None => {
             let target = request.uri().path_and_query().filter(|_| method == Method::GET);
             Redirect::to(&url("/login", &[("next", target.map_or("", |target| target.as_str()))])).into_response()
         }
     };
-    // Show the controller warning only to authorized visitors, so that the login page reveals nothing about the cluster.
+    // Show the metadata warning only to authorized visitors, so that the login page reveals nothing about the cluster.
     let shows_cluster_data = response.extensions().get::<Page>().is_some() && (!has_login || visitor.user.is_some());
-    let lacks_controller = shows_cluster_data && console.lacks_controller();
-    finish(response, &visitor, lacks_controller)
+    let warning = shows_cluster_data.then(|| console.metadata_warning(&visitor)).flatten();
+    finish(response, &visitor, warning.as_deref())
+}
+
+/// Charges the processing time of a page to a limited user's `request_percentage`, and delays the response by the throttle time.
+async fn with_request_quota(io: &Io, visitor: &Visitor, page: impl Future<Output = Response>) -> Response {
+    let Some(client) = &visitor.client else {
+        return page.await;
+    };
+    let (mut page, mut spent) = (pin!(page), Duration::ZERO);
+    let response = poll_fn(|context| {
+        let started_at = io.clock.monotonic();
+        let poll = page.as_mut().poll(context);
+        spent += io.clock.monotonic().since(started_at);
+        poll
+    })
+    .await;
+    time::sleep(client.charge_time(spent)).await;
+    response
 }
 
 /// Returns the reason to reject a request, if any.
@@ -115,9 +135,9 @@ fn with_error_page(response: Response) -> Response {
 }
 
 /// Wraps a page in the layout and sets headers that allow only the console's own script.
-fn finish(mut response: Response, visitor: &Visitor, lacks_controller: bool) -> Response {
+fn finish(mut response: Response, visitor: &Visitor, warning: Option<&str>) -> Response {
     if let Some(page) = response.extensions_mut().remove::<Page>() {
-        *response.body_mut() = Body::from(page.in_layout(visitor, lacks_controller).into_string());
+        *response.body_mut() = Body::from(page.in_layout(visitor, warning).into_string());
         let headers = response.headers_mut();
         headers.remove(CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));

@@ -8,6 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Weak;
 use std::time::Duration;
 
 use axum::http::header::COOKIE;
@@ -17,10 +18,11 @@ use klamm_io::metrics::{Gauge, Metric};
 use klamm_io::{Io, Monotonic, time};
 use klamm_quorum::MetadataCache;
 use klamm_sasl::{ScramCredential, ScramMechanism};
-use klamm_server::{Audit, Authorization, ConsoleUserAccess};
+use klamm_server::{Audit, Authorization, Broker, ConsoleClient, ConsoleUserAccess};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
+use crate::cluster::CHANGE_TIMEOUT;
 use crate::console::ConsoleParts;
 use crate::failure::Failure;
 use crate::guard::Peer;
@@ -31,6 +33,7 @@ pub(crate) struct Sessions {
     metadata: MetadataCache,
     audit: Audit,
     authorization: Option<Authorization>,
+    broker: Weak<Broker>,
     roles: Roles,
     /// The name of the session cookie. It is unique per node, because cookies ignore ports and several nodes may share a
     /// host.
@@ -71,6 +74,7 @@ impl Sessions {
             metadata: parts.metadata.clone(),
             audit: parts.audit.clone(),
             authorization: parts.authorization.clone(),
+            broker: parts.broker.clone(),
             roles: Roles {
                 administrators: config.get(keys::KLAMM_CONSOLE_USERS),
                 read_only: config.get(keys::KLAMM_CONSOLE_READ_ONLY_USERS),
@@ -94,19 +98,18 @@ impl Sessions {
     /// Returns the user of the request's session with the user's permissions, if the session is valid.
     pub(crate) fn visitor_of(&self, headers: &HeaderMap, peer: Peer) -> Option<Visitor> {
         let user = self.user_of(headers)?;
-        let acls = if self.roles.limited_by_acls.contains(&user) || !self.roles.names(&user) {
-            Some(ConsoleUserAccess::new(
-                self.authorization.as_ref()?,
-                &user,
-                peer.address,
-            ))
+        let (acls, client) = if self.roles.limited_by_acls.contains(&user) || !self.roles.names(&user) {
+            let acls = ConsoleUserAccess::new(self.authorization.as_ref()?, &user, peer.address);
+            let client = ConsoleClient::new(self.broker.upgrade()?, &user, peer.address, CHANGE_TIMEOUT);
+            (Some(acls), Some(client))
         } else {
-            None
+            (None, None)
         };
         Some(Visitor {
             is_read_only: self.roles.is_read_only(&user),
             user: Some(user),
             acls,
+            client,
         })
     }
 

@@ -1,12 +1,12 @@
 //! The user of a page, with the user's role and permissions.
 //!
-//! The console sends its requests with the broker's principal, so every page must check the visitor's own permissions. A
+//! The console sends most requests with the broker's principal, so every page must check the visitor's own permissions. A
 //! page calls [`Visitor::require`] for what the visitor requested, and [`Visitor::may`] to filter lists and links.
 
 use axum::Extension;
 use axum::http::StatusCode;
 use klamm_protocol::ApiKey;
-use klamm_server::{ConsoleUserAccess, Operation, Resource};
+use klamm_server::{ConsoleClient, ConsoleUserAccess, Operation, Resource};
 
 use crate::failure::Failure;
 
@@ -17,6 +17,8 @@ pub(crate) struct Visitor {
     pub(crate) is_read_only: bool,
     /// The user's ACLs, or `None` if the user is not limited by them.
     pub(crate) acls: Option<ConsoleUserAccess>,
+    /// The client to which the user's quotas apply, or `None` if the user is not limited by ACLs.
+    pub(crate) client: Option<ConsoleClient>,
 }
 
 pub(crate) type VisitorExtension = Extension<Visitor>;
@@ -26,6 +28,8 @@ pub(crate) type VisitorExtension = Extension<Visitor>;
 pub(crate) enum Permission<'a> {
     DescribeCluster,
     DescribeClusterConfigs,
+    /// Traffic, connected clients, their telemetry and the requesters of changes, which brokers report only to brokers.
+    ViewActivity,
     CreateAnyTopic,
     CreateTopic(&'a str),
     DescribeTopic(&'a str),
@@ -63,7 +67,7 @@ impl Visitor {
             .acls
             .as_ref()
             .is_none_or(|acls| acls.allows(api, operation, resource));
-        is_allowed && !(is_change && self.is_read_only)
+        is_allowed && !(is_change && self.is_read_only) && permission.prerequisite().is_none_or(|other| self.may(other))
     }
 
     /// Fails with the missing permission. A denial by the ACLs is logged and audited.
@@ -82,7 +86,7 @@ impl Visitor {
             .as_ref()
             .is_none_or(|acls| acls.check(api, operation, resource).is_ok())
         {
-            return Ok(());
+            return permission.prerequisite().map_or(Ok(()), |other| self.require(other));
         }
         let resource = match resource {
             Resource::Topic(topic) => format!("topic {topic}"),
@@ -109,18 +113,38 @@ impl Visitor {
         self.may(Permission::DescribeTopic(topic))
     }
 
+    /// Returns whether the visitor may see the brokers' addresses. Metadata returns only the listener that a client uses, and
+    /// the others are part of the brokers' configuration.
+    pub(crate) fn sees_listeners(&self) -> bool {
+        self.may(Permission::DescribeClusterConfigs)
+    }
+
     pub(crate) fn is_limited_by_acls(&self) -> bool {
         self.acls.is_some()
     }
 }
 
 impl<'a> Permission<'a> {
+    /// Returns the permission for the partitions and offsets that the action's page shows. The action's own ACL implies it,
+    /// unless a DENY rule removes it.
+    fn prerequisite(self) -> Option<Self> {
+        match self {
+            Self::ReadMessages(topic)
+            | Self::Produce(topic)
+            | Self::AddPartitions(topic)
+            | Self::EmptyTopic(topic)
+            | Self::DeleteTopic(topic) => Some(Self::DescribeTopic(topic)),
+            _ => None,
+        }
+    }
+
     fn requirement(self) -> Requirement<'a> {
-        use Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+        use Operation::{Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read, Write};
         use Resource::{Cluster, Group, Topic};
         let (api, operation, resource) = match self {
             Self::DescribeCluster => (ApiKey::DescribeCluster, Describe, Cluster),
             Self::DescribeClusterConfigs => (ApiKey::DescribeConfigs, DescribeConfigs, Cluster),
+            Self::ViewActivity => (ApiKey::DescribeLogDirs, ClusterAction, Cluster),
             Self::CreateAnyTopic => (ApiKey::CreateTopics, Create, Cluster),
             Self::CreateTopic(topic) => (ApiKey::CreateTopics, Create, Topic(topic)),
             Self::DescribeTopic(topic) => (ApiKey::Metadata, Describe, Topic(topic)),
@@ -136,7 +160,7 @@ impl<'a> Permission<'a> {
             Self::ResetOffsets(group) => (ApiKey::OffsetCommit, Read, Group(group)),
             Self::DeleteGroup(group) => (ApiKey::DeleteGroups, Delete, Group(group)),
         };
-        let is_change = api != ApiKey::Fetch && !matches!(operation, Describe | DescribeConfigs);
+        let is_change = api != ApiKey::Fetch && !matches!(operation, Describe | DescribeConfigs | ClusterAction);
         Requirement {
             api,
             operation,

@@ -4,7 +4,7 @@
 //!
 //! | modules | responsibility |
 //! |---|---|
-//! | `network` | listeners and connections |
+//! | `network`, `console_client` | listeners and connections; the requests and quotas of a console user |
 //! | `authentication` | TLS and SASL, before a connection's first request |
 //! | `dispatch`, `handlers` | the table of APIs, and a handler for each; ApiVersions and Envelope consult the table |
 //! | `controller` | a controller's shared state, and authorized access to its state machine |
@@ -22,6 +22,7 @@ pub(crate) mod authentication;
 pub(crate) mod authorization;
 pub(crate) mod broker;
 pub(crate) mod config;
+pub(crate) mod console_client;
 pub(crate) mod controller;
 #[macro_use]
 pub(crate) mod dispatch;
@@ -40,6 +41,7 @@ pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditTopicChannels, RecentC
 pub use authorization::{Authorization, ConsoleUserAccess, Operation, Resource};
 pub use broker::{Activity, Broker, BrokerParts, CONSOLE_CLIENT, LAG_CLIENT, Rates, TRAFFIC_PERIOD, Tiering};
 pub use config::{DynamicConfigs, LogLevels, NodeSecurity, ROOT_LOGGER, SecurityError};
+pub use console_client::ConsoleClient;
 pub use controller::{ControllerNode, ControllerParts};
 pub use dispatch::Apis;
 pub use internal_topics::{AUDIT_TOPIC, INTERNAL_TOPICS};

@@ -22,9 +22,11 @@ use klamm_protocol::messages::describe_configs_response::DescribeConfigsResource
 use klamm_records::{BatchBuilder, BatchSpec, RecordHeader};
 use klamm_types::{ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
 
+use super::user::quota_exceeded;
 use super::{Cluster, TIMEOUT_MS};
 use crate::failure::Failure;
 use crate::render::count;
+use crate::visitor::Permission;
 
 pub(crate) struct NewRecord<'a> {
     /// The target partition. If it is `None`, the partition is chosen by key as in the Java producer, or at random if there
@@ -38,7 +40,7 @@ pub(crate) struct NewRecord<'a> {
 impl Cluster {
     pub(crate) async fn create_topic(&self, topic: CreatableTopic) -> Result<(), Failure> {
         let name = topic.name.clone();
-        self.admin()?.create_topic(topic).await?;
+        self.controller_admin()?.create_topic(topic).await?;
         self.wait_for_metadata(|image| image.topics.get_by_name(&name).is_some())
             .await
     }
@@ -50,7 +52,7 @@ impl Cluster {
             assignments: None,
             ..Default::default()
         };
-        self.admin()?.create_partitions(vec![topic]).await?;
+        self.controller_admin()?.create_partitions(vec![topic]).await?;
         let last = PartitionId(count.saturating_sub(1));
         self.wait_for_metadata(|image| {
             image
@@ -63,7 +65,7 @@ impl Cluster {
 
     /// Deletes a topic by ID, so that a recreated topic of the same name is not deleted by mistake.
     pub(crate) async fn delete_topic(&self, topic_id: Uuid) -> Result<(), Failure> {
-        self.admin()?.delete_topic_by_id(topic_id).await?;
+        self.controller_admin()?.delete_topic_by_id(topic_id).await?;
         self.wait_for_metadata(|image| image.topics.get(topic_id).is_none())
             .await
     }
@@ -127,7 +129,7 @@ impl Cluster {
 
     /// Sets a topic configuration key. `None` removes the override, so that the broker's default applies.
     pub(crate) async fn alter_config(&self, topic: &str, key: &str, value: Option<&str>) -> Result<(), Failure> {
-        self.admin()?
+        self.controller_admin()?
             .alter_config(resource_type::TOPIC, topic, key, value)
             .await?;
         let resource = ConfigResource::topic(topic);
@@ -147,16 +149,20 @@ impl Cluster {
         batch.push_with_headers(Timestamp(self.now()), record.key, record.value, &record.headers);
         let batch = batch.build();
         let batch_bytes = batch.len();
+        if let Some(user) = &self.visitor.client {
+            user.charge_produce(batch_bytes)
+                .map_err(|throttle| quota_exceeded(keys::quota::PRODUCER_BYTE_RATE.name(), throttle))?;
+        }
         let result = client.produce(batch, TIMEOUT_MS).await?;
         let result =
             result.ok_or_else(|| Failure::unavailable("The leader's response contains no result for the record."))?;
         if result.error_code == ErrorCode::MESSAGE_TOO_LARGE.0
-            && let Some(config) = self.topic_config(&topic.name)
+            && self.visitor.may(Permission::DescribeTopicConfigs(&topic.name))
         {
             return Err(Failure::invalid(format!(
                 "The record is too large: it takes {} bytes, and the topic's max.message.bytes is {}. Nothing was written.",
                 count(batch_bytes),
-                count(config.get(keys::topic::MAX_MESSAGE_BYTES))
+                count(self.topic_config(&topic.name).get(keys::topic::MAX_MESSAGE_BYTES))
             )));
         }
         let record_error = result

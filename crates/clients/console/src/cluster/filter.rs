@@ -1,22 +1,30 @@
 //! Selects the records of a search: by exact key, and by text in the key, value or headers.
 //!
 //! Text is compared without regard to case. A key or value that can be decoded is searched in its decoded form, and any
-//! other is searched as raw bytes. In JSON, whitespace around punctuation is ignored, because the pages reformat JSON.
+//! other is searched as raw bytes. In JSON, whitespace around punctuation is ignored, and an escape sequence also
+//! matches its character, because the pages reformat JSON.
 
 use klamm_records::Record;
 
-use crate::decoding::{RecordDecoder, RecordPart};
+use crate::decoding::{RecordDecoder, RecordPart, unescape_json};
 
 /// The conditions that a record must meet. The default matches every record.
 #[derive(Debug, Default)]
 pub(crate) struct RecordFilter {
     /// The accepted keys. An empty list accepts every key.
     keys: Vec<Vec<u8>>,
-    /// The text to find, in lowercase. An empty string matches every record.
-    text: String,
-    /// The text without whitespace around JSON punctuation, or `None` if it has no such punctuation.
-    json_text: Option<String>,
+    /// The text to find. An empty text matches every record.
+    text: SearchText,
+    /// The text with its JSON escape sequences replaced, or `None` if it has none.
+    unescaped_text: Option<SearchText>,
     scope: SearchScope,
+}
+
+#[derive(Debug, Default)]
+struct SearchText {
+    lowercase: String,
+    /// The lowercase text without whitespace around JSON punctuation, or `None` if it has no such punctuation.
+    compact: Option<String>,
 }
 
 /// The parts of a record in which text is searched.
@@ -45,20 +53,18 @@ impl RecordFilter {
             (0..digits.len()).step_by(2).map(byte).collect()
         });
         let keys = (!key.is_empty()).then(|| key.as_bytes().to_vec());
-        let text = text.to_lowercase();
-        let compact = Vec::from_iter(compact_json(text.as_bytes()));
+        let unescaped = unescape_json(text.as_bytes(), |_| true);
         Self {
-            json_text: String::from_utf8(compact)
-                .ok()
-                .filter(|text| text.as_bytes().iter().any(|byte| PUNCTUATION.contains(byte))),
             keys: keys.into_iter().chain(from_hex).collect(),
-            text,
+            text: SearchText::new(text),
+            unescaped_text: (unescaped.len() < text.len())
+                .then(|| SearchText::new(&String::from_utf8_lossy(&unescaped))),
             scope,
         }
     }
 
     pub(crate) fn matches_everything(&self) -> bool {
-        self.keys.is_empty() && self.text.is_empty()
+        self.keys.is_empty() && self.text.lowercase.is_empty()
     }
 
     pub(super) async fn matches(
@@ -67,7 +73,8 @@ impl RecordFilter {
         decoder: &mut RecordDecoder<'_>,
         undecoded: &mut UndecodedPayloads,
     ) -> bool {
-        let is_searched = |scope| !self.text.is_empty() && [SearchScope::Everything, scope].contains(&self.scope);
+        let is_searched =
+            |scope| !self.text.lowercase.is_empty() && [SearchScope::Everything, scope].contains(&self.scope);
         let decoded_key = if !self.keys.is_empty() || is_searched(SearchScope::Keys) {
             decode(record, RecordPart::Key, decoder, undecoded).await
         } else {
@@ -77,7 +84,7 @@ impl RecordFilter {
             return false;
         }
         let has_text = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| self.matches_text(bytes));
-        if self.text.is_empty()
+        if self.text.lowercase.is_empty()
             || is_searched(SearchScope::Keys) && has_text(decoded_key.as_deref().or(record.key))
             || is_searched(SearchScope::Headers)
                 && record
@@ -95,8 +102,15 @@ impl RecordFilter {
     }
 
     fn matches_text(&self, bytes: &[u8]) -> bool {
-        let json_text = self.json_text.as_deref().filter(|_| starts_like_json(bytes));
-        contains_text(bytes, &self.text) || json_text.is_some_and(|text| contains_json_text(bytes, text))
+        if self.text.is_in(bytes) {
+            return true;
+        }
+        let has_escapes = || bytes.contains(&b'\\') || self.unescaped_text.is_some();
+        if !starts_like_json(bytes) || !has_escapes() {
+            return false;
+        }
+        let unescaped = unescape_json(bytes, |_| true);
+        self.text.is_in(&unescaped) || self.unescaped_text.as_ref().is_some_and(|text| text.is_in(&unescaped))
     }
 
     fn matches_key(&self, raw: Option<&[u8]>, decoded: Option<&[u8]>) -> bool {
@@ -109,6 +123,22 @@ impl RecordFilter {
                 .any(|form| form == key || is_same_json(form, key))
         };
         self.keys.is_empty() || self.keys.iter().any(|key| is_key(key))
+    }
+}
+
+impl SearchText {
+    fn new(text: &str) -> Self {
+        let lowercase = text.to_lowercase();
+        let compact = String::from_utf8(compact_json(lowercase.as_bytes()).collect()).ok();
+        Self {
+            compact: compact.filter(|text| text.as_bytes().iter().any(|byte| PUNCTUATION.contains(byte))),
+            lowercase,
+        }
+    }
+
+    fn is_in(&self, bytes: &[u8]) -> bool {
+        let compact = self.compact.as_deref().filter(|_| starts_like_json(bytes));
+        contains_text(bytes, &self.lowercase) || compact.is_some_and(|text| contains_json_text(bytes, text))
     }
 }
 
@@ -157,17 +187,17 @@ fn contains_json_text(json: &[u8], compact_text: &str) -> bool {
     }
 }
 
-/// Returns whether two JSON objects or arrays differ only in the whitespace between their tokens.
+/// Returns whether two JSON documents differ only in their escape sequences and the whitespace between their tokens.
 fn is_same_json(first: &[u8], second: &[u8]) -> bool {
     // The parsed values distinguish whitespace inside strings, and the texts distinguish numbers that parsing would round.
     let parse = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).ok();
     starts_like_json(first)
-        && compact_json(first).eq(compact_json(second))
+        && compact_json(&unescape_json(first, |_| true)).eq(compact_json(&unescape_json(second, |_| true)))
         && parse(first).is_some_and(|value| Some(value) == parse(second))
 }
 
 fn starts_like_json(bytes: &[u8]) -> bool {
-    matches!(bytes.trim_ascii_start(), [b'{' | b'[', ..])
+    matches!(bytes.trim_ascii_start(), [b'{' | b'[' | b'"', ..])
 }
 
 /// Removes the whitespace around punctuation. Strings are not exempt, because a search text may start inside a string.
@@ -192,6 +222,20 @@ mod tests {
             assert!(!contains_text(&bytes, "größer"), "{start}");
         }
         assert!(!contains_text(b"", "a"));
+    }
+
+    #[test]
+    fn an_escape_sequence_matches_its_character() {
+        let matches =
+            |text: &str, json: &str| RecordFilter::new("", text, SearchScope::Values).matches_text(json.as_bytes());
+        let json = r#"{"name":"M\u00dcller \"Jr\"","path":"a\/b"}"#;
+        for text in ["müller", r#""name": "Müller \"Jr"#, r#"Müller "Jr""#, r"M\u00dc", "a/b"] {
+            assert!(matches(text, json), "{text}");
+        }
+        assert!(matches("Müller", r#""M\u00fcller""#));
+        assert!(!matches("Müller", r#"["M\\u00fcller"]"#) && !matches("Müller", r"M\u00fcller"));
+        let filter = RecordFilter::new(r#"{"id": "ü"}"#, "", SearchScope::Keys);
+        assert!(filter.matches_key(Some(br#"{"id":"\u00fc"}"#), None));
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub(crate) struct Group {
     pub(crate) positions: Vec<GroupPosition>,
     /// Whether topics were removed from this description because the visitor may not describe them.
     pub(crate) has_hidden_topics: bool,
+    /// Whether the members use a hidden topic. The protocol then describes the members only for a classic group.
+    pub(crate) has_hidden_members: bool,
 }
 
 /// The properties that only some group types have.
@@ -114,6 +116,7 @@ impl Cluster {
             members,
             positions,
             has_hidden_topics: false,
+            has_hidden_members: false,
         })
     }
 
@@ -130,6 +133,10 @@ impl Cluster {
 impl Group {
     /// Removes the topics that the visitor may not describe. A topology is removed entirely if it has such a topic.
     pub(crate) fn hide_topics_from(&mut self, visitor: &Visitor) {
+        let mut assigned = self.members.iter().flat_map(|member| &member.assignment);
+        self.has_hidden_members = self.kind != "classic"
+            && !(assigned.all(|partition| visitor.sees_topic(&partition.topic))
+                && self.details.topics().all(|topic| visitor.sees_topic(topic)));
         let mut has_hidden_topics = false;
         let mut is_visible = |topic: &str| {
             let is_visible = visitor.sees_topic(topic);

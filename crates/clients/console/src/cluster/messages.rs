@@ -19,8 +19,10 @@ use super::admin::leader_of;
 use super::filter::{RecordFilter, UndecodedPayloads};
 use super::message::{Kind, Message, RecordLimits};
 use super::offsets::{ByPartition, OffsetRange, all_partitions};
+use super::user::quota_exceeded;
 use crate::decoding::RecordDecoder;
 use crate::failure::Failure;
+use crate::visitor::Permission;
 
 pub(crate) struct Search {
     /// The partition to read, or `None` for all.
@@ -153,7 +155,9 @@ impl Cluster {
 
     /// Returns a decoder for a page that reads the topic for at most `read_time`.
     pub(crate) fn decoder(&self, topic: &TopicImage, read_time: Duration) -> RecordDecoder<'_> {
-        RecordDecoder::new(&self.io, self.registry.as_deref(), &topic.name, read_time)
+        let mut decoder = RecordDecoder::new(&self.io, self.registry.as_deref(), &topic.name, read_time);
+        decoder.shows_registry_urls = self.visitor.may(Permission::DescribeClusterConfigs);
+        decoder
     }
 
     /// Reads the message at an offset, without decoding it.
@@ -416,10 +420,12 @@ impl<'a> Reader<'a> {
             .clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX) as i32;
         let client = self.cluster.partition_client(self.topic, cursor.partition)?;
         loop {
+            self.charge_quota(0).await?;
             let data = client.fetch(offset, bytes, isolation).await?;
+            let fetched_bytes = data.records.as_ref().map_or(0, |records| records.bytes().len());
+            self.charge_quota(fetched_bytes).await?;
             // While a broker downloads remote records, it responds without records. They must not be skipped as a gap.
-            let is_empty = data.records.as_ref().is_none_or(|records| records.bytes().is_empty());
-            if !is_empty || !self.is_tiered() {
+            if fetched_bytes > 0 || !self.is_tiered() {
                 return Ok(data);
             }
             if self.cluster.io.clock.monotonic() >= self.deadline {
@@ -432,9 +438,26 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Charges bytes to a limited user's quota. Waits while the user is throttled, or fails if that would pass the deadline.
+    async fn charge_quota(&self, bytes: usize) -> Result<(), Failure> {
+        while let Some(Err(throttle)) = self
+            .cluster
+            .visitor
+            .client
+            .as_ref()
+            .map(|user| user.charge_fetch(bytes))
+        {
+            if self.cluster.io.clock.monotonic().plus(throttle) >= self.deadline {
+                return Err(quota_exceeded(keys::quota::CONSUMER_BYTE_RATE.name(), throttle));
+            }
+            time::sleep(throttle).await;
+        }
+        Ok(())
+    }
+
     fn is_tiered(&self) -> bool {
         let config = self.cluster.topic_config(&self.topic.name);
-        config.is_some_and(|config| config.get(keys::topic::REMOTE_STORAGE_ENABLE))
+        config.get(keys::topic::REMOTE_STORAGE_ENABLE)
     }
 
     /// Keeps at most one page of a batch's records: the last records when reading backward, and the first records when

@@ -14,15 +14,17 @@ pub(crate) mod health;
 pub(crate) mod lags;
 pub(crate) mod message;
 pub(crate) mod messages;
+pub(crate) mod metadata_check;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
 pub(crate) mod telemetry;
 pub(crate) mod traffic;
+mod user;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::{Admin, ClientSecurity, ConnectionConfig, SingleBroker};
+use klamm_client::{Admin, ClientSecurity, ConnectionConfig, SingleBroker, UnknownView};
 use klamm_config::{NodeConfig, TopicConfig, keys};
 use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_lifecycle::BrokerChannels;
@@ -50,6 +52,8 @@ pub(crate) struct Cluster {
     security: ClientSecurity,
     brokers: BrokerChannels,
     registry: Option<Arc<SchemaRegistry>>,
+    /// The visitor whose quotas and permissions apply. The shared handle has a visitor without limits.
+    visitor: Visitor,
 }
 
 type BrokerAdmin<'a> = Admin<SingleBroker<'a, BrokerChannels>>;
@@ -58,6 +62,7 @@ type BrokerAdmin<'a> = Admin<SingleBroker<'a, BrokerChannels>>;
 /// a page's requests must not queue behind those of a survey.
 pub(crate) struct Surveys {
     pub(crate) quorum: Arc<Survey<Result<quorum::Quorum, Failure>>>,
+    pub(crate) metadata: Arc<Survey<Result<(), UnknownView>>>,
     pub(crate) disks: Arc<Survey<disks::Disks>>,
     pub(crate) traffic: Arc<Survey<traffic::Traffic>>,
     pub(crate) lags: Arc<Survey<lags::Lags>>,
@@ -66,11 +71,12 @@ pub(crate) struct Surveys {
 
 impl Surveys {
     pub(crate) fn start(cluster: &Cluster, threads: &NetworkThreads) -> Self {
-        let [for_quorum, for_disks, for_traffic, for_lags] =
-            [(); 4].map(|()| cluster.with_own_connections(CONSOLE_CLIENT, READ_TIMEOUT));
+        let [for_quorum, for_metadata, for_disks, for_traffic, for_lags] =
+            [(); 5].map(|()| cluster.with_own_connections(CONSOLE_CLIENT, READ_TIMEOUT));
         let (io, reuse_min) = (&cluster.io, Duration::from_millis(500));
         let surveys = Self {
             quorum: Survey::new(io, reuse_min, move |_| quorum::query(for_quorum.clone())),
+            metadata: Survey::new(io, reuse_min, move |_| metadata_check::query(for_metadata.clone())),
             disks: Survey::new(io, reuse_min, move |_| disks::query(for_disks.clone())),
             traffic: Survey::new(io, Duration::ZERO, move |_| traffic::query(for_traffic.clone())),
             lags: Survey::new(io, reuse_min, move |previous| lags::query(for_lags.clone(), previous)),
@@ -90,6 +96,7 @@ impl Cluster {
             quorum: parts.quorum.clone(),
             configs: parts.configs.clone(),
             security: parts.security.clone(),
+            visitor: Visitor::default(),
             registry: SchemaRegistry::configured(&parts.io, &parts.configs.node()),
             brokers: channels(
                 &parts.io,
@@ -107,7 +114,16 @@ impl Cluster {
     pub(crate) fn on_behalf_of(&self, visitor: &Visitor) -> Self {
         let user = visitor.user.as_ref();
         let client_id = user.map_or_else(|| CONSOLE_CLIENT.to_owned(), |user| format!("{CONSOLE_CLIENT}/{user}"));
-        self.with_own_connections(&client_id, CHANGE_TIMEOUT)
+        self.for_visitor(visitor)
+            .with_own_connections(&client_id, CHANGE_TIMEOUT)
+    }
+
+    /// Returns a cluster handle to which the quotas and permissions of `visitor` apply.
+    pub(crate) fn for_visitor(&self, visitor: &Visitor) -> Self {
+        Self {
+            visitor: visitor.clone(),
+            ..self.clone()
+        }
     }
 
     fn with_own_connections(&self, client_id: &str, timeout: Duration) -> Self {
@@ -160,11 +176,11 @@ impl Cluster {
     }
 
     /// Returns a topic's configuration, resolved with this broker's defaults.
-    pub(crate) fn topic_config(&self, name: &str) -> Option<TopicConfig> {
+    pub(crate) fn topic_config(&self, name: &str) -> TopicConfig {
         let (published, resource) = (self.published(), ConfigResource::topic(name));
         let configs = published.image.configs.for_resource(&resource);
         let overrides = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        TopicConfig::resolve(&overrides, &self.config()).ok()
+        TopicConfig::resolve_lenient(&overrides, &self.config()).0
     }
 
     /// Returns the unfenced brokers.
@@ -179,10 +195,20 @@ impl Cluster {
 
     /// Returns an admin client that sends its requests to this broker, or to another broker while this broker is fenced.
     fn admin(&self) -> Result<BrokerAdmin<'_>, Failure> {
+        Ok(self.admin_for(self.any_broker()?))
+    }
+
+    /// Like [`Self::admin`], for a change that the controller decides. The controller applies the visitor's mutation quota.
+    fn controller_admin(&self) -> Result<Admin<SingleBroker<'_, Self>>, Failure> {
+        Ok(Admin::for_broker(self, self.any_broker()?.0, TIMEOUT_MS))
+    }
+
+    fn any_broker(&self) -> Result<NodeId, Failure> {
         let (live, local) = (self.live_brokers(), self.config().node_id());
         let broker = live.iter().find(|id| **id == local).or(live.first());
-        let broker = broker.ok_or_else(|| Failure::unavailable("All brokers are fenced."))?;
-        Ok(self.admin_for(*broker))
+        broker
+            .copied()
+            .ok_or_else(|| Failure::unavailable("All brokers are fenced."))
     }
 
     fn admin_for(&self, broker: NodeId) -> BrokerAdmin<'_> {
@@ -223,4 +249,4 @@ fn channels(
 const TIMEOUT_MS: i32 = 10_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for a change requested through the console. It must be shorter than the HTTP connection timeout.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -10,6 +10,7 @@ mod avro;
 mod avro_binary;
 mod decimal;
 mod internal;
+mod json_escapes;
 mod json_writer;
 mod protobuf;
 mod registry;
@@ -27,6 +28,7 @@ use klamm_records::Record;
 use self::internal::InternalTopic;
 use self::schema::Schema;
 
+pub(crate) use json_escapes::unescape_json;
 pub(crate) use registry::SchemaRegistry;
 pub(crate) use schema_id::SchemaId;
 
@@ -34,6 +36,8 @@ pub(crate) use schema_id::SchemaId;
 pub(crate) struct RecordDecoder<'a> {
     io: &'a Io,
     registry: Option<&'a SchemaRegistry>,
+    /// Whether an error may name the registry's URLs, which are part of the broker's configuration.
+    pub(crate) shows_registry_urls: bool,
     internal_topic: Option<InternalTopic>,
     /// The schemas that this page has looked up, so that it waits at most once for each of them.
     schemas: BTreeMap<SchemaId, Result<Arc<Schema>, String>>,
@@ -81,6 +85,7 @@ impl<'a> RecordDecoder<'a> {
         Self {
             io,
             registry,
+            shows_registry_urls: false,
             internal_topic: InternalTopic::from_name(topic),
             schemas: BTreeMap::new(),
             deadline: now.plus(read_time + TIME_MAX),
@@ -142,7 +147,7 @@ impl<'a> RecordDecoder<'a> {
         let registry = self.registry.filter(|_| self.schemas.len() < PAGE_SCHEMAS_MAX);
         let registry = registry.ok_or_else(|| format!("One page looks up at most {PAGE_SCHEMAS_MAX} schemas."))?;
         let time_left = self.deadline.since(self.io.clock.monotonic());
-        let found = time::timeout(time_left, registry.schema(id)).await;
+        let found = time::timeout(time_left, registry.schema(id, self.shows_registry_urls)).await;
         let found = found.unwrap_or_else(|_| Err(TIME_IS_UP.to_owned()));
         self.schemas.insert(id, found.clone());
         found

@@ -73,7 +73,7 @@ impl SchemaRegistry {
     }
 
     /// Returns a schema from the cache or the registry. An expired schema is still used while the registry is unavailable.
-    pub(super) async fn schema(&self, id: SchemaId) -> Result<Arc<Schema>, String> {
+    pub(super) async fn schema(&self, id: SchemaId, shows_urls: bool) -> Result<Arc<Schema>, String> {
         let cached = self.cache.lock().get(id);
         let now = self.io.clock.monotonic();
         if let Some(entry) = cached.as_ref().filter(|entry| !entry.has_expired(now)) {
@@ -84,7 +84,9 @@ impl SchemaRegistry {
             Err(LookupError::Unusable(reason)) => (Err(format!("Cannot use {id}: {}.", shorten(&reason))), 0),
             Err(LookupError::Unavailable(reason)) => {
                 let expired = cached.and_then(|entry| entry.result.ok());
-                return expired.ok_or_else(|| format!("The schema registry is unavailable: {}.", shorten(&reason)));
+                let details = shows_urls.then(|| format!(": {}", shorten(&reason)));
+                return expired
+                    .ok_or_else(|| format!("The schema registry is unavailable{}.", details.unwrap_or_default()));
             }
         };
         let entry = CacheEntry {

@@ -83,7 +83,7 @@ pub(crate) async fn page(
     let directories = disks.as_ref().and_then(|disks| disks.of_broker(broker.id));
     let body = html! {
         div #broker data-live {
-            (summary(&broker, &unresponsive.unwrap_or_default(), by_role))
+            (summary(&visitor, &broker, &unresponsive.unwrap_or_default(), by_role))
             @if describes_cluster {
                 h2 { "Disks" }
                 (freshness("Disks", disks.as_ref()))
@@ -110,7 +110,7 @@ pub(crate) async fn clients_page(
     Path(id): Path<i32>,
     Query(params): Query<Params>,
 ) -> PageResult {
-    visitor.require(Permission::DescribeCluster)?;
+    visitor.require(Permission::ViewActivity)?;
     let broker = registration(&console.cluster, id)?;
     let clients = if broker.is_fenced {
         Err(Failure::unavailable(
@@ -147,7 +147,7 @@ pub(super) fn broker_layout(visitor: &Visitor, broker: NodeId, tab: &str, body: 
         heading: &format!("Broker {broker}"),
         tabs: &[
             Tab::new("", "Overview", None),
-            Tab::new("/clients", "Clients", Permission::DescribeCluster),
+            Tab::new("/clients", "Clients", Permission::ViewActivity),
             Tab::new("/configs", "Configuration", Permission::DescribeClusterConfigs),
         ],
         selected: tab,
@@ -200,11 +200,11 @@ impl ReplicaRole {
 }
 
 /// Renders the broker's state and addresses. `by_role` has the number of replicas with each [`ReplicaRole`].
-fn summary(broker: &BrokerRegistration, unresponsive: &[NodeId], by_role: [usize; 4]) -> Markup {
+fn summary(visitor: &Visitor, broker: &BrokerRegistration, unresponsive: &[NodeId], by_role: [usize; 4]) -> Markup {
     html! {
         p.faint {
             (overview::broker_state(broker, unresponsive))
-            @for listener in &broker.listeners { " " (name(&listener.name)) "://" (name(&listener.host)) ":" (listener.port) }
+            @for listener in broker.listeners.iter().filter(|_| visitor.sees_listeners()) { " " (name(&listener.name)) "://" (name(&listener.host)) ":" (listener.port) }
             @if let Some(rack) = &broker.rack { " · rack " (name(rack)) }
         }
         dl.figures {

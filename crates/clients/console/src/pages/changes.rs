@@ -13,7 +13,7 @@ use crate::visitor::{Permission, VisitorExtension};
 
 pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): VisitorExtension) -> PageResult {
     Section::Changes.require_access(&visitor)?;
-    let (traffic, published) = (console.surveys.traffic.get().await, console.cluster.published());
+    let (traffic, published) = (console.traffic(&visitor).await, console.cluster.published());
     let mut changes = console
         .changes
         .with_requesters(traffic.as_ref().map_or(&[], |traffic| &traffic.changes));

@@ -63,7 +63,13 @@ pub(crate) async fn alter(
             .alter_config(&name, &form.key, value)
             .await
     };
-    let altered = altered.map(|()| topic_url(&name, "/configs?done=altered"));
+    let altered = altered.map(|()| {
+        if visitor.may(Permission::DescribeTopicConfigs(&name)) {
+            topic_url(&name, "/configs?done=altered")
+        } else {
+            "/topics?done=altered".to_owned()
+        }
+    });
     finish_form(altered, |failure| {
         render_topic_page(&visitor, &topic, &entries, &form, failure)
     })
@@ -129,7 +135,7 @@ fn render_topic_page(
                 button name="unset" value="" { "Reset to default" }
             }
         }
-        (listing(Scope::Topic, entries, form))
+        @if visitor.may(Permission::DescribeTopicConfigs(&topic.name)) { (listing(Scope::Topic, entries, form)) }
     };
     topic::topic_layout(visitor, topic, "/configs", body)
 }

@@ -45,7 +45,10 @@ pub(crate) async fn page(
     Query(params): Query<Params>,
 ) -> PageResult {
     let (group, lags) = tokio::join!(load(&console.cluster, &visitor, &params.id), console.lags(&visitor));
-    let group = group?;
+    let mut group = group?;
+    if group.has_hidden_members {
+        (group.members, group.details) = Default::default();
+    }
     let rows = rows_of(&group);
     let paging = Paging::new(&params.page, rows.len());
     let shown: Vec<GroupPosition> = paging
@@ -84,7 +87,7 @@ pub(crate) async fn page(
                 (figure("Lag", lag_records(lag)))
                 (figure("Time lag", lag_time(lag)))
                 (figure("Trend", or_dash(surveyed.map(|surveyed| groups::trend(lag, &surveyed.trend)))))
-                (figure("Members", count(group.members.len())))
+                (figure("Members", or_dash((!group.has_hidden_members).then(|| count(group.members.len())))))
             }
             section {
                 @if !series[0].points.is_empty() { (Chart { series: &series, now, span_ms_max: TREND_MS, gap_ms: i64::MAX, show }) }
@@ -117,7 +120,7 @@ pub(super) fn group_layout(visitor: &Visitor, id: &str, tab: &str, body: Markup)
         heading: id,
         tabs: &[
             Tab::new("", "Overview", Permission::DescribeGroup(id)),
-            Tab::new("/metrics", "Client metrics", Permission::DescribeGroup(id)),
+            Tab::new("/metrics", "Client metrics", Permission::ViewActivity),
             Tab::new("/configs", "Configuration", Permission::DescribeGroupConfigs(id)),
             Tab::new("/offsets", "Reset offsets", Permission::ResetOffsets(id)),
             Tab::new("/delete", "Delete", Permission::DeleteGroup(id)),
@@ -224,7 +227,9 @@ fn members(group: &Group, page: &str) -> Markup {
         }
     };
     html! {
-        @if group.members.is_empty() {
+        @if group.has_hidden_members {
+            p.faint { "To see the members, you need the Describe permission on all their topics." }
+        } @else if group.members.is_empty() {
             p.faint { "The group has no active members." }
         } @else {
             (table("Members", head, rows))

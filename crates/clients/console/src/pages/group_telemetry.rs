@@ -10,7 +10,7 @@ use super::group::{group_layout, load};
 use super::{ConsoleState, PageResult, field};
 use crate::cluster::telemetry;
 use crate::render::{Paging, count, list, name, table};
-use crate::visitor::VisitorExtension;
+use crate::visitor::{Permission, VisitorExtension};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -25,6 +25,7 @@ pub(crate) async fn page(
     Extension(visitor): VisitorExtension,
     Query(params): Query<Params>,
 ) -> PageResult {
+    visitor.require(Permission::ViewActivity)?;
     let group = load(&console.cluster, &visitor, &params.id).await?;
     let query = TelemetryQuery {
         group_id: group.id.clone(),

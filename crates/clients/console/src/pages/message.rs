@@ -33,12 +33,10 @@ pub(crate) async fn page(
 ) -> PageResult {
     visitor.require(Permission::ReadMessages(&name))?;
     let topic = console.cluster.topic(&name)?;
-    let mut message = console
-        .cluster
-        .message(&topic, partition, offset, DETAIL_LIMITS)
-        .await?;
+    let cluster = console.cluster.for_visitor(&visitor);
+    let mut message = cluster.message(&topic, partition, offset, DETAIL_LIMITS).await?;
     message
-        .decode(&mut console.cluster.decoder(&topic, Duration::ZERO), DETAIL_LIMITS)
+        .decode(&mut cluster.decoder(&topic, Duration::ZERO), DETAIL_LIMITS)
         .await;
     let lacks_registry = !console.cluster.has_schema_registry() && !is_internal(&name);
     let schema_id = message
@@ -93,7 +91,11 @@ pub(crate) async fn value(
         header_bytes: 0,
         headers: 0,
     };
-    let message = console.cluster.message(&topic, partition, offset, whole).await?;
+    let message = console
+        .cluster
+        .for_visitor(&visitor)
+        .message(&topic, partition, offset, whole)
+        .await?;
     let value = message
         .value
         .ok_or_else(|| Failure::not_found("This message has no value."))?;

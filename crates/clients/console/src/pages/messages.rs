@@ -66,6 +66,7 @@ pub(crate) async fn page(
     let found = async {
         console
             .cluster
+            .for_visitor(&visitor)
             .messages(&topic, &params.search(console.cluster.now())?)
             .await
     }

@@ -94,8 +94,8 @@ impl Page {
         Self { status, ..self }
     }
 
-    /// Wraps the page in the layout. `lacks_controller` adds a warning that this broker has no active controller.
-    pub(crate) fn in_layout(self, visitor: &Visitor, lacks_controller: bool) -> Markup {
+    /// Wraps the page in the layout. `warning` is shown above the content.
+    pub(crate) fn in_layout(self, visitor: &Visitor, warning: Option<&str>) -> Markup {
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -127,7 +127,7 @@ impl Page {
                         }
                     }
                     main #main data-every=[self.live_ms] {
-                        div #controller data-live { @if lacks_controller { p.notice.bad { (NO_CONTROLLER_WARNING) } } }
+                        div #controller data-live { @if let Some(warning) = warning { p.notice.bad { (warning) } } }
                         (self.body)
                     }
                 }
@@ -291,8 +291,6 @@ fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -
     html! { th.n[is_number] aria-sort=[is_selected.then_some(order)] { a href=(url) { (label) } } }
 }
 
-const NO_CONTROLLER_WARNING: &str = "This broker has no active controller: a majority of the controllers is down or unreachable. \
-    The brokers, leaders and groups shown may be out of date, and changes are not possible.";
 const SECTIONS: [(Section, &str, &str); 7] = [
     (Section::Cluster, "/", "Cluster"),
     (Section::Topics, "/topics", "Topics"),

@@ -23,7 +23,12 @@ use crate::visitor::{Permission, Visitor, VisitorExtension};
 
 pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): VisitorExtension) -> Page {
     let (cluster, surveys) = (&console.cluster, &console.surveys);
-    let (quorum, disks, traffic) = tokio::join!(surveys.quorum.get(), surveys.disks.get(), surveys.traffic.get());
+    let (quorum, disks, traffic, is_current) = tokio::join!(
+        surveys.quorum.get(),
+        surveys.disks.get(),
+        console.traffic(&visitor),
+        console.has_current_metadata()
+    );
     let published = cluster.published();
     let image = &published.image;
     let unhealthy = unhealthy::find(cluster, image, &visitor);
@@ -42,10 +47,7 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
         .map_or_else(Vec::new, |disks| disks.unresponsive_brokers());
     let is_serving = |broker: &&Arc<BrokerRegistration>| broker.is_active() && !unresponsive.contains(&broker.id);
     let serving = image.cluster.brokers.values().filter(is_serving).count();
-    let latest = traffic
-        .as_ref()
-        .filter(|_| describes_cluster)
-        .and_then(|traffic| traffic.latest());
+    let latest = traffic.as_ref().and_then(|traffic| traffic.latest());
     let body = html! {
         h1 { "Cluster" }
         p.faint {
@@ -61,16 +63,15 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
             section {
                 @if !unhealthy.is_empty() {
                     (unhealthy::summary(image, &unhealthy))
-                } @else if current_quorum.is_some() && unresponsive.is_empty() {
-                    // Report the cluster as healthy only if the metadata is up to date.
-                    p.notice.good { "Every partition has a leader, and all replicas are in sync." }
+                } @else if unresponsive.is_empty() {
+                    (unhealthy::verdict(&visitor, is_current))
                 }
                 (acl_note(&visitor, "topics"))
             }
-            @if describes_cluster {
+            @if visitor.may(Permission::ViewActivity) {
                 section { h2 { "Traffic" } (freshness("Traffic", traffic.as_ref())) @if let Some(traffic) = &traffic { (chart(cluster, traffic)) } }
             }
-            section { h2 { "Brokers" } (brokers(cluster, image, current_quorum.filter(|_| describes_cluster), &unresponsive)) }
+            section { h2 { "Brokers" } (brokers(cluster, &visitor, image, current_quorum.filter(|_| describes_cluster), &unresponsive)) }
             @if describes_cluster {
                 section {
                     h2 { "Controllers" }
@@ -120,10 +121,17 @@ pub(super) fn unreported_brokers_notice(traffic: &Traffic) -> Markup {
     }
 }
 
-fn brokers(cluster: &Cluster, image: &MetadataImage, quorum: Option<&Quorum>, unresponsive: &[NodeId]) -> Markup {
+fn brokers(
+    cluster: &Cluster,
+    visitor: &Visitor,
+    image: &MetadataImage,
+    quorum: Option<&Quorum>,
+    unresponsive: &[NodeId],
+) -> Markup {
     // The leader count and replica count of each broker.
     let mut loads: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    for partition in image.topics.iter().flat_map(|topic| topic.partitions.values()) {
+    let topics = image.topics.iter().filter(|topic| visitor.sees_topic(&topic.name));
+    for partition in topics.flat_map(|topic| topic.partitions.values()) {
         for replica in partition.replicas.iter() {
             let load = loads.entry(*replica).or_default();
             *load = (load.0 + usize::from(*replica == partition.leader), load.1 + 1);
@@ -141,7 +149,8 @@ fn brokers(cluster: &Cluster, image: &MetadataImage, quorum: Option<&Quorum>, un
         });
         let address = broker
             .listener(config.listeners().inter_broker().0)
-            .or(broker.listeners.first());
+            .or(broker.listeners.first())
+            .filter(|_| visitor.sees_listeners());
         html! {
             tr {
                 td { (broker_link(broker.id)) }

@@ -35,15 +35,15 @@ pub(crate) async fn page(
     Query(params): Query<Params>,
 ) -> PageResult {
     visitor.require(Permission::DescribeTopic(&name))?;
-    let (cluster, surveys) = (&console.cluster, &console.surveys);
+    let cluster = &console.cluster;
     let topic = cluster.topic(&name)?;
     let (all, path) = (all_partitions(&topic), topic_url(&name, ""));
     let paging = Paging::new(&params.page, all.len());
     let shown = paging.rows(&all);
     let (bounds, disks, traffic, lags) = tokio::join!(
         cluster.bounds(&topic, shown),
-        surveys.disks.get(),
-        surveys.traffic.get(),
+        console.disks(&visitor),
+        console.traffic(&visitor),
         console.lags(&visitor)
     );
     let rates = traffic.as_ref().map(|traffic| traffic.topic_rates(&name));

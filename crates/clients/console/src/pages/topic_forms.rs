@@ -192,10 +192,8 @@ pub(crate) async fn empty(
 
 /// Fails if the topic is only compacted, because brokers reject DeleteRecords for such a topic.
 fn check_cleanup_policy(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
-    if cluster
-        .topic_config(topic)
-        .is_some_and(|config| config.is_compacted() && !config.has_delete_policy())
-    {
+    let config = cluster.topic_config(topic);
+    if config.is_compacted() && !config.has_delete_policy() {
         return Err(Failure::invalid(
             "This topic cannot be emptied, because its cleanup.policy is compact. Set retention.ms to -1 and cleanup.policy to \
              compact,delete first, and restore both afterwards.",
@@ -205,7 +203,10 @@ fn check_cleanup_policy(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
 }
 
 async fn emptying_form(console: &Console, visitor: &Visitor, topic: &TopicImage, failure: Option<&Failure>) -> Page {
-    let (size, readers) = tokio::join!(formatted_size(console, topic), readers_warning(console, visitor, topic));
+    let (size, readers) = tokio::join!(
+        formatted_size(console, visitor, topic),
+        readers_warning(console, visitor, topic)
+    );
     let obstacle = check_cleanup_policy(&console.cluster, &topic.name).err();
     let body = html! {
         h2 { "Empty this topic?" }
@@ -249,7 +250,10 @@ pub(crate) async fn delete(
 }
 
 async fn deletion_form(console: &Console, visitor: &Visitor, topic: &TopicImage, failure: Option<&Failure>) -> Page {
-    let (size, readers) = tokio::join!(formatted_size(console, topic), readers_warning(console, visitor, topic));
+    let (size, readers) = tokio::join!(
+        formatted_size(console, visitor, topic),
+        readers_warning(console, visitor, topic)
+    );
     let body = html! {
         h2 { "Delete this topic?" }
         @if let Some(failure) = failure { (failure) }
@@ -290,9 +294,9 @@ fn confirmation_form(topic: &TopicImage, button: &str) -> Markup {
     }
 }
 
-/// Returns the formatted size of the topic, if it is known.
-async fn formatted_size(console: &Console, topic: &TopicImage) -> Option<String> {
-    Some(bytes(console.surveys.disks.get().await?.topic_bytes(topic)? as f64))
+/// Returns the formatted size of the topic, if it is known and the visitor may see it.
+async fn formatted_size(console: &Console, visitor: &Visitor, topic: &TopicImage) -> Option<String> {
+    Some(bytes(console.disks(visitor).await?.topic_bytes(topic)? as f64))
 }
 
 /// Renders a warning that names the groups with offsets in the topic.

@@ -30,8 +30,12 @@ pub(crate) async fn page(
     Extension(visitor): VisitorExtension,
     Query(params): Query<Params>,
 ) -> Page {
-    let (cluster, surveys) = (&console.cluster, &console.surveys);
-    let (disks, traffic, lags) = tokio::join!(surveys.disks.get(), surveys.traffic.get(), console.lags(&visitor));
+    let cluster = &console.cluster;
+    let (disks, traffic, lags) = tokio::join!(
+        console.disks(&visitor),
+        console.traffic(&visitor),
+        console.lags(&visitor)
+    );
     let size_of = |topic: &TopicImage| disks.as_ref()?.topic_bytes(topic);
     let rates_of = |topic: &TopicImage| Some(traffic.as_ref()?.topic_rates(&topic.name));
     let tiering_of = |topic: &TopicImage| traffic.as_ref()?.tiered_topics.get(topic.name.as_str()).copied();
@@ -85,7 +89,8 @@ pub(crate) async fn page(
                 (table("Topics", head(&params), html! { @for topic in paging.rows(&topics) { (row(topic)) } }))
                 (paging.links("/topics", &[("q", &params.q), ("sort", &params.sort)], "page"))
                 p.faint { "Size is for one replica. Lag is for the group with the highest time lag." }
-                (freshness("Sizes", disks.as_ref())) (freshness("Lag", lags.as_ref()))
+                @if visitor.may(Permission::DescribeCluster) { (freshness("Sizes", disks.as_ref())) }
+                (freshness("Lag", lags.as_ref()))
                 @if let Some(lags) = &lags { (groups::missing_groups_notice(lags)) }
                 @if let Some(traffic) = &traffic { (overview::unreported_brokers_notice(traffic)) }
             }
@@ -119,10 +124,11 @@ pub(super) fn replication_factor(topic: &TopicImage) -> usize {
 
 /// Renders a topic's retention if the visitor may read the topic's configuration.
 pub(super) fn visible_retention(cluster: &Cluster, visitor: &Visitor, topic: &str) -> Markup {
-    let config = cluster
-        .topic_config(topic)
-        .filter(|_| visitor.may(Permission::DescribeTopicConfigs(topic)));
-    or_dash(config.as_ref().map(retention))
+    or_dash(
+        visitor
+            .may(Permission::DescribeTopicConfigs(topic))
+            .then(|| retention(&cluster.topic_config(topic))),
+    )
 }
 
 /// Formats a topic's retention, such as `7 d or 1 GiB per partition` or `compacted`.

@@ -12,7 +12,7 @@ use super::{ConsoleState, Page, Section, acl_note};
 use crate::cluster::Cluster;
 use crate::cluster::health::{self, AffectedPartitions, Cause, PartitionProblem, UnhealthyPartition};
 use crate::render::{Paging, count, first_few, or_dash, plural, table, topic_link, url};
-use crate::visitor::{Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor, VisitorExtension};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -28,6 +28,7 @@ pub(crate) async fn page(
     Extension(visitor): VisitorExtension,
     Query(params): Query<Params>,
 ) -> Page {
+    let is_current = console.has_current_metadata().await;
     let published = console.cluster.published();
     let image = &published.image;
     let mut unhealthy = find(&console.cluster, image, &visitor);
@@ -51,14 +52,16 @@ pub(crate) async fn page(
             @if !params.cause.is_empty() { a.button href="/unhealthy" { "Show all causes" } }
         }
         div #unhealthy data-live {
-            @if unhealthy.is_empty() {
+            @if unhealthy.is_empty() && !is_current {
+                (verdict(&visitor, is_current))
+            } @else if unhealthy.is_empty() {
                 p.notice { @if params.cause.is_empty() { "No unhealthy partitions." } @else { "This cause no longer affects any partition." } }
             } @else {
                 h2 { "Causes" }
                 (causes_table(causes_paging.rows(&causes)))
                 (causes_paging.links("/unhealthy", &[], "causes"))
                 h2 { "Partitions" }
-                (table("Partitions", head, html! { @for entry in paging.rows(&unhealthy) { (partition_row(image, entry)) } }))
+                (table("Partitions", head, html! { @for entry in paging.rows(&unhealthy) { (partition_row(&visitor, image, entry)) } }))
                 (paging.links("/unhealthy", &[("cause", &params.cause)], "page"))
             }
         }
@@ -76,6 +79,19 @@ pub(super) fn find<'a>(cluster: &Cluster, image: &'a MetadataImage, visitor: &Vi
         .collect();
     unhealthy.sort_by_key(|entry| (entry.problem, &entry.topic.name));
     unhealthy
+}
+
+/// Renders the verdict for an image without unhealthy partitions. It covers only the topics that the visitor may see.
+pub(super) fn verdict(visitor: &Visitor, is_metadata_current: bool) -> Markup {
+    html! {
+        @if !is_metadata_current {
+            p.notice.warn { "The health of the partitions is unknown until this broker confirms that its metadata is current." }
+        } @else if visitor.is_limited_by_acls() {
+            p.notice.good { "The partitions that you may describe have a leader, and their replicas are in sync." }
+        } @else {
+            p.notice.good { "Every partition has a leader, and all replicas are in sync." }
+        }
+    }
 }
 
 /// Renders the effects of the unhealthy partitions and their most severe causes.
@@ -122,13 +138,16 @@ fn causes_table(causes: &[(Cause, AffectedPartitions<'_>)]) -> Markup {
     table("Causes", head, rows)
 }
 
-fn partition_row(image: &MetadataImage, entry: &UnhealthyPartition<'_>) -> Markup {
+fn partition_row(visitor: &Visitor, image: &MetadataImage, entry: &UnhealthyPartition<'_>) -> Markup {
     html! {
         tr {
             td.name { (topic_link(&entry.topic.name)) }
             td.n { (entry.partition) }
             td { (state(entry.problem)) }
-            td { (entry.registration.isr.len()) " of " (entry.registration.replicas.len()) ", " (entry.min_isr) " needed" }
+            td {
+                (entry.registration.isr.len()) " of " (entry.registration.replicas.len())
+                @if visitor.may(Permission::DescribeTopicConfigs(&entry.topic.name)) { ", " (entry.min_isr) " needed" }
+            }
             td.prose { (entry.reasons(image).join(" ")) }
         }
     }

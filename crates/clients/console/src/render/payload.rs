@@ -9,6 +9,7 @@ use serde::de::IgnoredAny;
 
 use super::{Name, bytes, is_bidi_control};
 use crate::cluster::message::{Decoding, Payload};
+use crate::decoding::unescape_json;
 
 /// A payload to render. `None` is shown as null.
 pub(crate) struct PayloadView<'a>(pub(crate) Option<&'a Payload>, pub(crate) PayloadStyle);
@@ -93,7 +94,7 @@ fn content_of(payload: &Payload) -> Content<'_> {
     if text.contains(is_hidden) {
         return Content::Binary;
     }
-    let is_json = text.trim_start().starts_with(['{', '['])
+    let is_json = text.trim_start().starts_with(['{', '[', '"'])
         && serde_json::from_str::<IgnoredAny>(text)
             .map_or_else(|error| error.is_eof() && payload.is_truncated(), |_| true);
     if is_json {
@@ -121,12 +122,19 @@ fn json(text: &str, style: PayloadStyle) -> Markup {
     html! {
         @for (at, token) in tokens.iter().enumerate() {
             (gap_before(at))
-            @if token.starts_with('"') && tokens.get(at + 1) == Some(&":") { b { (token) } }
-            @else if token.starts_with('"') { i { (token) } }
+            @if token.starts_with('"') && tokens.get(at + 1) == Some(&":") { b { (readable_string(token)) } }
+            @else if token.starts_with('"') { i { (readable_string(token)) } }
             @else if token.starts_with(PUNCTUATION) { (token) }
             @else { u { (token) } }
         }
     }
+}
+
+/// Replaces the escape sequences in a string token, except for those that JSON requires or that could reorder the page's text.
+fn readable_string(token: &str) -> String {
+    let is_readable =
+        |character: char| !(character.is_control() || is_bidi_control(character) || matches!(character, '"' | '\\'));
+    String::from_utf8_lossy(&unescape_json(token.as_bytes(), is_readable)).into_owned()
 }
 
 /// Splits possibly truncated JSON into tokens, dropping whitespace between them.
@@ -212,6 +220,18 @@ mod tests {
         check(json, 10, PayloadStyle::Line, "{<b>'a'</b>: [<u>123</u>…");
         check(b"{\"a\": [123", 100, PayloadStyle::Line, "{'a': [123");
         check(b"[INFO] <b>", 100, PayloadStyle::Line, "[INFO] &lt;b&gt;");
+    }
+
+    #[test]
+    fn json_strings_are_shown_as_their_text() {
+        let json = br#"{"\u00e4":"M\u00fcller\u003c\u202e\u0022\n"}"#;
+        check(
+            json,
+            100,
+            PayloadStyle::Line,
+            r"{<b>'ä'</b>: <i>'Müller&lt;\u202e\u0022\n'</i>}",
+        );
+        check(br#""\u00fc\u00fc""#, 10, PayloadStyle::Line, r"<i>'ü\u0</i>…");
     }
 
     #[test]

@@ -119,6 +119,17 @@ impl ClientQuotaManager {
 
     /// Records bytes about to be fetched, unless the client is throttled. Returns the throttle time in milliseconds.
     pub(crate) fn charge_fetch(&self, call: Call<'_>, bytes: f64) -> i32 {
+        self.charge_unless_throttled(QuotaKind::Fetch, call.client, call.client_id, bytes)
+    }
+
+    /// Like [`Self::charge_fetch`], for either byte rate.
+    pub(crate) fn charge_unless_throttled(
+        &self,
+        kind: QuotaKind,
+        client: &Client,
+        client_id: Option<&[u8]>,
+        bytes: f64,
+    ) -> i32 {
         let charge = |usage: &mut Usage, now| {
             let throttle_ms = usage.charge(now, self.bursts, 0.0, Duration::MAX);
             if throttle_ms == 0 {
@@ -126,15 +137,19 @@ impl ClientQuotaManager {
             }
             throttle_ms
         };
-        self.with_usage(QuotaKind::Fetch, call.client, call.client_id, charge)
-            .unwrap_or(0)
+        self.with_usage(kind, client, client_id, charge).unwrap_or(0)
     }
 
     /// Records a request's processing time and returns the throttle time in milliseconds.
     pub(crate) fn charge_time(&self, client: &Client, stopwatch: &Stopwatch) -> i32 {
-        let percent = stopwatch.spent().as_secs_f64() * 100.0;
+        self.charge_duration(client, stopwatch.client_id(), stopwatch.spent())
+    }
+
+    /// Like [`Self::charge_time`], for time that the caller has measured.
+    pub(crate) fn charge_duration(&self, client: &Client, client_id: Option<&[u8]>, spent: Duration) -> i32 {
+        let percent = spent.as_secs_f64() * 100.0;
         let charge = |usage: &mut Usage, now| usage.charge(now, self.bursts, percent, self.request_throttle_max);
-        self.with_usage(QuotaKind::Request, client, stopwatch.client_id(), charge)
+        self.with_usage(QuotaKind::Request, client, client_id, charge)
             .unwrap_or(0)
     }
 

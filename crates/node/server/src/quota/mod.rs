@@ -9,7 +9,7 @@ mod quota_meter;
 mod request_time;
 mod static_quota;
 
-pub(crate) use client_quotas::{ClientQuotaManager, truncate_client_id};
+pub(crate) use client_quotas::{ClientQuotaManager, QuotaKind, truncate_client_id};
 pub use connection_quotas::ConnectionQuotas;
 pub(crate) use connection_quotas::{AdmissionError, ConnectionActivity, ConnectionPermit};
 pub(crate) use memory_pool::{MemoryPool, MemoryReservation};
