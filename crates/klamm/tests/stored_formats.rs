@@ -1,5 +1,5 @@
-//! Tests that data directories written by earlier releases stay readable. `stored_formats/README.md` describes the
-//! archives.
+//! Tests that the data directories, buckets and export files of earlier releases stay readable. `stored_formats/README.md`
+//! describes the archives.
 
 #![expect(
     clippy::disallowed_methods,
@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use klamm_records::{Batches, DecompressionLimits, Record};
 use klamm_testkit::{Connection, ConnectionOptions, NodeExit};
 use serde_json::{Value, json};
 
-use crate::process::{klamm, reserve_port_pair, start_broker};
+use crate::process::{format_storage, klamm, reserve_port_pair, start_broker};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPIC_RESOURCE: i8 = 2;
@@ -45,30 +45,85 @@ fn format_2_is_readable_after_a_kill() {
     check_archive("format-2-killed");
 }
 
+#[test]
+fn format_3_is_readable_with_its_bucket() {
+    check_archive("format-3-clean");
+}
+
+#[test]
+fn a_cluster_is_restored_from_the_bucket_and_export_file_of_format_3() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (expected, port, file) = prepare("format-3-clean", directory);
+    fs::remove_dir_all(directory.join("data")).unwrap();
+    format_storage(&file, &[]);
+    with_node(&file, || {
+        run_tool(directory, port, "remote restore server.properties --execute");
+        run_tool(directory, port, "import export.json");
+        let mut client = Client::connect(port);
+        check_partition_list(&mut client, items(&expected["partitions"]));
+        // The bucket has the offsets below 45, and does not record that the first ones were deleted.
+        let mut events = expected["partitions"][0].clone();
+        events["end_offset"] = json!(45);
+        events["records"]
+            .as_array_mut()
+            .unwrap()
+            .retain(|record| number(&record["offset"]) < 45);
+        fs::write(
+            directory.join("delete.json"),
+            r#"{"partitions":[{"topic":"events","partition":0,"offset":4}]}"#,
+        )
+        .unwrap();
+        run_tool(directory, port, "delete-records --offset-json-file delete.json");
+        check_partition(&mut client, &events);
+        for (group, offsets) in [("ahead", &[45][..]), ("lagging", &[20, 0, 0])] {
+            let committed = committed_offsets(&mut client, group);
+            assert_eq!(
+                Vec::from_iter(items(&committed).iter().map(|it| number(&it["offset"]))),
+                offsets,
+                "{group}"
+            );
+        }
+    });
+}
+
 /// Starts a node on the archived data directory and checks its content. The node starts twice, so that the second start
 /// reads any files that the first start rewrote.
 fn check_archive(name: &str) {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
+    let (expected, port, file) = prepare(name, directory);
+    for _ in 0..2 {
+        with_node(&file, || check_node(directory, port, &expected));
+    }
+}
+
+/// Extracts an archive, and returns its expected content, the node's port and its properties file.
+fn prepare(name: &str, directory: &Path) -> (Value, u16, PathBuf) {
     extract(name, directory);
     let expected: Value = serde_json::from_slice(&fs::read(directory.join("expected.json")).unwrap()).unwrap();
     let port = reserve_port_pair();
-    let properties = format!(
+    let mut properties = format!(
         "{}listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
          controller.quorum.voters=1@127.0.0.1:{controller}\nlog.dirs={}\n",
         fs::read_to_string(directory.join("node.properties")).unwrap(),
         directory.join("data").display(),
         controller = port + 1,
     );
+    if directory.join("bucket").exists() {
+        properties += &format!("klamm.remote.storage.url=file://{}/bucket\n", directory.display());
+    }
     let file = directory.join("server.properties");
     fs::write(&file, properties).unwrap();
-    for _ in 0..2 {
-        let node = start_broker(&file);
-        // Catch the panic of a failed check, so that the node is stopped in that case too.
-        let checked = std::panic::catch_unwind(|| check_node(port, &expected));
-        let NodeExit { log, code } = node.stop();
-        assert!(checked.is_ok() && code == Some(0), "exit code {code:?}\n{log}");
-    }
+    (expected, port, file)
+}
+
+fn with_node(properties: &Path, check: impl FnOnce() + std::panic::UnwindSafe) {
+    let node = start_broker(properties);
+    // Catch the panic of a failed check, so that the node is stopped in that case too.
+    let checked = std::panic::catch_unwind(check);
+    let NodeExit { log, code } = node.stop();
+    assert!(checked.is_ok() && code == Some(0), "exit code {code:?}\n{log}");
 }
 
 pub(crate) fn extract(name: &str, directory: &Path) {
@@ -82,7 +137,7 @@ pub(crate) fn extract(name: &str, directory: &Path) {
     assert!(status.unwrap().success());
 }
 
-fn check_node(port: u16, expected: &Value) {
+fn check_node(directory: &Path, port: u16, expected: &Value) {
     let mut client = Client::connect(port);
     for id in items(&expected["open_transactions"]) {
         abort_transaction(&mut client, text(id));
@@ -98,7 +153,7 @@ fn check_node(port: u16, expected: &Value) {
         assert_eq!(&committed_offsets(&mut client, group), offsets, "{group}");
     }
     for tool in items(&expected["tools"]) {
-        check_tool_output(port, tool);
+        check_tool_output(directory, port, tool);
     }
 }
 
@@ -121,7 +176,11 @@ fn check_partition_list(client: &mut Client, expected: &[Value]) {
         ..Default::default()
     };
     let mut found = BTreeSet::new();
-    for topic in client.call(&request, 9).topics.iter().filter(|it| !it.is_internal) {
+    let topics = client.call(&request, 9).topics;
+    for topic in topics
+        .iter()
+        .filter(|it| !it.is_internal && it.name.as_deref() != Some("__remote_log_metadata"))
+    {
         let name = topic.name.clone().unwrap();
         found.extend(
             topic
@@ -171,7 +230,7 @@ fn check_partition(client: &mut Client, expected: &Value) {
     assert!(records.is_empty(), "{name} has unexpected records: {records:?}");
 }
 
-/// Waits until the partition is loaded and all its transactions are complete.
+/// Waits until the partition is loaded, all its transactions are complete, and any remote records have arrived.
 fn fetch(client: &mut Client, expected: &Value, offset: i64) -> PartitionData {
     let partition = FetchPartition {
         partition: number(&expected["partition"]) as i32,
@@ -192,7 +251,9 @@ fn fetch(client: &mut Client, expected: &Value, offset: i64) -> PartitionData {
     };
     let mut response = client.call_until(&request, 12, |response| {
         let data = &response.responses[0].partitions[0];
-        data.error_code == 0 && data.last_stable_offset >= number(&expected["end_offset"])
+        let end = number(&expected["end_offset"]);
+        let has_records = data.records.as_ref().is_some_and(|records| !records.bytes().is_empty());
+        data.error_code == 0 && data.last_stable_offset >= end && (has_records || offset == end)
     });
     response.responses.remove(0).partitions.remove(0)
 }
@@ -251,18 +312,20 @@ fn committed_offsets(client: &mut Client, group: &str) -> Value {
     offsets.into_values().collect()
 }
 
-fn check_tool_output(port: u16, expected: &Value) {
-    let output = klamm()
-        .args([
-            text(&expected["tool"]),
-            "--bootstrap-server",
-            &format!("127.0.0.1:{port}"),
-        ])
-        .args(text(&expected["arguments"]).split(' '))
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{expected}: {output:?}");
-    let printed = String::from_utf8(output.stdout).unwrap();
+/// Runs a tool that must succeed in the archive's directory, and returns its output.
+fn run_tool(directory: &Path, port: u16, line: &str) -> String {
+    let line = format!("{line} --bootstrap-server 127.0.0.1:{port}");
+    let output = klamm().args(line.split(' ')).current_dir(directory).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn check_tool_output(directory: &Path, port: u16, expected: &Value) {
+    let printed = run_tool(
+        directory,
+        port,
+        &format!("{} {}", text(&expected["tool"]), text(&expected["arguments"])),
+    );
     let printed = printed.split_whitespace().collect::<Vec<_>>().join(" ");
     for part in items(&expected["prints"]) {
         assert!(printed.contains(text(part)), "{part} is missing from: {printed}");
