@@ -20,7 +20,7 @@ fn start(dir: &Path) -> ProcessCluster {
              sasl.mechanism.inter.broker.protocol=PLAIN\nlistener.name.clients.plain.sasl.jaas.config={PLAIN} \
              username=admin password=canary user_admin=canary user_reader=canary user_guest=canary;\n\
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-             super.users=User:admin;User:ANONYMOUS\n"
+             super.users=User:admin;User:ANONYMOUS\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\n"
         )
     })
 }
@@ -51,20 +51,22 @@ fn wait_until(condition: impl Fn() -> bool) {
     panic!("the broker did not apply the change");
 }
 
-fn check_file_mode_and_warnings(source: &ProcessCluster, file: &Path) {
+fn check_file_mode_and_permissions(source: &ProcessCluster, file: &Path) {
     for mode in [0o440, 0o600] {
         fs::set_permissions(file, fs::Permissions::from_mode(mode)).unwrap();
         let text = run(source, "admin", &format!("export {}", file.display()), "", 0);
-        assert!(!text.contains("WARN The backup"), "{text}");
+        assert!(!text.contains("--unverified"), "{text}");
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, mode);
     }
     for (user, section, expected) in [
-        ("guest", "offsets", "WARN The backup may lack groups"),
-        ("guest", "topics", "WARN The backup may lack topics"),
-        ("reader", "offsets", "not authorized to describe, for example orders"),
+        ("guest", "offsets", "grant it Describe on the cluster"),
+        ("guest", "topics", "grant it Describe on the cluster"),
+        ("reader", "offsets", "not authorized to describe all topics"),
     ] {
-        let text = run(source, user, &format!("export --only {section}"), "", 0);
+        let text = run(source, user, &format!("export --only {section}"), "", 1);
         assert!(text.contains(expected), "{text}");
+        let text = run(source, user, &format!("export --only {section} --unverified"), "", 0);
+        assert!(text.contains("Not in the backup: anything that ACLs hid"), "{text}");
     }
 }
 
@@ -93,7 +95,7 @@ fn a_secured_cluster_is_restored_without_its_secrets() {
         "{backup}"
     );
 
-    check_file_mode_and_warnings(&source, &file);
+    check_file_mode_and_permissions(&source, &file);
     let backup = fs::read_to_string(&file).unwrap();
 
     // A client that cannot see every topic gets neither a partial backup nor a verdict on the visible topics only.
@@ -138,4 +140,24 @@ fn a_secured_cluster_is_restored_without_its_secrets() {
         imported.contains("applied  set listener.name.other.ssl.key.password for broker 1"),
         "{imported}"
     );
+}
+
+#[test]
+fn a_denied_group_and_an_oversized_file_are_reported_with_the_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(&dir.path().join("cluster"));
+    let backup = r#"{"version":1,"topics":[{"name":"t","partitions":1,"replication_factor":1}],
+        "offsets":[{"group":"g","topic":"t","partitions":{"0":0}}]}"#;
+    run(&cluster, "admin", "import -", backup, 0);
+    let acl =
+        "acls --add --allow-principal User:reader --operation Describe --operation DescribeConfigs --cluster --topic *";
+    run(&cluster, "admin", acl, "", 0);
+    wait_until(|| {
+        run(&cluster, "reader", "export", "", 1).contains("group g: this client is not authorized; grant it Describe")
+    });
+
+    let sparse = dir.path().join("large.json");
+    fs::File::create(&sparse).unwrap().set_len(1100 << 20).unwrap();
+    let text = run(&cluster, "admin", &format!("import {}", sparse.display()), "", 1);
+    assert!(text.contains("export the sections to separate files"), "{text}");
 }

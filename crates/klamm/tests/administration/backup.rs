@@ -28,6 +28,7 @@ async fn export(cluster: &SimulatedCluster) -> Value {
     assert_eq!(output.code, 0, "{}", output.err);
     let mut backup: Value = serde_json::from_str(&output.out).unwrap();
     backup["exported_at"].take();
+    backup.as_object_mut().unwrap().remove("topic_ids");
     backup
 }
 
@@ -141,10 +142,11 @@ fn existing_values_are_replaced_only_on_request() {
         let lines = [
             "skipped  the configs of broker 1: the file is from another cluster",
             "skipped  retention.ms=2 of topic a: the cluster has another value",
-            "applied  increase the partitions of topic a from 1 to 2",
-            "(1 lowered to the start of the partition",
+            "skipped  partitions=2 of topic a: the topic has 1",
+            "a-1 does not exist",
         ];
-        import(&cluster, "", 0, &lines).await;
+        import(&cluster, "", 1, &lines).await;
+        cluster.output("topics --alter --topic a --partitions 2").await;
         write(9, 20);
         import(
             &cluster,
@@ -176,7 +178,7 @@ fn existing_values_are_replaced_only_on_request() {
 }
 
 #[test]
-fn the_retention_of_existing_topics_is_limited_only_on_request() {
+fn the_settings_of_existing_topics_change_only_on_request() {
     with_cluster(|cluster| async move {
         cluster
             .output("topics --create --topic a --partitions 1 --replication-factor 1")
@@ -184,22 +186,20 @@ fn the_retention_of_existing_topics_is_limited_only_on_request() {
         time::sleep(Duration::from_secs(1)).await;
         let mut backup = json!({
             "version": 1,
-            "topics": [topic("a", 1, 1)],
-            "configs": [{"type": "broker-defaults", "configs": {"log.retention.bytes": "1"}}],
+            "topics": [topic("a", 8, 1)],
+            "configs": [{"type": "broker-defaults", "configs": {"log.retention.bytes": "1", "unclean.leader.election.enable": "true"}}],
         });
         backup["topics"][0]["configs"] =
-            json!({"cleanup.policy": "compact", "retention.bytes": "-1", "retention.ms": "1"});
+            json!({"cleanup.policy": "compact", "min.insync.replicas": "1", "unclean.leader.election.enable": "true"});
         cluster.write("/backup.json", &backup.to_string());
+        let before = export(&cluster).await;
         let lines = [
-            "skipped  log.retention.bytes=1 of the broker defaults: it could delete existing records",
-            "skipped  cleanup.policy=compact of topic a: it could delete",
-            "skipped  retention.ms=1 of topic a: it could delete",
+            "skipped  log.retention.bytes=1 of the broker defaults: it could change an existing topic",
+            "skipped  min.insync.replicas=1 of topic a: it could change",
+            "skipped  partitions=8 of topic a",
         ];
         import(&cluster, "", 0, &lines).await;
-        assert_eq!(
-            export(&cluster).await["topics"][0]["configs"],
-            json!({"retention.bytes": "-1"})
-        );
+        assert_eq!(export(&cluster).await, before);
         import(&cluster, "--overwrite", 0, &["applied  set log.retention.bytes=1"]).await;
         assert_eq!(export(&cluster).await["topics"], backup["topics"]);
     });
@@ -290,13 +290,19 @@ fn a_topic_may_exceed_one_request_and_one_page() {
     with_cluster(|cluster| async move {
         let topics = json!([topic("a", 1, 1), topic("large", 2_100, 1), topic("z", 1, 1)]);
         cluster.write("/backup.json", &json!({"version": 1, "topics": topics}).to_string());
+        let step = "increase the partitions of topic large from 2000 to 2100";
         import(
             &cluster,
-            "",
+            "--dry-run",
             0,
-            &["increase the partitions of topic large from 2000 to 2100"],
+            &["create topic large with partitions=2000", step],
         )
         .await;
+        // An import that is interrupted after its first step leaves this topic.
+        cluster
+            .output("topics --create --topic large --partitions 2000 --replication-factor 1")
+            .await;
+        import(&cluster, "", 0, &[step]).await;
         assert_eq!(export(&cluster).await["topics"], topics);
         let status = cluster.run("status").await.out;
         assert!(status.contains("Partitions: 2102 in 3 topics"), "{status}");
@@ -355,5 +361,66 @@ fn a_partition_without_a_leader_does_not_block_the_other_offsets() {
             assert!(!text.contains("imported"), "{text}");
             assert!(cluster.now() - started_at < Duration::from_secs(15));
         }
+    });
+}
+
+#[test]
+fn a_repeated_import_skips_no_record_of_the_topic_that_it_has_created() {
+    with_cluster(|cluster| async move {
+        let offset = async || export(&cluster).await["offsets"][0]["partitions"]["0"].take();
+        cluster.output("topics --create --topic a").await;
+        produce(&cluster, "a", 4).await;
+        cluster
+            .output("consumer-groups --group g --topic a --reset-offsets --to-latest --execute")
+            .await;
+        let backup: Value = serde_json::from_str(&cluster.run("export").await.out).unwrap();
+        cluster.write("/backup.json", &backup.to_string());
+        cluster.output("consumer-groups --group g --delete").await;
+        import(&cluster, "", 0, &["offsets: 1 applied"]).await;
+        assert_eq!(offset().await, 4);
+
+        cluster.output("topics --delete --topic a").await;
+        import(&cluster, "--only topics", 0, &["topics: 1 applied"]).await;
+        produce(&cluster, "a", 10).await;
+        // Either field reveals the new log. Files of Klamm 0.2 have only the time.
+        for field in ["exported_at", "topic_ids"] {
+            let mut backup = backup.clone();
+            backup.as_object_mut().unwrap().remove(field).unwrap();
+            cluster.write("/backup.json", &backup.to_string());
+            import(&cluster, "--topic a", 0, &["(1 lowered to"]).await;
+            assert_eq!(offset().await, 0, "without {field}");
+            cluster.output("consumer-groups --group g --delete").await;
+        }
+    });
+}
+
+#[test]
+fn a_higher_default_min_isr_is_applied_or_the_import_fails() {
+    with_cluster(|cluster| async move {
+        let check = async |name: &str, min_isr: i32, code: u8, expected: &str| {
+            let configs = json!([{"type": "broker-defaults", "configs": {"min.insync.replicas": min_isr}}]);
+            let backup = json!({"version": 1, "topics": [topic(name, 1, 3)], "configs": configs});
+            cluster.write("/backup.json", &backup.to_string());
+            import(&cluster, "", code, &[expected]).await;
+            assert_eq!(
+                export(&cluster).await["configs"][0]["configs"]["min.insync.replicas"],
+                "2"
+            );
+        };
+        check("a", 2, 0, "applied  set min.insync.replicas=2").await;
+        check("b", 1, 0, "skipped  min.insync.replicas=1").await;
+        check("c", 3, 1, "FAILED   set min.insync.replicas=3").await;
+    });
+}
+
+#[test]
+fn values_are_compared_as_the_broker_parses_them() {
+    with_cluster(|cluster| async move {
+        let mut entry = topic("a", 1, 1);
+        entry["configs"] =
+            json!({"min.cleanable.dirty.ratio": "0.50", "cleanup.policy": "compact, delete", "preallocate": "FALSE"});
+        cluster.write("/backup.json", &json!({"version": 1, "topics": [entry]}).to_string());
+        import(&cluster, "", 0, &["topics: 1 applied"]).await;
+        import(&cluster, "", 0, &["topics: 0 applied, 1 unchanged, 0 skipped"]).await;
     });
 }

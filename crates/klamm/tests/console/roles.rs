@@ -152,7 +152,8 @@ fn a_limited_user_has_exactly_the_permissions_of_the_acls() {
         &FORMS[6..8],
     );
     check("--cluster --operation Create", &[], &FORMS[..1]);
-    check("--cluster --operation Describe", &["/brokers/1/clients", "/acls"], &[]);
+    check("--cluster --operation Describe", &["/acls"], &[]);
+    check("--cluster --operation ClusterAction", &["/brokers/1/clients"], &[]);
     check(
         "--cluster --operation DescribeConfigs",
         &["/brokers/1/configs", "/quotas"],
@@ -213,4 +214,83 @@ fn a_limited_user_sees_no_other_topics_or_groups_and_a_denial_is_audited() {
             })
             .then_some(())
     });
+}
+
+#[test]
+fn a_limited_user_sees_no_configs_addresses_or_sizes_without_the_permission() {
+    let console = start("klamm.console.acl.users=*");
+    console.run("configs --alter --entity-type topics --entity-name t --add-config retention.ms=987654321,max.message.bytes=777");
+    console.run("acls --add --allow-principal User:carol --topic t --topic hidden-topic --group g --operation All");
+    console.run("acls --add --deny-principal User:carol --topic t --operation DescribeConfigs");
+    console.run("acls --add --deny-principal User:carol --topic hidden-topic --operation Describe");
+    let carol = User::log_in(&console, "carol");
+    let rejected = carol.post("/topics/t/configs", "key=segment.ms&value=x");
+    assert!(rejected.status == 400 && rejected.rows().is_empty() && !rejected.text().contains("987654321"));
+    assert_eq!(
+        carol
+            .post("/topics/t/configs", "key=segment.ms&value=9999999")
+            .header("location"),
+        "/topics?done=altered"
+    );
+    let rejected = carol.post("/topics/t/produce", &format!("value={}", "x".repeat(1000)));
+    assert!(rejected.status == 400 && !rejected.text().contains("777"));
+
+    eventually("the verdict names its scope", || {
+        carol
+            .get("/")
+            .text()
+            .contains("The partitions that you may describe")
+            .then_some(())
+    });
+    assert_eq!(carol.get("/").rows()[0][2..6], ["–", "–", "1", "1"]);
+    assert!(!carol.get("/brokers/1").text().contains("127.0.0.1"));
+    assert_eq!(carol.get("/topics").rows()[0][2..5], ["–"; 3]);
+    let denied = [
+        "/topics/hidden-topic/extend",
+        "/topics/hidden-topic/delete",
+        "/topics/hidden-topic/messages",
+        "/group/metrics?id=g",
+    ];
+    assert_eq!(carol.allowed("GET", &denied), [""; 0]);
+}
+
+#[test]
+fn the_quotas_of_a_limited_user_apply() {
+    let console = start("klamm.console.acl.users=*\nklamm.console.users=admin");
+    console.run("acls --add --allow-principal User:carol --topic * --operation All");
+    console.run(
+        "configs --alter --entity-type users --entity-name carol --add-config \
+         controller_mutation_rate=0.001,producer_byte_rate=1,consumer_byte_rate=1,request_percentage=1000",
+    );
+    let (carol, admin) = (User::log_in(&console, "carol"), User::log_in(&console, "admin"));
+    assert_eq!(carol.post("/new-topic", "name=first&partitions=3").status, 303);
+    let deletion = format!("name=t&id={}", carol.get("/topics/t/delete").hidden_field("id"));
+    for (path, form) in [
+        ("/new-topic", "name=second"),
+        ("/topics/t/extend", "count=2"),
+        ("/topics/t/delete", &deletion),
+    ] {
+        carol.post(path, form).check(429, &["THROTTLING_QUOTA_EXCEEDED"]);
+    }
+    assert_eq!(admin.post("/new-topic", "name=second").status, 303);
+
+    let form = format!("value={}", "x".repeat(2000));
+    assert_eq!(carol.post("/topics/t/produce", &form).status, 303);
+    carol
+        .post("/topics/t/produce", &form)
+        .check(429, &["your producer_byte_rate quota"]);
+    assert_eq!(carol.get("/topics/t/messages/0/1/value").body.len(), 2000);
+    carol
+        .get("/topics/t/messages/0/1")
+        .check(429, &["your consumer_byte_rate quota"]);
+    carol
+        .get("/topics/t/messages")
+        .check(200, &["your consumer_byte_rate quota"]);
+    assert_eq!(admin.get("/topics/t/messages").rows().len(), 2);
+    let metrics = console.metrics();
+    assert!(
+        metrics
+            .lines()
+            .any(|line| line.contains("request_time") && line.contains("carol"))
+    );
 }

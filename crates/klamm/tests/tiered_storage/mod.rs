@@ -1,6 +1,7 @@
 //! Tests of tiered storage: on a simulated cluster with a simulated bucket, and the commands on real processes. A `KAFKA-` number
 //! names the bug of Apache Kafka that a test rules out.
 
+mod backup;
 mod commands;
 mod reads;
 mod replication;

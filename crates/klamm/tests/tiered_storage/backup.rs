@@ -1,0 +1,219 @@
+//! `klamm import` before, during and after a restore from the bucket, and the export and console of a stale broker.
+
+use std::path::Path;
+use std::time::Duration;
+
+use klamm_io::ConnectOptions;
+use klamm_io::sim::{self, BucketBehavior, Simulation};
+use klamm_tools::{Terminal, execute};
+use klamm_types::TopicPartition;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::simulated_cluster::{Cluster, LATEST, sleep_seconds, until};
+
+/// Appends the first broker to a command line as its bootstrap server.
+fn arguments(cluster: &Cluster, line: &str) -> Vec<String> {
+    let line = format!("{line} --bootstrap-server {}", cluster.client.config().bootstrap[0]);
+    line.split(' ').map(str::to_owned).collect()
+}
+
+/// Runs a tool, checks its exit code and that it prints `expected`, and returns its standard output.
+async fn check(cluster: &Cluster, line: &str, code: u8, expected: &str) -> String {
+    let (words, mut out, mut err) = (arguments(cluster, line), Vec::new(), Vec::new());
+    let mut terminal = Terminal::in_memory(&mut out, &mut err, cluster.client.io().clone());
+    let exit_code = Box::pin(execute(&words[0], &words[1..], &mut terminal)).await;
+    let [out, err] = [out, err].map(|bytes| String::from_utf8(bytes).unwrap());
+    assert!(
+        exit_code == code && (out.contains(expected) || err.contains(expected)),
+        "{line}: {exit_code}\n{out}{err}"
+    );
+    out
+}
+
+async fn export(cluster: &Cluster) -> Value {
+    serde_json::from_str(&check(cluster, "export", 0, "Exported").await).unwrap()
+}
+
+fn write(cluster: &Cluster, backup: &Value) {
+    cluster
+        .client
+        .io()
+        .disk
+        .replace(Path::new("/backup"), backup.to_string().as_bytes())
+        .unwrap();
+}
+
+async fn restore(cluster: &Cluster) {
+    let words = arguments(cluster, "restore --url s3://bucket/prefix --execute");
+    Box::pin(klamm::execute_remote_command(
+        cluster.client.io(),
+        &words,
+        Box::new(|_| ()),
+    ))
+    .await
+    .unwrap();
+}
+
+async fn commit(cluster: &Cluster, group: &str, offset: i64) {
+    cluster
+        .admin
+        .alter_offsets(group, &[(TopicPartition::new("t", 0), offset)].into())
+        .await
+        .unwrap();
+}
+
+async fn interrupt_restore(cluster: &Cluster) {
+    cluster.bucket.set_behavior(BucketBehavior {
+        latency: Duration::from_secs(1),
+        ..BucketBehavior::default()
+    });
+    let count = cluster.bucket.keys().len();
+    tokio::select! {
+        biased;
+        () = restore(cluster) => panic!("the restore was not interrupted"),
+        () = until("some copies", async || cluster.bucket.keys().len() > count + 7) => cluster.set_outage(false),
+    }
+}
+
+async fn export_and_lose_cluster(simulation: &Simulation) -> Value {
+    let mut lost = Cluster::start(simulation, 1, "").await;
+    lost.tier(&[1]).await;
+    check(&lost, "topics --alter --topic t --partitions 2", 0, "").await;
+    let default = "configs --alter --entity-type brokers --entity-default --add-config min.insync.replicas=2";
+    check(&lost, default, 0, "").await;
+    commit(&lost, "ahead", 40).await;
+    commit(&lost, "lagging", 7).await;
+    let backup = export(&lost).await;
+    lost.kill(1).await;
+    lost.kill(0).await;
+    backup
+}
+
+#[test]
+fn offsets_are_right_after_imports_before_during_and_after_a_restore() {
+    sim::run(1, |simulation| async move {
+        let mut backup = export_and_lose_cluster(&simulation).await;
+        let cluster = Cluster::start_named(&simulation, "second", 1, "").await;
+        write(&cluster, &backup);
+        check(
+            &cluster,
+            "import /backup --only topics,offsets",
+            1,
+            "run klamm remote restore first",
+        )
+        .await;
+        check(
+            &cluster,
+            "import /backup --dry-run --empty-tiered-topics",
+            0,
+            "planned  create topic t",
+        )
+        .await;
+        interrupt_restore(&cluster).await;
+        for line in [
+            "import /backup --only topics --overwrite",
+            "import /backup --only offsets --exact-offsets",
+            "export",
+        ] {
+            assert!(
+                !check(&cluster, line, 1, "the restore of topic t is unfinished")
+                    .await
+                    .contains("applied  ")
+            );
+        }
+        restore(&cluster).await;
+        let end = cluster.offset("t", LATEST).await;
+        assert!((30..40).contains(&end), "{end}");
+        check(
+            &cluster,
+            "import /backup",
+            0,
+            "1 lowered to the end of the restored records",
+        )
+        .await;
+        assert!(
+            !check(&cluster, "import /backup", 0, "offsets: 0 applied, 2 unchanged")
+                .await
+                .contains("applied  ")
+        );
+        let (restored, mut expected) = (export(&cluster).await, backup["offsets"].clone());
+        expected[0]["partitions"]["0"] = json!(end);
+        assert_eq!(
+            (&restored["offsets"], &restored["configs"]),
+            (&expected, &backup["configs"])
+        );
+        assert_eq!(restored["topics"][0]["partitions"], 2);
+
+        // New records reuse the lost offsets. The end of the restore is also found for a file without IDs and export time.
+        cluster.produce("t", 40).await;
+        assert!(cluster.offset("t", LATEST).await > 40);
+        for field in ["exported_at", "topic_ids"] {
+            backup.as_object_mut().unwrap().remove(field);
+            write(&cluster, &backup);
+            cluster.admin.delete_group("ahead").await.unwrap();
+            check(&cluster, "import /backup", 0, "offsets: 1 applied, 1 unchanged").await;
+            assert_eq!(export(&cluster).await["offsets"], expected);
+        }
+    });
+}
+
+/// Returns a page of the first broker's console.
+async fn page(cluster: &Cluster, path: &str) -> String {
+    let (io, mut text) = (cluster.hosts[1].io(), String::new());
+    let address = io.net.resolve("127.0.0.1", 9080).await.unwrap()[0];
+    let mut stream = io.net.connect(address, &ConnectOptions::default()).await.unwrap();
+    stream
+        .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+        .await
+        .unwrap();
+    stream.read_to_string(&mut text).await.unwrap();
+    text
+}
+
+#[test]
+fn the_metadata_of_a_broker_with_a_full_disk_is_not_trusted() {
+    sim::run(2, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 2, "").await;
+        cluster.stop(1).await;
+        cluster.extra = "klamm.console.listeners=:9080".to_owned();
+        cluster.start_node(1).await.unwrap();
+        cluster.create("t", &[1, 2], &[]).await;
+        until("a healthy cluster", async || {
+            page(&cluster, "/").await.contains("all replicas are in sync")
+        })
+        .await;
+
+        cluster.hosts[1].disk.set_capacity(Some(0));
+        cluster.create("newer", &[2], &[]).await;
+        sleep_seconds(10).await;
+        let stale = check(
+            &cluster,
+            "export --only topics --unverified",
+            0,
+            "because of --unverified",
+        )
+        .await;
+        assert!(!stale.contains("newer"), "{stale}");
+        check(&cluster, "export --only topics", 0, "newer").await;
+        for path in ["/", "/unhealthy"] {
+            let text = page(&cluster, path).await;
+            assert!(
+                text.contains("The health of the partitions is unknown") && !text.contains("are in sync"),
+                "{text}"
+            );
+        }
+        until("a warning", async || {
+            page(&cluster, "/topics")
+                .await
+                .contains("metadata of broker 1 is stale")
+        })
+        .await;
+
+        cluster.kill(2).await;
+        write(&cluster, &json!({"version": 1}));
+        for line in ["export --only topics", "import /backup"] {
+            check(&cluster, line, 1, "metadata of broker 1 is stale").await;
+        }
+    });
+}
