@@ -133,7 +133,6 @@ impl StrayDirectories {
         if let Err(error) = self.rename(directory, name, &directory.log_dir().partition_dir(name), reason) {
             self.failures.fail_directory(directory.id(), &error.to_string());
         }
-        directory.add_stray(to);
         directory.clear_startup_state(name);
     }
 
