@@ -111,24 +111,6 @@ impl<'a> TopicScan<'a> {
     pub(crate) async fn prove_complete(&self, view: &ClusterView) -> Result<(), UnknownView> {
         view.prove_complete(|name| self.names.contains(name)).await
     }
-
-    /// Returns a topic that the finished scan omitted because the client is not authorized to describe it. Returns `None`
-    /// if there is no such topic, or if the cluster does not list all topic names to this client (KIP-1142).
-    pub(crate) async fn find_hidden_topic(&self) -> Result<Option<String>, ClientError> {
-        let mut names = match list_config_resources(self.admin, resource_type::TOPIC).await {
-            Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => return Ok(None),
-            names => names?,
-        };
-        names.retain(|name| !self.names.contains(name));
-        // A missing topic may also have been created after the scan passed its name, so request it explicitly.
-        for names in names.chunks(NAMES_PER_REQUEST_MAX) {
-            let mut topics = self.admin.client.metadata(Some(names)).await?.topics.into_iter();
-            if let Some(topic) = topics.find(|topic| topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0) {
-                return Ok(topic.name);
-            }
-        }
-        Ok(None)
-    }
 }
 
 /// Lists the names of the config resources of one type. The list is empty if the broker cannot list that type.
@@ -156,4 +138,3 @@ pub(crate) async fn list_config_resources(admin: &Admin, kind: i8) -> Result<Vec
 
 /// The requested page size. The broker's `max.request.partition.size.limit`, 2,000 by default, also applies.
 const PAGE_PARTITIONS_MAX: i32 = 20_000;
-const NAMES_PER_REQUEST_MAX: usize = 100;

@@ -73,6 +73,14 @@ fn gc_deletes_a_source_only_after_its_restore_has_finished() {
         fails(&cluster, &gc, "the restored copy may be incomplete").await;
         cluster.bucket.set_object(&key, contents);
 
+        // An object that the operator has put back is no sign of a running cluster.
+        let key = keys_of(&cluster, id, ".log").remove(0);
+        let store = cluster.bucket.client(cluster.client.io().clock.clone());
+        store
+            .put(&key, vec![cluster.bucket.object(&key).unwrap()])
+            .await
+            .unwrap();
+
         interrupt(&cluster, &gc, 1).await;
         succeeds(&cluster, &gc, "was restored as t").await;
         assert!(keys_of(&cluster, id, "").is_empty());

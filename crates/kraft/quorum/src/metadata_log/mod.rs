@@ -111,6 +111,7 @@ impl MetadataLog {
             recovery_point.check(latest_snapshot_end(&*io.disk, &dir)?, commit_file.synced_end())?;
         }
         let env = LogEnv {
+            removals: Arc::default(),
             disk: io.disk.clone(),
             clock: io.clock.clone(),
             random: io.random.clone(),

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use klamm_log::LogError;
+use klamm_log::{LogError, LogStartReason, TruncationReason};
 use klamm_raft::{LeaderAndEpoch, OffsetAndEpoch};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Timestamp};
 use tracing::{info, warn};
@@ -69,7 +69,8 @@ impl MetadataLog {
             && let Some(reason) = self.check_retention(now)?
         {
             info!(start = next.offset.0, %reason, "advancing the start offset of the metadata log to a snapshot");
-            self.log.increment_log_start_offset(next.offset)?;
+            self.log
+                .increment_log_start_offset(next.offset, LogStartReason::Snapshot(next.offset))?;
             self.delete_snapshots_where(|id| id < next, &reason)?;
         }
         self.log.delete_old_segments()?;
@@ -149,7 +150,7 @@ impl MetadataLog {
         // Truncate the end first, so that a crash at any point leaves no segment that starts after the snapshot.
         self.truncate_end(offset, reason)?;
         reason.log(format_args!("restarting the metadata log at offset {offset}"));
-        self.log.truncate_fully_and_start_at(offset)?;
+        self.log.truncate_fully_and_start_at(offset, TruncationReason::Quorum)?;
         self.log.flush()?;
         Ok(())
     }
@@ -164,7 +165,7 @@ impl MetadataLog {
             ));
         }
         self.recovery_point.lower(offset)?;
-        self.log.truncate_to(offset)?;
+        self.log.truncate_to(offset, TruncationReason::Quorum)?;
         Ok(())
     }
 

@@ -283,6 +283,17 @@ impl Evidence<'_> {
             .uploads
             .iter()
             .filter(|upload| is_original(upload.id.partition.topic_id));
+        // A segment that a restore has selected existed before it, so a later write is the repair of a corrupt object.
+        let planned = state
+            .topics
+            .keys()
+            .filter_map(|id| state.attempt(*id))
+            .flat_map(|attempt| attempt.intent.partitions.values());
+        let selected: BTreeSet<Uuid> = planned
+            .flat_map(|planned| &planned.parts)
+            .map(|part| part.segment)
+            .collect();
+        let uploads = uploads.filter(|upload| !selected.contains(&upload.id.id));
         let mut objects = uploads.flat_map(|upload| &upload.objects).chain(&self.heartbeats);
         objects.find(|object| object.modified > started).map_or(Ok(()), |object| {
             Err(format!("Its cluster may still be running: {} was written after the restore started. Skip this step in a drill.", object.key))

@@ -83,13 +83,14 @@ impl StrayCollector {
     }
 
     pub(crate) fn start(self: &Arc<Self>, tasks: &Tasks) {
-        let collector = self.clone();
-        tasks.spawn(TaskKind::Survey, async move {
-            loop {
-                time::sleep(INTERVAL).await;
-                collector.collect().await;
-            }
-        });
+        tasks.spawn(TaskKind::Survey, self.clone().run());
+    }
+
+    async fn run(self: Arc<Self>) {
+        loop {
+            time::sleep(INTERVAL).await;
+            self.collect().await;
+        }
     }
 
     /// Measures the new strays, and drops the entries of strays that were removed. Blocks on disk I/O.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::time;
-use klamm_log::{EpochEntry, ListedOffset, LocalTransactions, LogError, LogView, PartitionLog, RemoteState};
+use klamm_log::{
+    EpochEntry, ListedOffset, LocalTransactions, LogError, LogStartReason, LogView, PartitionLog, RemoteState,
+};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicIdPartition};
 
 use super::{Isolation, OffsetQuery, Partition, PartitionError, ReadFrom, ReadRequest, State};
@@ -74,10 +76,7 @@ impl TieredReplica {
     pub fn advance_log_start(&self, view: &ReplicaView, offset: Offset) -> Result<(), PartitionError> {
         let mut state = self.0.lock_as_leader(view.leader_epoch)?;
         let log = state.log_mut()?;
-        log.increment_log_start_offset(
-            offset.min(log.high_watermark()),
-            klamm_log::LogStartReason::RemoteRetention,
-        )?;
+        log.increment_log_start_offset(offset.min(log.high_watermark()), LogStartReason::RemoteRetention)?;
         drop(state);
         self.0.waiting.wake(Event::Start);
         Ok(())
