@@ -17,8 +17,7 @@ pub(crate) fn scratch(name: &str) -> PathBuf {
     target().join("bench").join(name)
 }
 
-/// Returns the path of the Klamm binary under test. The cargo profile is taken from `KLAMM_PROFILE` and defaults to `dist`,
-/// the profile with which packages are built.
+/// Returns the path of the Klamm binary under test. The cargo profile is taken from `KLAMM_PROFILE` and defaults to `release`.
 pub(crate) fn klamm() -> PathBuf {
     profile_directory().join("klamm")
 }
@@ -29,7 +28,7 @@ pub(crate) fn example(name: &str) -> PathBuf {
 }
 
 fn profile_directory() -> PathBuf {
-    let profile = std::env::var_os("KLAMM_PROFILE").unwrap_or_else(|| "dist".into());
+    let profile = std::env::var_os("KLAMM_PROFILE").unwrap_or_else(|| "release".into());
     target().join(profile)
 }
 

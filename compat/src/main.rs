@@ -73,7 +73,7 @@ use crate::node::Implementation;
     name = "cargo xtask compat",
     about = "Tests with the real Apache Kafka and real clients",
     after_help = "Environment:\n  \
-        KLAMM_COMPAT_BINARY  Test this binary instead of target/release/klamm; walk-through ignores it\n  \
+        KLAMM_COMPAT_BINARY  Test this binary instead of target/release/klamm\n  \
         KLAMM_COMPAT_SLOT    1 to 8: use separate ports and scripts, so that several runs can overlap after --install"
 )]
 pub(crate) struct Options {

@@ -75,6 +75,7 @@ impl<'a> Distribution<'a> {
         let output = Program::new("bash", &["-e", "-c", commands])
             .directory(self.directory)
             .variable("PATH", path())
+            .variable("KLAMM_BIN", layout::klamm())
             .run_checked()?;
         Ok(output.stdout)
     }
@@ -83,7 +84,10 @@ impl<'a> Distribution<'a> {
     fn start(&self, command: &str) -> Result<NodeProcess> {
         let mut shell = Command::new("bash");
         shell.args(["-c", &format!("exec {command}")]);
-        shell.current_dir(self.directory).env("PATH", path());
+        shell
+            .current_dir(self.directory)
+            .env("PATH", path())
+            .env("KLAMM_BIN", layout::klamm());
         NodeProcess::spawn("the server", &mut shell, &self.directory.join("node.log"))
     }
 }

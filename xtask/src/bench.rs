@@ -1,13 +1,12 @@
-//! `cargo xtask bench`: builds the node with the packaging profile, then benchmarks both the node and Apache Kafka. A short
-//! run only checks that every workload works, and uses the release binary that the other tests have built. With `--render`,
-//! no benchmark runs, so only the benchmark harness is built.
+//! `cargo xtask bench`: builds the release binary, then benchmarks both the node and Apache Kafka. A short run only checks
+//! that every workload works. With `--render`, no benchmark runs, so only the benchmark harness is built.
 
 use anyhow::Result;
 
 use crate::{command, target, test};
 
 /// The cargo arguments that select the benchmarks of the authorizer and of the planner.
-pub(crate) const EXAMPLES: [&str; 4] = [
+const EXAMPLES: [&str; 4] = [
     "--package=klamm-authorizer",
     "--example=checks",
     "--package=klamm-planner",
@@ -23,28 +22,21 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let arguments: Vec<&str> = options.arguments.iter().map(String::as_str).collect();
-    let profile = if arguments.contains(&"--short") {
-        "release"
-    } else {
-        "dist"
-    };
+    measure(&arguments)
+}
+
+pub(crate) fn measure(arguments: &[&str]) -> Result<()> {
     if !arguments.contains(&"--render") {
-        let build = ["build", "--profile", profile];
+        let build = ["build", "--release"];
         command::execute(command::cargo().args(build).args(["--package", "klamm"]))?;
         command::execute(command::cargo().args(build).args(EXAMPLES))?;
     }
     build_harness()?;
-    measure(profile, &arguments)
+    command::execute(command::new(target().join("debug/klamm-bench")).args(arguments))
 }
 
 /// Builds the benchmark harness with the same features as the tests, so that their compiled libraries are reused.
-pub(crate) fn build_harness() -> Result<()> {
+fn build_harness() -> Result<()> {
     let build = ["build", "--quiet", "--bin", "klamm-bench"];
     command::execute(command::cargo().args(build).args(test::TEST_FEATURES))
-}
-
-/// Runs the benchmark harness against the binaries that were built with the cargo profile `profile`.
-pub(crate) fn measure(profile: &str, arguments: &[&str]) -> Result<()> {
-    let mut harness = command::new(target().join("debug/klamm-bench"));
-    command::execute(harness.args(arguments).env("KLAMM_PROFILE", profile))
 }

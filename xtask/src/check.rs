@@ -38,6 +38,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     };
     Steps::run(|steps| {
         test::static_checks(steps)?;
+        test::clippy(steps)?;
         if selected.is_empty() {
             let since = &options.since;
             eprintln!("no tests ran: no crate has changed since {since}; name a crate, or use --since REVISION");

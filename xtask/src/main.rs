@@ -12,9 +12,11 @@ mod codegen;
 mod command;
 mod compat;
 mod configuration;
+mod dev;
 mod dist;
 mod kubernetes_check;
 mod lint;
+mod optimized;
 mod package_tests;
 mod programs;
 mod raft_sim;
@@ -52,6 +54,8 @@ enum Task {
     Compat(compat::Options),
     /// Generate docs/configuration.md from the tables of configuration keys
     Configuration,
+    /// Run `klamm dev` from the unoptimized build that the tests use
+    Dev(dev::Options),
     /// Build the archive, Debian package, wheel, container image and Helm chart into target/dist
     Dist(dist::Options),
     /// Test the Helm chart and the Strimzi layer against a real Kubernetes API server; needs root
@@ -63,9 +67,9 @@ enum Task {
     /// Simulate a node under faults: `--seeds N`, or `--seed S` for one
     Sim(sim::Options),
     /// The checks that need a JVM, a browser, root or tools other than cargo
-    SystemTest,
-    /// Static checks, all Rust tests and the simulator, with fixed seeds
-    Test,
+    SystemTest(system_test::Options),
+    /// Static checks and all Rust tests, with fixed seeds
+    Test(test::Options),
     /// Check project rules: crate levels, purity, sizes, the spread of `impl` blocks, banned words and test files
     Tidy,
 }
@@ -78,14 +82,15 @@ fn main() -> ExitCode {
         Task::Codegen(options) => codegen::run(&options),
         Task::Compat(options) => compat::run(&options),
         Task::Configuration => configuration::run(),
+        Task::Dev(options) => dev::run(&options),
         Task::Dist(options) => dist::run(&options),
         Task::KubernetesCheck(options) => kubernetes_check::run(&options),
         Task::Lint => lint::run(),
         Task::ReleaseCheck(options) => release_check::run(&options),
         // The simulator's exit code identifies the kind of failure.
         Task::Sim(options) => return sim::run(&options),
-        Task::SystemTest => system_test::run(),
-        Task::Test => test::run(),
+        Task::SystemTest(options) => system_test::run(&options),
+        Task::Test(options) => test::run(&options),
         Task::Tidy => tidy::run(),
     };
     match result {

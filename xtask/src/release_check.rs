@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 use crate::steps::Steps;
-use crate::system_test::{self, Against, Scope};
+use crate::system_test::{self, Against};
 use crate::{command, dist, kubernetes_check, package_tests, raft_sim, sim, test};
 
 const SIMULATOR_SEEDS: &str = "2000";
@@ -33,7 +33,7 @@ pub(crate) struct Options {
 /// The parts of the check. Each builds what it needs, so they can run separately or on different machines.
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
-    /// `cargo xtask test` with a fresh seed
+    /// `cargo xtask test --full` with a fresh seed
     Tests,
     /// The cluster simulator and the quorum simulator
     Simulators,
@@ -69,12 +69,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 impl Part {
     fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
         match self {
-            Self::Tests => test::run_steps(steps, seed),
+            Self::Tests => test::run_steps(steps, &test::Options { full: true }, seed),
             Self::Simulators => {
                 run_simulators(steps, seed);
                 Ok(())
             }
-            Self::System => system_test::run_steps(steps, Scope::Release),
+            Self::System => system_test::run_for_release(steps),
             Self::Compat => system_test::run_all_cases(steps, Against::Klamm),
             Self::Reference => system_test::run_all_cases(steps, Against::Kafka),
             Self::Packages => build_and_test_packages(steps),

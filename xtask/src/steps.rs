@@ -1,4 +1,4 @@
-//! Runs the steps of a task, prints the duration of each, and ends with the line `N passed, M failed`.
+//! Runs the steps of a task, prints the duration of each, and ends with the line `N passed, M failed, K skipped`.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 #[derive(Default)]
 pub(crate) struct Steps {
     outcomes: Vec<Outcome>,
+    skipped: Vec<String>,
 }
 
 struct Outcome {
@@ -27,15 +28,23 @@ impl Steps {
             let mark = if outcome.has_passed { "ok" } else { "FAILED" };
             eprintln!("{mark:6} {:5} s  {}", outcome.duration.as_secs(), outcome.name);
         }
+        for name in &steps.skipped {
+            eprintln!("skipped         {name}");
+        }
         eprintln!("total  {:5} s", start.elapsed().as_secs());
         let failed = steps.outcomes.iter().filter(|outcome| !outcome.has_passed).count();
         let passed = steps.outcomes.len() - failed;
         // If the task failed outside of any step, count one failure, so that the summary does not report `0 failed`.
         let failed = failed.max(usize::from(result.is_err()));
-        println!("{passed} passed, {failed} failed");
+        println!("{passed} passed, {failed} failed, {} skipped", steps.skipped.len());
         result?;
         ensure!(failed == 0, "{failed} of {} steps failed", passed + failed);
         Ok(())
+    }
+
+    /// Counts a step that this run omits.
+    pub(crate) fn skip(&mut self, name: &str) {
+        self.skipped.push(name.to_owned());
     }
 
     /// Runs a step that later steps depend on, and returns its result.

@@ -1,16 +1,14 @@
-//! `cargo xtask test`: runs the static checks, all Rust tests and the simulator. It needs no root, JVM or browser.
+//! `cargo xtask test`: runs the static checks and all Rust tests. It needs no root, JVM or browser.
 //!
 //! Every cargo command selects `--workspace` and a test or example target, so that cargo resolves the same features each
 //! time. As a result, clippy, the tests and the simulator share their build scripts, and the tests and the simulator also
 //! share all compiled dependencies.
 
-use std::fs;
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use crate::background::Background;
 use crate::steps::Steps;
-use crate::{codegen, command, sim, target, tidy};
+use crate::{codegen, command, optimized, sim, tidy};
 
 /// The cargo arguments that make `cargo build` resolve the same features as `cargo test`. Cargo does so if a selected
 /// target can use dev-dependencies, and the example named here is the smallest target that can.
@@ -20,30 +18,47 @@ pub(crate) const TEST_FEATURES: [&str; 3] = ["--workspace", "--example", "checks
 /// uses this seed.
 const FIXED_SEED: u64 = 1;
 
-pub(crate) fn run() -> Result<()> {
-    Steps::run(|steps| run_steps(steps, FIXED_SEED))
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Also run clippy and 200 seeds of the cluster simulator, which compile the tree twice more
+    #[arg(long)]
+    pub(crate) full: bool,
+}
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    Steps::run(|steps| run_steps(steps, options, FIXED_SEED))
 }
 
 /// Runs the steps from the cheapest to the most expensive, and stops at the first failure.
-pub(crate) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
+pub(crate) fn run_steps(steps: &mut Steps, options: &Options, seed: u64) -> Result<()> {
     let seed = seed.to_string();
     static_checks(steps)?;
+    if options.full {
+        clippy(steps)?;
+    }
     steps.require("build the tests", || {
         command::run("cargo", &["test", "--workspace", "--no-run"])
     })?;
-    let simulator = steps.require("build and start the simulator", || start_simulator(&seed))?;
+    let start = || steps.require("build and start the simulator", || start_simulator(&seed));
+    let simulator = options.full.then(start).transpose()?;
     steps.require("tests", || {
         let seeds = [("PROPTEST_RNG_SEED", seed.as_str()), ("KLAMM_RAFT_FIRST_SEED", &seed)];
         command::run_with("cargo", &["test", "--workspace", "--no-fail-fast"], &seeds)
     })?;
-    steps.require("wait for the simulator's 200 seeds", || simulator.finish())
+    match simulator {
+        Some(simulator) => steps.require("wait for the simulator's 200 seeds", || simulator.finish()),
+        None => Ok(()),
+    }
 }
 
-/// Runs the static checks, which do not execute any tests.
+/// Runs the checks that compile nothing.
 pub(crate) fn static_checks(steps: &mut Steps) -> Result<()> {
     steps.require("tidy", tidy::run)?;
     steps.require("generated files", || codegen::run(&codegen::Options { check: true }))?;
-    steps.require("rustfmt", || command::run("cargo", &["fmt", "--all", "--check"]))?;
+    steps.require("rustfmt", || command::run("cargo", &["fmt", "--all", "--check"]))
+}
+
+pub(crate) fn clippy(steps: &mut Steps) -> Result<()> {
     // Clippy also checks the simulator's binary, because the simulator's own tests enable the feature that the binary
     // needs.
     let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
@@ -53,13 +68,8 @@ pub(crate) fn static_checks(steps: &mut Steps) -> Result<()> {
 /// Starts the simulator in the background. The simulator runs in virtual time, so sharing the CPU with the tests cannot
 /// change its result.
 fn start_simulator(first_seed: &str) -> Result<Background> {
-    let build = ["build", "--config", ".cargo/simulator.toml", "--bin", "klamm-sim"];
-    command::execute(command::cargo().args(build).args(TEST_FEATURES))?;
-    // Run a copy of the binary, because the next cargo command puts the unoptimized build back into `target/debug`.
-    let binary = target().join("xtask/klamm-sim");
-    fs::create_dir_all(target().join("xtask"))?;
-    fs::copy(target().join("debug/klamm-sim"), &binary).context("cannot copy the simulator")?;
-    let mut simulator = Background::command(binary);
+    optimized::build()?;
+    let mut simulator = Background::command(optimized::path(optimized::SIMULATOR));
     simulator.args(["--seed", first_seed, "--seeds", "200"]);
     Background::start("simulator", simulator.envs([sim::KEEP_FREED_MEMORY]))
 }

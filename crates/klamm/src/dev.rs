@@ -1,7 +1,7 @@
 //! `klamm dev`: a local node that needs no configuration. It prints commands for the user to paste, and logs to a file
 //! in the data directory.
 
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -66,6 +66,9 @@ pub(crate) fn run(options: &DevOptions) -> anyhow::Result<()> {
     let data_dir = &options.data_dir;
     let console_port = choose_console_port(options, &listen)?;
     let bucket = DevBucket::new(data_dir, options.tiered)?;
+    if let Some(notice) = logging::build_notice().filter(|_| std::io::stderr().is_terminal()) {
+        eprintln!("{notice}");
+    }
     if options.nodes > 1 {
         return dev_cluster::run(
             data_dir,

@@ -8,59 +8,89 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Result, ensure};
 
-use super::gssapi;
+use self::Group::{Applications, Builds, Safety, Security, Storage, Suite};
 use crate::background::Background;
 use crate::steps::Steps;
-use crate::{command, compat};
+use crate::{command, compat, optimized};
 
 pub(super) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
 const DEFAULT: &str = "4.3.1";
 const NEWEST: &str = "4.4.0";
 
-/// The cases that assert no latency or rate and have generous timeouts, each with the Apache Kafka version to use. These
-/// cases run two at a time, alongside background builds. The longest cases come first, so that both parallel runs finish at
-/// about the same time.
-const CONCURRENT: &[(&str, &str)] = &[
-    ("streams-groups-swapped", DEFAULT),
-    ("directory-swap", NEWEST),
-    ("delegation-tokens", DEFAULT),
-    ("sasl", DEFAULT),
-    ("streams-warmups", NEWEST),
-    ("streams-descriptions", NEWEST),
-    ("share-turns", DEFAULT),
-    ("transaction-left-open", DEFAULT),
-    ("transaction-steps", DEFAULT),
-    ("foreign-groups", DEFAULT),
-    ("acls", DEFAULT),
-    ("oauth", DEFAULT),
-    ("logins", DEFAULT),
-    ("tls", DEFAULT),
-    ("access", DEFAULT),
-    ("prometheus", DEFAULT),
-    ("compacted-gaps", DEFAULT),
-    ("lazy-directories", DEFAULT),
-    ("codecs", DEFAULT),
+/// A set of cases. Continuous integration always runs `Safety`, and the others in turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Group {
+    /// Faults that must lose no data, and invalid requests
+    Safety,
+    /// TLS, SASL and ACLs
+    Security,
+    /// Groups, transactions and Kafka Streams
+    Applications,
+    /// Files and a quorum that are shared with Apache Kafka, the console and the metrics
+    Storage,
+    /// A selection of Apache Kafka's own tests
+    Suite,
+    /// The fuzz targets, and the `gssapi` feature with the Kerberos cases
+    Builds,
+}
+
+impl Group {
+    /// Returns the group that continuous integration runs for a history of this many commits.
+    pub(super) fn in_turn(commits: usize) -> Self {
+        const TURNS: [Group; 5] = [Security, Applications, Storage, Suite, Builds];
+        TURNS[commits % TURNS.len()]
+    }
+}
+
+/// A filter, the Apache Kafka version to use, and the group.
+type Case = (&'static str, &'static str, Group);
+
+/// The cases that assert no latency or rate and have generous timeouts. They run two at a time. The longest cases come first, so
+/// that both parallel runs finish at about the same time.
+const CONCURRENT: &[Case] = &[
+    ("streams-groups-swapped", DEFAULT, Applications),
+    ("directory-swap", NEWEST, Storage),
+    ("delegation-tokens", DEFAULT, Security),
+    ("sasl", DEFAULT, Security),
+    ("streams-warmups", NEWEST, Applications),
+    ("streams-descriptions", NEWEST, Applications),
+    ("share-turns", DEFAULT, Applications),
+    ("transaction-left-open", DEFAULT, Applications),
+    ("transaction-steps", DEFAULT, Applications),
+    ("foreign-groups", DEFAULT, Applications),
+    ("acls", DEFAULT, Security),
+    ("oauth", DEFAULT, Security),
+    ("logins", DEFAULT, Security),
+    ("tls", DEFAULT, Security),
+    ("access", DEFAULT, Security),
+    ("prometheus", DEFAULT, Storage),
+    ("compacted-gaps", DEFAULT, Storage),
+    ("lazy-directories", DEFAULT, Storage),
+    ("codecs", DEFAULT, Storage),
 ];
 
-/// Cases that mostly wait for short timeouts. They run one at a time, and at a higher priority than the background builds.
-const WAITING: &[(&str, &str)] = &[("kcat", DEFAULT), ("confluent-kafka", DEFAULT), ("hostile", DEFAULT)];
-
-/// Cases that need an otherwise idle machine, because they measure latency or throughput.
-const SERIAL: &[(&str, &str)] = &[
-    ("bombs-beside-others", DEFAULT),
-    ("denied-names-beside-others", DEFAULT),
-    ("browser", DEFAULT),
-    ("walk-through", DEFAULT),
-    ("directories", DEFAULT),
-    ("group-log", DEFAULT),
-    (DAMAGE, DEFAULT),
-    ("queue-under-kills", DEFAULT),
-    ("network-faults", DEFAULT),
-    ("disk-faults", DEFAULT),
-    ("rolling-swap", DEFAULT),
-    ("rolling-secured-swap", DEFAULT),
-    ("quorum-one-of-three", NEWEST),
-    (KAFKA_SUITE, DEFAULT),
+/// Cases that need an otherwise idle machine, because they have short timeouts or measure latency or throughput.
+const SERIAL: &[Case] = &[
+    ("kcat", DEFAULT, Safety),
+    ("confluent-kafka", DEFAULT, Applications),
+    ("hostile", DEFAULT, Safety),
+    ("bombs-beside-others", DEFAULT, Security),
+    ("denied-names-beside-others", DEFAULT, Security),
+    ("browser", DEFAULT, Storage),
+    ("walk-through", DEFAULT, Applications),
+    ("directories", DEFAULT, Storage),
+    ("group-log", DEFAULT, Applications),
+    (DAMAGE, DEFAULT, Safety),
+    ("kills", DEFAULT, Safety),
+    ("power-loss", DEFAULT, Safety),
+    ("network-faults", DEFAULT, Safety),
+    ("disk-faults", DEFAULT, Safety),
+    ("tiered-s3", DEFAULT, Safety),
+    ("runbooks", DEFAULT, Safety),
+    ("rolling-swap", DEFAULT, Safety),
+    ("rolling-secured-swap", DEFAULT, Security),
+    ("quorum-one-of-three", NEWEST, Storage),
+    (KAFKA_SUITE, DEFAULT, Suite),
 ];
 
 /// Cases that need a node with the `gssapi` feature.
@@ -105,26 +135,59 @@ impl Against {
 
 const SLOTS: [&str; 2] = ["1", "2"];
 
-/// Installs the tools that all selected cases need. This is done in advance, because concurrently running cases must not
-/// install anything.
-pub(super) fn install() -> Result<()> {
-    for version in [NEWEST, DEFAULT] {
-        let cases = CONCURRENT
-            .iter()
-            .chain(WAITING)
-            .chain(SERIAL)
-            .filter(|(_, wanted)| *wanted == version);
-        command::execute(short(version).arg("--install").args(cases.map(|(filter, _)| filter)))?;
+/// The cases of some groups.
+pub(super) struct Selection<'a>(pub(super) &'a [Group]);
+
+impl Selection<'_> {
+    /// Installs the tools that the cases need. This is done in advance, because concurrently running cases must not install
+    /// anything.
+    pub(super) fn install(&self) -> Result<()> {
+        for version in [NEWEST, DEFAULT] {
+            let mut cases = [self.select(CONCURRENT), self.select(SERIAL)].concat();
+            cases.retain(|(_, wanted, _)| *wanted == version);
+            if !cases.is_empty() {
+                command::execute(
+                    short(version)
+                        .arg("--install")
+                        .args(cases.iter().map(|(filter, ..)| filter)),
+                )?;
+            }
+        }
+        Ok(())
     }
-    command::execute(kerberos(&gssapi::binary()).arg("--install"))
+
+    pub(super) fn run(&self, steps: &mut Steps) {
+        let concurrent = self.select(CONCURRENT);
+        if !concurrent.is_empty() {
+            steps.attempt("compat: concurrent cases", || run_concurrent(&concurrent));
+        }
+        for (filter, version, _) in self.select(SERIAL) {
+            steps.attempt(&format!("compat: {filter}"), || {
+                command::execute(short(version).arg(filter))
+            });
+        }
+        for (filter, _, group) in CONCURRENT.iter().chain(SERIAL) {
+            if !self.0.contains(group) {
+                steps.skip(&format!("compat: {filter}"));
+            }
+        }
+    }
+
+    fn select(&self, cases: &[Case]) -> Vec<Case> {
+        cases
+            .iter()
+            .copied()
+            .filter(|(.., group)| self.0.contains(group))
+            .collect()
+    }
 }
 
-pub(super) fn run_concurrent() -> Result<()> {
+fn run_concurrent(cases: &[Case]) -> Result<()> {
     let next = AtomicUsize::new(0);
     let failed: Vec<&str> = std::thread::scope(|scope| {
         let workers = SLOTS.map(|slot| {
             let next = &next;
-            scope.spawn(move || run_slot(slot, next))
+            scope.spawn(move || run_slot(slot, cases, next))
         });
         let results = workers.into_iter().map(|worker| worker.join());
         results
@@ -135,11 +198,11 @@ pub(super) fn run_concurrent() -> Result<()> {
     Ok(())
 }
 
-/// Runs cases from [`CONCURRENT`] one after another until all have been taken, and returns the names of the cases that
+/// Runs cases one after another until all have been taken, and returns the names of the cases that
 /// failed.
-fn run_slot(slot: &str, next: &AtomicUsize) -> Vec<&'static str> {
+fn run_slot(slot: &str, cases: &[Case], next: &AtomicUsize) -> Vec<&'static str> {
     let mut failed = Vec::new();
-    while let Some((filter, version)) = CONCURRENT.get(next.fetch_add(1, Ordering::Relaxed)) {
+    while let Some((filter, version, _)) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
         let mut harness = short(version);
         harness.arg(filter).env("KLAMM_COMPAT_SLOT", slot);
         // Write each case's output to its own log file, so that the output of concurrent cases is not interleaved.
@@ -149,26 +212,6 @@ fn run_slot(slot: &str, next: &AtomicUsize) -> Vec<&'static str> {
         }
     }
     failed
-}
-
-pub(super) fn run_waiting(steps: &mut Steps) {
-    run_each(steps, WAITING);
-}
-
-pub(super) fn run_serial(steps: &mut Steps) {
-    run_each(steps, SERIAL);
-}
-
-fn run_each(steps: &mut Steps, cases: &[(&str, &str)]) {
-    for (filter, version) in cases {
-        steps.attempt(&format!("compat: {filter}"), || {
-            command::execute(short(version).arg(filter))
-        });
-    }
-}
-
-pub(super) fn run_kerberos(binary: &Path) -> Result<()> {
-    command::execute(&mut kerberos(binary))
 }
 
 /// Runs the full form of every case.
@@ -184,7 +227,7 @@ pub(super) fn run_all(against: Against, version: &str) -> Result<()> {
     command::execute(harness.args(["--against", against.name(), "--kafka", version]))
 }
 
-fn kerberos(binary: &Path) -> Command {
+pub(super) fn kerberos(binary: &Path) -> Command {
     let mut harness = short(DEFAULT);
     harness.arg(KERBEROS).env("KLAMM_COMPAT_BINARY", binary);
     harness
@@ -193,5 +236,6 @@ fn kerberos(binary: &Path) -> Command {
 fn short(version: &str) -> Command {
     let mut harness = compat::harness();
     harness.args(["--short", "--against", "klamm", "--kafka", version]);
+    harness.env("KLAMM_COMPAT_BINARY", optimized::path(optimized::NODE));
     harness
 }

@@ -6,7 +6,6 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::background::Background;
 use crate::{command, target};
 
 /// The crates that only bindgen uses. bindgen runs only once, so optimizing these crates would cost more time than it
@@ -17,14 +16,6 @@ const BINDGEN_CRATES: [&str; 6] = ["bindgen", "cexpr", "clang-sys", "itertools",
 /// cargo command.
 pub(super) fn binary() -> PathBuf {
     target().join("debug/klamm")
-}
-
-/// Starts building the tests with the `gssapi` feature. The build needs the Kerberos headers and libclang, which the
-/// `kerberos` compatibility case installs.
-pub(super) fn start_build() -> Result<Background> {
-    let mut cargo = Background::command("cargo");
-    select(cargo.arg("test")).args(["--test", "klamm", "--no-run"]);
-    Background::start("gssapi", &mut cargo)
 }
 
 /// Runs the integration tests that exist only with the feature.

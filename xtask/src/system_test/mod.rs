@@ -1,62 +1,88 @@
 //! `cargo xtask system-test`: runs the checks that need a JVM, a browser, root or tools other than cargo.
 //!
 //! Each step installs its prerequisites from the package registries. Only a failed build or installation ends the run
-//! early. Builds run in parallel with the cases that tolerate load, and finish before the first timing-sensitive case
-//! starts.
+//! early.
 
 mod cases;
 mod deny;
 mod gssapi;
 
+use std::path::Path;
+
 use anyhow::Result;
+use clap::ValueEnum;
 
 pub(crate) use self::cases::Against;
-use crate::background::Background;
+use self::cases::{Group, Selection};
 use crate::steps::Steps;
-use crate::{bench, command, compat, lint, target};
+use crate::{bench, command, compat, lint, optimized, target};
 
-/// The steps that follow the checks which every run makes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
-    /// The short form of the cases listed in [`cases`], against Klamm only.
-    Short,
-    /// A short benchmark, and no case. A release check runs the cases with [`run_all_cases`].
-    Release,
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Run only these groups of cases [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "GROUPS")]
+    only: Vec<Group>,
+    /// Run the group `safety` and one other group, which changes with each commit
+    #[arg(long, conflicts_with = "only")]
+    rotate: bool,
 }
 
-pub(crate) fn run() -> Result<()> {
-    Steps::run(|steps| run_steps(steps, Scope::Short))
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let groups = if options.rotate {
+        let commits = command::output("git", &["rev-list", "--count", "HEAD"])?;
+        vec![Group::Safety, Group::in_turn(commits.trim().parse()?)]
+    } else if options.only.is_empty() {
+        Group::value_variants().to_vec()
+    } else {
+        options.only.clone()
+    };
+    Steps::run(|steps| run_groups(steps, &groups))
 }
 
-pub(crate) fn run_steps(steps: &mut Steps, scope: Scope) -> Result<()> {
-    // Build the node in the background, because the installation steps mostly wait for downloads.
-    let node = build_in_background("release", &["build", "--release", "--package", "klamm"])?;
+/// Runs the short form of the cases in `groups`, against Klamm only.
+fn run_groups(steps: &mut Steps, groups: &[Group]) -> Result<()> {
+    let selection = Selection(groups);
+    steps.require("build the node", optimized::build)?;
     steps.require("build the compat harness", compat::build_harness)?;
-    steps.require("install Apache Kafka, clients and tools", cases::install)?;
-    steps.attempt("lint other languages", lint::run);
-    steps.attempt("cargo-deny", deny::run);
-    steps.require("wait for the release build", || node.finish())?;
-    steps.attempt("the documented commands, with the real cargo", documents);
-    steps.attempt("other hosts, kernels and file systems", hosts);
-
-    let fuzz = build_fuzz_targets()?;
-    let gssapi = gssapi::start_build()?;
-    if scope == Scope::Short {
-        steps.attempt("compat: concurrent cases", cases::run_concurrent);
-        cases::run_waiting(steps);
-    }
-    steps.attempt("wait for the fuzz targets", || fuzz.finish());
-    steps.attempt("wait for the gssapi build", || gssapi.finish());
-    steps.attempt("gssapi tests", gssapi::check);
-
-    match scope {
-        Scope::Short => {
-            steps.attempt("compat: kerberos", || cases::run_kerberos(&gssapi::binary()));
-            cases::run_serial(steps);
-        }
-        Scope::Release => steps.attempt("bench --short", run_short_benchmark),
+    steps.require("install Apache Kafka, clients and tools", || selection.install())?;
+    run_common_checks(steps, &optimized::path(optimized::NODE));
+    selection.run(steps);
+    if groups.contains(&Group::Builds) {
+        check_other_builds(steps);
+    } else {
+        steps.skip("fuzz targets and gssapi");
     }
     Ok(())
+}
+
+/// Checks the release binary. A release check runs the cases with [`run_all_cases`].
+pub(crate) fn run_for_release(steps: &mut Steps) -> Result<()> {
+    steps.require("build the node", compat::build_node)?;
+    steps.require("build the compat harness", compat::build_harness)?;
+    steps.require("install Apache Kafka, clients and tools", || {
+        Selection(Group::value_variants()).install()
+    })?;
+    run_common_checks(steps, &target().join("release/klamm"));
+    check_other_builds(steps);
+    steps.attempt("bench --short", || bench::measure(&["--short"]));
+    Ok(())
+}
+
+fn run_common_checks(steps: &mut Steps, node: &Path) {
+    steps.attempt("lint other languages", lint::run);
+    steps.attempt("cargo-deny", deny::run);
+    steps.attempt("the documented commands, with the real cargo", documents);
+    steps.attempt("other hosts, kernels and file systems", || hosts(node));
+}
+
+fn check_other_builds(steps: &mut Steps) {
+    steps.attempt("fuzz targets", check_fuzz_targets);
+    steps.attempt("gssapi", || {
+        // The build needs the Kerberos headers and libclang, which the case installs.
+        command::execute(cases::kerberos(&gssapi::binary()).arg("--install"))?;
+        gssapi::check()?;
+        command::execute(&mut cases::kerberos(&gssapi::binary()))
+    });
 }
 
 /// Runs the full form of every compatibility case, with each version of Apache Kafka.
@@ -74,32 +100,22 @@ pub(crate) fn run_all_cases(steps: &mut Steps, against: Against) -> Result<()> {
     Ok(())
 }
 
-fn run_short_benchmark() -> Result<()> {
-    bench::build_harness()?;
-    command::run("cargo", &[&["build", "--release"][..], &bench::EXAMPLES].concat())?;
-    bench::measure("release", &["--short"])
-}
-
-fn build_in_background(name: &str, arguments: &[&str]) -> Result<Background> {
-    Background::start(name, Background::command("cargo").args(arguments))
-}
-
 /// Fuzzing needs a nightly compiler, but type-checking the targets does not.
-fn build_fuzz_targets() -> Result<Background> {
-    let mut cargo = Background::command("cargo");
+fn check_fuzz_targets() -> Result<()> {
+    let mut cargo = command::cargo();
     cargo.args(["check", "--locked", "--manifest-path", "fuzz/Cargo.toml"]);
-    Background::start("fuzz", cargo.arg("--target-dir").arg(target().join("fuzz")))
+    command::execute(cargo.arg("--target-dir").arg(target().join("fuzz")))
 }
 
-/// Runs the release build in Linux namespaces that imitate other host environments. The data is stored under `target`,
+/// Runs the node in Linux namespaces that imitate other host environments. The data is stored under `target`,
 /// because `/tmp` may be an in-memory file system.
-fn hosts() -> Result<()> {
+fn hosts(node: &Path) -> Result<()> {
     let mut python = command::new("python3");
-    python.arg("compat/hosts/check.py").arg(target().join("release/klamm"));
+    python.arg("compat/hosts/check.py").arg(node);
     command::execute(python.arg(target()))
 }
 
-/// Tests the README by running `cargo run --release -- dev` and the commands that follow it exactly as a reader would type
+/// Tests the README by running `cargo xtask dev` and the commands that follow it exactly as a reader would type
 /// them. `cargo xtask test` runs the same test with the debug binary in place of cargo.
 fn documents() -> Result<()> {
     let test = "documentation::every_command_works_as_written";

@@ -98,6 +98,12 @@ pub(crate) fn start_dev(path: Option<&Path>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the notice that a node prints at startup unless it is a release build.
+pub(crate) fn build_notice() -> Option<&'static str> {
+    let is_release = matches!(env!("KLAMM_BUILD_IS_RELEASE"), "true");
+    (!is_release).then_some("This is a development build. For production or benchmarks, use cargo build --release.")
+}
+
 /// Records that the node has logged its last startup line.
 pub(crate) fn mark_started() {
     if let Some(output) = OUTPUT.get() {
@@ -156,6 +162,9 @@ fn start(settings: Settings, file: Option<LogFile>, stdout: StdoutUse) {
         env!("CARGO_PKG_VERSION"),
         klamm_tools::KAFKA_VERSION
     );
+    if let Some(notice) = build_notice() {
+        tracing::info!("{notice}");
+    }
     for path in &settings.log4j_files {
         tracing::info!(
             "using the log levels in {}; its appenders and layouts are ignored",

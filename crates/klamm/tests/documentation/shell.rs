@@ -19,7 +19,7 @@ use crate::process;
 /// `config`.
 ///
 /// The only differences from a reader's terminal are that ports 9092 to 9095 are remapped, `/tmp/kraft-…` is inside the
-/// directory, and `cargo run --release --` runs the binary built for the tests. A sandbox that is [as
+/// directory, and `cargo xtask dev` runs the binary built for the tests. A sandbox that is [as
 /// written](Place::as_written) uses the real cargo and the documented ports.
 pub(crate) struct Sandbox {
     dir: tempfile::TempDir,
@@ -97,7 +97,7 @@ impl Sandbox {
         let script = format!(
             "#!/bin/sh\n\
              case \"$*\" in\n\
-             \"run --release -- dev\"*) shift 3; exec \"$KLAMM_BIN\" \"$@\" --listen localhost:{port};;\n\
+             \"xtask dev\"*) shift; exec \"$KLAMM_BIN\" \"$@\" --listen localhost:{port};;\n\
              *) echo \"no stand-in for cargo $*\" >&2; exit 1;;\n\
              esac\n"
         );
