@@ -121,6 +121,32 @@ fn replicas_in_a_missing_directory_are_reported_at_startup() {
 }
 
 #[test]
+fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
+    let host = Host::formatted();
+    let node = PipedNode::start(&mut host.server(&["a"]));
+    check_success(
+        &host
+            .tool(&["topics", "--create", "--topic", "orders"])
+            .output()
+            .unwrap(),
+    );
+    host.produce();
+    // The clean shutdown writes the checkpoints, and dropping the next process kills it.
+    node.stop();
+    drop(PipedNode::start(&mut host.server(&["a"])));
+    assert!(!host.path("a/.kafka_cleanshutdown").exists());
+    std::fs::remove_dir_all(host.path("a/orders-0")).unwrap();
+
+    let node = PipedNode::start(&mut host.server(&["a"]));
+    assert!(
+        node.startup_log.contains("orders-0 has lost records"),
+        "{}",
+        node.startup_log
+    );
+    node.stop();
+}
+
+#[test]
 fn the_last_step_of_decommissioning_a_disk_makes_the_settings_changeable_again() {
     let host = Host::formatted();
     let alter = |options: &str| {

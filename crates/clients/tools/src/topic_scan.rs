@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{Admin, ClientError, ClusterView, Target, UnknownView, resource_type};
+use klamm_client::{Admin, ClientError, ClusterView, Target, UnknownView};
 use klamm_protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopicPartitionsRequest};
 use klamm_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use klamm_types::{ErrorCode, Uuid};

@@ -66,6 +66,6 @@ pub use partition_log::{
 pub use producer_state::VerificationGuard;
 pub use region::{FileRegion, SegmentExtent};
 pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason};
-pub use scrubbing::{Corruption, Repair, Scrub, ScrubStep};
+pub use scrubbing::{Corruption, OpenTransactions, Repair, Scrub, ScrubStep};
 pub use segment_indexes::SegmentIndexes;
 pub use transaction_index::{AbortedTxn, collect as collect_aborted_txns};

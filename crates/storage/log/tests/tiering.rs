@@ -181,3 +181,16 @@ fn a_future_timestamp_does_not_keep_an_uploaded_segment_on_the_disk() {
     delete_uploaded(&mut fixture, 4);
     assert_eq!(starts(&fixture), (0, 4));
 }
+
+#[test]
+fn an_inherited_compaction_policy_does_not_expire_the_remote_part() {
+    let mut fixture = filled();
+    delete_uploaded(&mut fixture, 4);
+    let mut config = LogConfig::clone(fixture.log.config());
+    config.is_compact = true;
+    config.retention_bytes = 1;
+    config.tiering.as_mut().unwrap().is_copy_enabled = false;
+    fixture.log.update_config(config.into());
+    fixture.log.delete_old_segments().unwrap();
+    assert_eq!(starts(&fixture), (0, 4));
+}

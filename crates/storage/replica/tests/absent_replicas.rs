@@ -16,7 +16,7 @@ use crate::fixture::{NOW, directory, topic_config_record, transactional_spec};
 
 const PROPERTIES: &str = "log.cleaner.backoff.ms=100
 log.cleaner.min.cleanable.ratio=0.01
-log.cleaner.dedupe.buffer.size=1048576
+log.cleaner.dedupe.buffer.size=2097152
 producer.id.expiration.ms=1000
 producer.id.expiration.check.interval.ms=500
 replica.fetch.max.bytes=300
@@ -97,11 +97,7 @@ fn table(cluster: &Cluster, node: i32) -> String {
     }
 }
 
-const EXPECTED: &str = "committed=1 filler=x kept=1 later=1 overwritten=2";
-
-/// Stops broker 2 with three open transactions, and lets the leader remove two of their markers and a tombstone.
-async fn miss_tombstone_and_markers(simulation: &Simulation) -> (Cluster, SimHost) {
-    let mut cluster = Cluster::new(simulation, 2, PROPERTIES).await;
+async fn enable_compaction(cluster: &mut Cluster) {
     let settings = [
         ("cleanup.policy", "compact"),
         ("delete.retention.ms", "500"),
@@ -110,6 +106,14 @@ async fn miss_tombstone_and_markers(simulation: &Simulation) -> (Cluster, SimHos
     cluster
         .apply(&settings.map(|(key, value)| topic_config_record("orders", key, value)))
         .await;
+}
+
+const EXPECTED: &str = "committed=1 filler=x kept=1 later=1 overwritten=2";
+
+/// Stops broker 2 with three open transactions, and lets the leader remove two of their markers and a tombstone.
+async fn miss_tombstone_and_markers(simulation: &Simulation) -> (Cluster, SimHost) {
+    let mut cluster = Cluster::new(simulation, 2, PROPERTIES).await;
+    enable_compaction(&mut cluster).await;
     let plain = [("deleted", Some("1")), ("kept", Some("1")), ("overwritten", Some("1"))];
     write(&cluster, BatchSpec::default(), &plain);
     write(
@@ -192,6 +196,43 @@ fn a_reconciliation_survives_a_power_loss_and_a_new_leader_epoch() {
             cluster.restart(2, host).await;
             elect_returned_follower(&mut cluster).await;
             assert_eq!(table(&cluster, 2), EXPECTED, "operation {operations}");
+        });
+    }
+}
+
+#[test]
+fn a_repair_from_a_differently_compacted_replica_brings_back_no_deleted_or_aborted_record() {
+    // The corrupt segment has the tombstone and the marker if only the leader compacts, and their records otherwise.
+    for (uncompacted, corrupt_segment) in [(2, 4), (1, 0)] {
+        sim::run(3, |simulation| async move {
+            let properties = format!("{PROPERTIES}klamm.scrub.interval.ms=1000\n");
+            let mut cluster = Cluster::new(&simulation, 2, &properties).await;
+            cluster.configure(
+                uncompacted,
+                &format!("{properties}log.cleaner.min.compaction.lag.ms={}\n", i64::MAX / 2),
+            );
+            enable_compaction(&mut cluster).await;
+            write(
+                &cluster,
+                BatchSpec::default(),
+                &[("deleted", Some("1")), ("kept", Some("1"))],
+            );
+            write(&cluster, transactional_spec(7, 0), &[("aborted", Some("1"))]);
+            write_filler(&cluster, 1).await;
+            for index in 0..8 {
+                if index == 1 {
+                    write(&cluster, BatchSpec::default(), &[("deleted", None)]);
+                    end_transaction(&cluster, 7, false);
+                    time::sleep(Duration::from_millis(50)).await;
+                }
+                write(&cluster, BatchSpec::default(), &[(&index.to_string(), Some("1"))]);
+                time::sleep(Duration::from_millis(50)).await;
+            }
+            write_filler(&cluster, 30).await;
+            let path = directory(0).join(format!("orders-0/{corrupt_segment:020}.log"));
+            cluster.brokers[&2].host.disk.flip_bits(&path, 65, 1).unwrap();
+            time::sleep(Duration::from_secs(10)).await;
+            assert_eq!(table(&cluster, 2), "0=1 1=1 2=1 3=1 4=1 5=1 6=1 7=1 filler=x kept=1");
         });
     }
 }

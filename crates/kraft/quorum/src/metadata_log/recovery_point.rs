@@ -132,7 +132,7 @@ impl RecoveryPoint {
             return Err(QuorumError::LogEndsEarly {
                 dir: self.dir.display().to_string(),
                 end,
-                durable: durable,
+                durable,
                 checkpoint: OffsetCheckpoint::RecoveryPoint.file_name(),
             });
         }

@@ -70,10 +70,12 @@ impl PartitionLog {
         self.check_not_failed()?;
         self.assert_invariants("before a deletion")?;
         let mut deleted = self.delete_first_segments(SegmentReason::BelowLogStart(self.log_start_offset))?;
+        // A compacted topic's remote segments do not expire, so the log start offset must not pass them.
+        let retains_remote_part = self.config.is_compact && self.log_start_offset < self.local_start_offset();
         // Time and size retention apply only with the `delete` cleanup policy, or to the local copies of remote segments.
         if self.config.copying().is_some() {
             deleted += self.delete_uploaded_segments()?;
-        } else if self.config.is_delete {
+        } else if self.config.is_delete && !(retains_remote_part && self.config.tiering.is_some()) {
             deleted += self.delete_first_segments(SegmentReason::RetentionBytes(self.config.retention_bytes))?;
             deleted += self.delete_first_segments(SegmentReason::RetentionMs(self.config.retention_ms))?;
         }

@@ -138,7 +138,7 @@ impl PartitionLog {
             uploaded_end: Offset::UNKNOWN,
             epochs: LeaderEpochs::default(),
             producers: LazyBox::default(),
-            unloaded_batches_end: None,
+            unloaded_batches_end: Offset::UNKNOWN,
             suspect_ranges: LazyBox::default(),
             snapshots: LazyBox::default(),
             truncations: 0,
@@ -211,7 +211,7 @@ impl PartitionLog {
         if has_file(compaction_gaps::FILE_NAME) {
             CompactionGaps::restore(self);
         }
-        self.unloaded_batches_end = Some(self.log_end_offset);
+        self.unloaded_batches_end = self.log_end_offset;
         self.high_watermark = self.local_start_offset();
         if self
             .flush_state

@@ -334,12 +334,13 @@ impl PartitionLog {
     /// opened. A snapshot has only each producer's last batch, but a producer may retry up to five batches after a restart.
     /// Such retries are rare, so the batches are loaded on demand. Returns `true` on the first call.
     pub(super) fn load_recent_batches(&mut self) -> Result<bool> {
-        let Some(end) = self.unloaded_batches_end.take() else {
+        let end = std::mem::replace(&mut self.unloaded_batches_end, Offset::UNKNOWN);
+        if end == Offset::UNKNOWN {
             return Ok(false);
-        };
+        }
         let result = self.load_batches_before(end);
         if result.as_ref().is_err_and(LogError::is_shortage) {
-            self.unloaded_batches_end = Some(end);
+            self.unloaded_batches_end = end;
         }
         result.map(|()| true)
     }

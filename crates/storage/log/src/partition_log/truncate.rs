@@ -69,7 +69,7 @@ impl PartitionLog {
         self.log_end_offset = offset;
         self.flush_state.truncate_to(offset);
         self.cleaned_to = self.cleaned_to.map(|to| to.min(offset));
-        self.unloaded_batches_end = self.unloaded_batches_end.map(|end| end.min(offset));
+        self.unloaded_batches_end = self.unloaded_batches_end.min(offset);
         if let Some(ranges) = self.suspect_ranges.allocated_mut() {
             ranges.retain(|suspect| suspect.start < offset);
         }
@@ -126,7 +126,7 @@ impl PartitionLog {
         self.producers.clear(offset);
         self.truncations += 1;
         self.cleaned_to = None;
-        self.unloaded_batches_end = None;
+        self.unloaded_batches_end = Offset::UNKNOWN;
         self.suspect_ranges.reset();
         self.log_end_offset = offset;
         self.log_start_offset = offset;

@@ -6,7 +6,7 @@
 mod repair;
 mod scrub;
 
-pub use repair::Repair;
+pub use repair::{OpenTransactions, Repair};
 pub use scrub::{Corruption, Scrub, ScrubStep};
 
 use klamm_records::Batch;

@@ -1,9 +1,14 @@
 //! Repairs a corrupt segment by rebuilding it from another replica's batches.
+//!
+//! Replicas compact independently, so segments of different replicas must not be mixed: one replica may have removed a tombstone
+//! or marker whose record the other still has. If the copy differs from the original, all sealed segments are copied (decision 29).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use klamm_records::Batches;
-use klamm_types::Offset;
+use klamm_records::control::ControlRecord;
+use klamm_records::{Batch, Batches, DecompressionLimits};
+use klamm_types::{Offset, ProducerId};
 
 use super::SequenceChecker;
 use crate::cleaning::CleanedSegment;
@@ -12,6 +17,7 @@ use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
 use crate::partition_log::PartitionLog;
 use crate::segment::Segment;
+use crate::{AbortedTxn, CompactionGaps};
 
 /// A segment that is being written to replace a corrupt sealed segment. [`PartitionLog::replace_segments`] swaps it into
 /// the log.
@@ -23,35 +29,80 @@ pub struct Repair {
     writer: SegmentWriter,
     size_bytes: u64,
     truncations: u64,
+    has_gaps: bool,
+    /// Set if the repair is part of a copy of all sealed segments, which also rebuilds their transaction indexes.
+    transactions: Option<OpenTransactions>,
 }
+
+/// The first offsets of the transactions whose markers a copy of all sealed segments has not reached yet.
+#[derive(Debug, Default)]
+pub struct OpenTransactions(BTreeMap<ProducerId, Offset>);
 
 impl PartitionLog {
     /// Starts repairing the sealed segment with this base offset. Returns `None` if there is no such segment.
     /// Compaction must not run concurrently, because it uses the same file names.
     pub fn start_repair(&self, base_offset: Offset) -> Result<Option<Repair>> {
-        let Some((index, _)) = self.segment_at(base_offset) else {
-            return Ok(None);
-        };
-        let Some(corrupt) = self.sealed().get(index) else {
-            return Ok(None);
-        };
-        let dir = self.partition_dir();
-        let mut writer = SegmentWriter::create(dir, base_offset, self.config().index_interval_bytes)?;
-        for txn in corrupt.transactions.entries(dir)? {
-            writer.append_aborted_txn(*txn);
-        }
-        Ok(Some(Repair {
-            dir: dir.clone(),
-            corrupt: corrupt.clone(),
-            checker: SequenceChecker::new(base_offset, self.sealed_end_offset(index)),
-            writer,
-            size_bytes: 0,
-            truncations: self.truncations(),
-        }))
+        Repair::start(self, base_offset, None)
     }
 }
 
 impl Repair {
+    /// Like [`PartitionLog::start_repair`]. With `transactions`, the repair continues a copy of all sealed segments.
+    pub fn start(
+        log: &PartitionLog,
+        base_offset: Offset,
+        transactions: Option<OpenTransactions>,
+    ) -> Result<Option<Self>> {
+        let Some((index, _)) = log.segment_at(base_offset) else {
+            return Ok(None);
+        };
+        let Some(corrupt) = log.sealed().get(index) else {
+            return Ok(None);
+        };
+        let dir = log.partition_dir();
+        let mut writer = SegmentWriter::create(dir, base_offset, log.config().index_interval_bytes)?;
+        if transactions.is_none() {
+            for txn in corrupt.transactions.entries(dir)? {
+                writer.append_aborted_txn(*txn);
+            }
+        }
+        Ok(Some(Self {
+            dir: dir.clone(),
+            corrupt: corrupt.clone(),
+            checker: SequenceChecker::new(base_offset, log.sealed_end_offset(index)),
+            writer,
+            size_bytes: 0,
+            truncations: log.truncations(),
+            has_gaps: false,
+            transactions,
+        }))
+    }
+
+    /// Prepares a copy of all sealed segments and returns their base offsets. The copies may be less compacted than the originals,
+    /// so the caller must checkpoint the cleaner's offset before it swaps one in.
+    pub fn prepare_full_copy(log: &mut PartitionLog) -> Vec<Offset> {
+        log.set_cleaned_to(Some(Offset::ZERO));
+        log.sealed().iter().map(|segment| segment.base_offset()).collect()
+    }
+
+    /// Returns whether the complete segment may replace the original while the log's other segments stay.
+    pub fn fits_into(&self, log: &PartitionLog) -> bool {
+        let has_same_size = self.size_bytes == u64::from(self.corrupt.size());
+        let has_gaps = self.has_gaps || self.next_offset() < self.end();
+        match log.cleaned_to() {
+            // A copy of all segments may have been interrupted.
+            Some(Offset::ZERO) => false,
+            Some(cleaned_to) if self.corrupt.base_offset() < cleaned_to => has_same_size,
+            None if !log.config().is_compact => true,
+            _ => has_same_size || !has_gaps,
+        }
+    }
+
+    /// Returns the state with which a copy of all sealed segments continues.
+    pub fn take_transactions(&mut self) -> OpenTransactions {
+        self.transactions.take().unwrap_or_default()
+    }
+
     /// Returns the first offset that is still missing.
     pub fn next_offset(&self) -> Offset {
         self.checker.from
@@ -69,13 +120,14 @@ impl Repair {
     /// `CorruptRecord` if a batch is corrupt or cannot belong to this segment.
     pub fn add(&mut self, records: &[u8]) -> Result<bool> {
         for batch in Batches::new(records) {
-            let batch = batch.map_err(|e| LogError::CorruptRecord(e.to_string()))?;
+            let batch = batch.map_err(corrupt)?;
             if batch.last_offset() < self.checker.from {
                 continue;
             }
             if batch.last_offset() >= self.checker.end && batch.base_offset() >= self.checker.end {
                 return Ok(true);
             }
+            self.has_gaps |= CompactionGaps::are_in(batch.bytes(), self.checker.from);
             self.checker
                 .check(0, &batch)
                 .map_err(|invalid| LogError::CorruptRecord(invalid.reason))?;
@@ -87,6 +139,11 @@ impl Repair {
                 return Err(LogError::CorruptRecord(reason));
             }
             self.writer.append(&self.dir, batch.header(), batch.bytes())?;
+            if let Some(transactions) = &mut self.transactions
+                && let Some(aborted) = transactions.visit(&batch)?
+            {
+                self.writer.append_aborted_txn(aborted);
+            }
         }
         Ok(self.checker.from >= self.checker.end)
     }
@@ -105,6 +162,40 @@ impl Repair {
     pub fn abandon(self) -> Result<()> {
         cleaned_segment::remove(&self.dir, self.corrupt.base_offset())
     }
+}
+
+impl OpenTransactions {
+    /// Returns the transaction that the batch aborts, unless compaction has removed all of its records.
+    fn visit(&mut self, batch: &Batch<'_>) -> Result<Option<AbortedTxn>> {
+        let producer_id = batch.producer_id();
+        if !batch.is_control() {
+            if batch.is_transactional() {
+                self.0.entry(producer_id).or_insert(batch.base_offset());
+            }
+            return Ok(None);
+        }
+        let Some(first_offset) = self.0.remove(&producer_id) else {
+            return Ok(None);
+        };
+        let mut records = batch.records(&DecompressionLimits::default()).map_err(corrupt)?;
+        let record = records.next_record().map_err(corrupt)?;
+        let control = record
+            .as_ref()
+            .map(ControlRecord::decode)
+            .transpose()
+            .map_err(corrupt)?;
+        let is_abort = matches!(control, Some(ControlRecord::EndTransaction(marker)) if !marker.is_commit);
+        Ok(is_abort.then(|| AbortedTxn {
+            producer_id,
+            first_offset,
+            last_offset: batch.last_offset(),
+            last_stable_offset: self.0.values().copied().min().unwrap_or(batch.next_offset()),
+        }))
+    }
+}
+
+fn corrupt(error: impl ToString) -> LogError {
+    LogError::CorruptRecord(error.to_string())
 }
 
 /// The maximum segment size in bytes. Apache Kafka stores file positions as signed 32-bit integers.

@@ -114,9 +114,10 @@ impl Checkpointer {
         unwritten.into_iter().map(|(_, directory)| directory).collect()
     }
 
-    /// Checkpoints the log cleaner's offsets.
-    pub(crate) fn checkpoint_cleaned(&self) {
-        self.write(&[OffsetCheckpoint::Cleaner]);
+    /// Checkpoints the log cleaner's offsets. Returns the IDs of the directories where the write failed.
+    pub(crate) fn checkpoint_cleaned(&self) -> Vec<Uuid> {
+        let unwritten = self.write(&[OffsetCheckpoint::Cleaner]);
+        unwritten.into_iter().map(|(_, directory)| directory).collect()
     }
 
     /// Checkpoints the log start offsets. Blocks on disk I/O.

@@ -195,6 +195,15 @@ impl Cleaner {
         !unwritten.contains(&partition.directory_id())
     }
 
+    /// Like [`Self::prepare_removal`], but also checkpoints the offset up to which the log is compacted.
+    pub(super) fn prepare_replacement(&self, partition: &Partition) -> bool {
+        self.prepare_removal(partition)
+            && !self
+                .checkpointer
+                .checkpoint_cleaned()
+                .contains(&partition.directory_id())
+    }
+
     /// Selects and claims the log with the highest dirty ratio among those due for cleaning.
     fn claim_dirtiest(self: &Arc<Self>) -> Option<ClaimedLog> {
         self.last_scan_at

@@ -8,7 +8,7 @@ use std::time::Duration;
 use klamm_client::Connection;
 use klamm_config::keys;
 use klamm_io::LogRateLimiter;
-use klamm_log::{CleanedSegment, Corruption, LogError, PartitionLog, Repair};
+use klamm_log::{Corruption, LogError, OpenTransactions, PartitionLog, Repair};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_types::{ErrorCode, NodeId, Offset};
@@ -137,19 +137,86 @@ impl SegmentRepairer {
         damage: &Corruption,
     ) -> Result<bool, RepairError> {
         let connection = self.cluster.connect(replica, "repair").await?;
-        let (target, segment) = (partition.clone(), damage.segment);
-        let started = self
-            .context
-            .io
-            .disk_threads
-            .run(move || target.with_log(|log| log.start_repair(segment)))
-            .await;
-        let Some(mut repair) = started.transpose().map_err(|e| e.to_string())?.flatten() else {
+        let Some(repair) = self.copy_segment(&connection, partition, damage.segment, None).await? else {
             return Ok(false);
         };
+        if partition.inspect_log(|log| repair.fits_into(log)) == Some(true) {
+            return self.swap_in(partition, repair).await;
+        }
+        self.on_disk(move || repair.abandon()).await?;
+        let mut repaired = None;
+        let result = self
+            .copy_all_segments(&connection, partition, damage.segment, &mut repaired)
+            .await;
+        match repaired {
+            Some(repair) if result == Ok(true) => self.swap_in(partition, repair).await,
+            Some(repair) => self.on_disk(move || repair.abandon()).await.and(result),
+            None => result,
+        }
+    }
+
+    /// Replaces all sealed segments except `corrupt`, whose copy is left in `repaired`. That segment is replaced last, because
+    /// it keeps consumers and the cleaner from passing through a mixed log, and causes another repair after an interruption.
+    async fn copy_all_segments(
+        &self,
+        connection: &Connection,
+        partition: &Arc<Partition>,
+        corrupt: Offset,
+        repaired: &mut Option<Repair>,
+    ) -> Result<bool, RepairError> {
+        let prepare = |log: &mut PartitionLog| (Repair::prepare_full_copy(log), log.config().delete_retention_ms);
+        let Some((segments, retention_ms)) = partition.with_log(prepare) else {
+            return Ok(false);
+        };
+        let cleaner = self.cleaner.clone();
+        let target = partition.clone();
+        if !self.on_disk(move || Ok(cleaner.prepare_replacement(&target))).await? {
+            return Err("cannot write the checkpoints".to_owned());
+        }
+        let clock = &self.context.io.clock;
+        let started = clock.wall();
+        let mut transactions = OpenTransactions::default();
+        for segment in segments {
+            let Some(mut repair) = self
+                .copy_segment(connection, partition, segment, Some(transactions))
+                .await?
+            else {
+                return Ok(false);
+            };
+            transactions = repair.take_transactions();
+            if segment == corrupt {
+                *repaired = Some(repair);
+            } else if !self.swap_in(partition, repair).await? {
+                return Ok(false);
+            }
+        }
+        if clock.wall().ms_since(started) > retention_ms {
+            return Err("the copy may have missed tombstones; raise the topic's delete.retention.ms".to_owned());
+        }
+        Ok(true)
+    }
+
+    /// Writes the replacement of one segment. Returns `None` if the segment is gone.
+    async fn copy_segment(
+        &self,
+        connection: &Connection,
+        partition: &Arc<Partition>,
+        segment: Offset,
+        transactions: Option<OpenTransactions>,
+    ) -> Result<Option<Repair>, RepairError> {
+        let target = partition.clone();
+        let start = move || {
+            target
+                .with_log(|log| Repair::start(log, segment, transactions))
+                .unwrap_or(Ok(None))
+        };
+        let Some(mut repair) = self.on_disk(start).await? else {
+            return Ok(None);
+        };
         loop {
+            let log_start = partition.inspect_log(PartitionLog::log_start_offset).unwrap_or(segment);
             let fetched = self
-                .read_from(&connection, partition, repair.next_offset(), repair.end())
+                .read_from(connection, partition, repair.next_offset().max(log_start), repair.end())
                 .await;
             let fetched = fetched.and_then(|records| {
                 if partition.has_space_for(records.len()) {
@@ -164,19 +231,27 @@ impl SegmentRepairer {
             };
             match self.context.io.disk_threads.run(step).await {
                 Step::Continue(taken) => repair = *taken,
-                Step::Complete(segment) => {
-                    let (target, segment) = (partition.clone(), *segment);
-                    let replaced = self
-                        .context
-                        .io
-                        .disk_threads
-                        .run(move || target.replace_segments(segment))
-                        .await;
-                    return replaced.map_err(|e| e.to_string());
-                }
+                Step::Complete(repair) => return Ok(Some(*repair)),
                 Step::Failed(reason) => return Err(reason),
             }
         }
+    }
+
+    async fn swap_in(&self, partition: &Arc<Partition>, repair: Repair) -> Result<bool, RepairError> {
+        let target = partition.clone();
+        self.on_disk(move || target.replace_segments(repair.finish()?)).await
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, LogError> + Send + 'static,
+    ) -> Result<T, RepairError> {
+        self.context
+            .io
+            .disk_threads
+            .run(work)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Fetches records starting at `from`. The result is empty if compaction left none before `end`.
@@ -230,7 +305,7 @@ fn is_damaged(partition: &Partition, damage: &Corruption) -> bool {
 /// The state of a repair after one fetch response.
 enum Step {
     Continue(Box<Repair>),
-    Complete(Box<CleanedSegment>),
+    Complete(Box<Repair>),
     Failed(RepairError),
 }
 
@@ -239,10 +314,7 @@ impl Step {
     fn add_records(mut repair: Repair, records: &[u8]) -> Self {
         match repair.add(records) {
             Ok(false) if !records.is_empty() => Self::Continue(Box::new(repair)),
-            Ok(_) => match repair.finish() {
-                Ok(segment) => Self::Complete(Box::new(segment)),
-                Err(error) => Self::Failed(error.to_string()),
-            },
+            Ok(_) => Self::Complete(Box::new(repair)),
             Err(error) => Self::abort(repair, error.to_string()),
         }
     }

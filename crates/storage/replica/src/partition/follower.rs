@@ -19,7 +19,7 @@ pub struct Follower {
     /// without a diverging epoch. Until then, nothing is appended and the high watermark does not advance.
     must_truncate: bool,
     /// The leader's high watermark, known once the leader has confirmed that this log does not diverge.
-    high_watermark: Option<Offset>,
+    high_watermark: Offset,
     /// Whether this replica is in the ISR of the latest registration.
     is_in_isr: bool,
     /// Whether the log has reached the high watermark in this leader epoch, and since it last left the ISR.
@@ -74,7 +74,7 @@ impl Follower {
             leader: (leader != NodeId::NONE).then_some(leader),
             epoch,
             must_truncate: true,
-            high_watermark: None,
+            high_watermark: Offset::UNKNOWN,
             is_in_isr: false,
             has_caught_up: false,
             fetcher: FetcherKind::Regular,
@@ -105,7 +105,7 @@ impl Follower {
 
     /// Returns whether a fetch at `offset` could make the leader add this replica to the ISR.
     pub(crate) fn could_join_isr_at(&self, offset: Offset) -> bool {
-        offset >= self.fetch_limit && self.high_watermark.is_none_or(|committed| offset >= committed)
+        offset >= self.fetch_limit && self.leader_high_watermark().is_none_or(|committed| offset >= committed)
     }
 
     pub fn set_in_isr(&mut self, is_in_isr: bool) {
@@ -158,11 +158,11 @@ impl Follower {
         }
         let Some(leader_epoch_end) = response.diverging else {
             self.must_truncate = false;
-            self.high_watermark = Some(response.high_watermark);
+            self.high_watermark = response.high_watermark;
             return FollowerStep::Append;
         };
         self.must_truncate = true;
-        self.high_watermark = None;
+        self.high_watermark = Offset::UNKNOWN;
         let common = match own_epoch_end(leader_epoch_end.epoch) {
             // If both logs have the epoch, they agree up to the lower of its two end offsets.
             Some(own) if own.epoch == leader_epoch_end.epoch => own.end_offset.min(leader_epoch_end.end_offset),
@@ -176,28 +176,33 @@ impl Follower {
 
     /// Returns whether the follower still needs the leader's high watermark and log start offset.
     pub fn awaits_high_watermark(&self) -> bool {
-        self.high_watermark.is_none()
+        self.high_watermark == Offset::UNKNOWN
+    }
+
+    fn leader_high_watermark(&self) -> Option<Offset> {
+        (!self.awaits_high_watermark()).then_some(self.high_watermark)
     }
 
     /// Returns whether a log that ends at `own_end` lacks committed records. While the high watermark is unknown, as
     /// after each leader change, only an ISR member is known to have them all.
     pub fn lacks_records(&self, own_end: Offset) -> bool {
-        self.high_watermark
+        self.leader_high_watermark()
             .map_or(!self.is_in_isr, |committed| committed > own_end)
     }
 
     /// Returns the high watermark for a log that ends at `own_end`, or `None` while it is unknown.
     pub fn high_watermark(&self, own_end: Offset) -> Option<Offset> {
         assert!(
-            !self.must_truncate || self.high_watermark.is_none(),
+            !self.must_truncate || self.leader_high_watermark().is_none(),
             "a follower must not have a high watermark before it has truncated its log"
         );
-        self.high_watermark.map(|offset| offset.min(own_end))
+        self.leader_high_watermark().map(|offset| offset.min(own_end))
     }
 
     /// Returns how far `own_end` lags behind the high watermark of the leader's last response.
     pub fn lag(&self, own_end: Offset) -> i64 {
-        self.high_watermark.map_or(0, |committed| (committed - own_end).max(0))
+        self.leader_high_watermark()
+            .map_or(0, |committed| (committed - own_end).max(0))
     }
 }
 
@@ -321,13 +326,13 @@ mod tests {
     fn only_the_owner_hands_a_replica_over_and_a_caught_up_replica_stays() {
         use FetcherKind::{CatchUp, Regular};
         let mut follower = Follower::new(NodeId(2), LeaderEpoch(9));
-        follower.high_watermark = Some(Offset(7));
+        follower.high_watermark = Offset(7);
         assert_eq!(follower.choose_fetcher(Regular, false, Offset(0)), Regular);
         assert_eq!(follower.choose_fetcher(CatchUp, true, Offset(0)), Regular);
         assert_eq!(follower.choose_fetcher(Regular, true, Offset(0)), CatchUp);
         assert_eq!(follower.choose_fetcher(Regular, true, Offset(7)), CatchUp);
         assert_eq!(follower.choose_fetcher(CatchUp, true, Offset(7)), Regular);
-        follower.high_watermark = Some(Offset(90));
+        follower.high_watermark = Offset(90);
         assert_eq!(follower.choose_fetcher(Regular, true, Offset(7)), Regular);
         follower.set_in_isr(true);
         follower.set_in_isr(false);

@@ -149,12 +149,17 @@ fn api_versions() -> ApiVersionsResponse {
 async fn fetch(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions>, request: FetchRequest) -> FetchResponse {
     let (session_id, all) = sessions.lock().update(&request);
     let (mut wanted, mut responses) = (Vec::new(), Vec::new());
+    let is_consumer = request.replica_state.replica_id < 0;
     for ((topic_id, index), requested) in all {
         let read = ReadRequest {
             offset: Offset(requested.fetch_offset),
             max_bytes: requested.partition_max_bytes as u32,
             min_one_message: true,
-            isolation: Isolation::Replica,
+            isolation: if is_consumer {
+                Isolation::ReadUncommitted
+            } else {
+                Isolation::Replica
+            },
             from: ReadFrom::Leader,
             leader_epoch: LeaderEpoch(requested.current_leader_epoch),
             last_fetched_epoch: LeaderEpoch(requested.last_fetched_epoch),
@@ -167,6 +172,9 @@ async fn fetch(manager: &Arc<ReplicaManager>, sessions: &Mutex<Sessions>, reques
         };
         let partition = manager.partition_by_id(topic_id, PartitionId(index));
         let partition = partition.ok_or(PartitionError::NotLeader).and_then(|partition| {
+            if is_consumer {
+                return Ok(partition);
+            }
             let noted = manager
                 .isr()
                 .record_fetches([(&*partition, fetch, &read)], None)
