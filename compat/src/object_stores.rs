@@ -183,7 +183,8 @@ fn check(context: &CaseContext<'_>, properties: Properties, secret: (&str, &str)
     let mut node = Node::format(Implementation::Klamm, &context.directory.join("new"), &properties)?;
     node.start()?;
     run_remote(&node, &["restore", "--execute"])?;
-    run_remote(&node, &["gc", "--topic-id", &id, "--min-age-hours", "0", "--execute"])?;
+    let gc = format!("gc --topic-id {id} --original-destroyed --min-age-hours 0 --execute");
+    run_remote(&node, &Vec::from_iter(gc.split(' ')))?;
     ensure!(
         read_checksums(&mut node.connect()?, "t", 0, RECORDS.into())? == checksums,
         "the restored records differ"

@@ -63,14 +63,13 @@ fn lost_cluster(site: &mut Site<'_>) -> Result<()> {
     site.cluster.nodes.iter_mut().try_for_each(Member::kill)?;
     start_with_kill(&mut site.cluster.nodes)?;
     for line in commands(PAGE, "Lost cluster")? {
-        if line.contains("$OLD_ID") {
-            for id in &old_ids {
-                site.operator.set("OLD_ID", id);
-                // The test does not wait for a day.
-                site.operator.run_with_kills(&format!("{line} --min-age-hours 0"))?;
-            }
-        } else {
-            site.operator.run_with_kills(&line)?;
+        site.operator.run_with_kills(&line)?;
+    }
+    for line in commands(PAGE, "Deleting the objects of a destroyed cluster")? {
+        for id in &old_ids {
+            site.operator.set("OLD_ID", id);
+            // The test does not wait for a day.
+            site.operator.run_with_kills(&format!("{line} --min-age-hours 0"))?;
         }
     }
     let verified = site

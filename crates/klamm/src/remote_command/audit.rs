@@ -34,6 +34,10 @@ pub(crate) struct GcOptions {
     /// without metadata
     #[arg(long, requires = "topic_ids")]
     discard: bool,
+    /// Confirm that the cluster that wrote those topics can never start again, or has deleted them. Never use this on the source of
+    /// a drill
+    #[arg(long, requires = "topic_ids")]
+    original_destroyed: bool,
 }
 
 pub(super) async fn verify(session: &Session, options: &VerifyOptions) -> anyhow::Result<()> {
@@ -84,6 +88,7 @@ pub(super) async fn collect(session: &Session, options: &GcOptions) -> anyhow::R
         age_min: Duration::from_secs(u64::from(options.min_age_hours) * 3600),
         foreign_topics: options.topic_ids.iter().copied().collect(),
         discards_records: options.discard,
+        is_original_destroyed: options.original_destroyed,
     };
     let orphans = tools::find_orphans(&session.client, &session.storage, &filter).await?;
     for group in orphans.chunk_by(|a, b| a.reason() == b.reason()) {

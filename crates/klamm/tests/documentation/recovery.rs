@@ -33,6 +33,8 @@ fn the_runbook_for_a_lost_cluster_restores_the_uploaded_records() {
     operator.run("rm -r data metadata && touch -t 202001010000 bucket/orders-*/*/*");
     operator.start_cluster();
     operator.follow("Lost cluster");
+    operator.run("ls bucket/orders-$OLD_ID/*/*");
+    operator.follow("Deleting the objects of a destroyed cluster");
     operator.run("! ls bucket/orders-$OLD_ID/*/*");
     operator.check_records("orders");
 }

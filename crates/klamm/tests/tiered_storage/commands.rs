@@ -149,12 +149,16 @@ fn check_collection(remote: &impl Fn(&str) -> String, old_id: &str) {
         "is newer than --min-age-hours",
     );
     check(
-        &remote(&format!("gc --topic-id {old_id} --min-age-hours 0")),
+        &remote(&format!(
+            "gc --topic-id {old_id} --original-destroyed --min-age-hours 0"
+        )),
         true,
         "Would delete",
     );
     check(
-        &remote(&format!("gc --topic-id {old_id} --min-age-hours 0 --execute")),
+        &remote(&format!(
+            "gc --topic-id {old_id} --original-destroyed --min-age-hours 0 --execute"
+        )),
         true,
         "Deleted",
     );

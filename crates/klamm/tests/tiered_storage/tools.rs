@@ -97,7 +97,7 @@ fn gc_deletes_only_the_objects_that_are_certainly_unused() {
             "belongs to this cluster",
         )
         .await;
-        let foreign = "gc --topic-id 8ibg_dI7TvyTHbS7aoOHwA --execute";
+        let foreign = "gc --topic-id 8ibg_dI7TvyTHbS7aoOHwA --original-destroyed --execute";
         fails(&cluster, foreign, "No finished restore").await;
         succeeds(&cluster, &format!("{foreign} --discard"), "Deleted 1 object ").await;
 

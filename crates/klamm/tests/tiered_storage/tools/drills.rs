@@ -36,6 +36,26 @@ fn a_drill_on_the_same_prefix_deletes_nothing_of_a_running_original() {
 }
 
 #[test]
+fn a_drill_deletes_nothing_of_a_stopped_original_without_a_heartbeat() {
+    sim::run(4, |simulation| async move {
+        let mut original = Cluster::start(&simulation, 1, "").await;
+        let records = original.tier(&[1]).await;
+        let id = topic_id(&original, "t").await;
+        sleep_seconds(5).await;
+        original.stop(1).await;
+        age_segments(&original);
+        let drill = Cluster::start_named(&simulation, "drill", 1, "").await;
+        succeeds(&drill, "restore --execute", "Restored as t").await;
+        for options in ["", " --execute", " --discard --execute"] {
+            let gc = format!("gc --topic-id {id} --min-age-hours 0{options}");
+            fails(&drill, &gc, "Another cluster may still need them").await;
+        }
+        original.start_node(1).await.unwrap();
+        assert_eq!(original.read("t").await, records);
+    });
+}
+
+#[test]
 fn the_heartbeat_of_an_idle_original_protects_its_objects() {
     sim::run(2, |simulation| async move {
         let original = Cluster::start(&simulation, 1, "").await;

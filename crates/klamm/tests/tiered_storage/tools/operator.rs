@@ -105,7 +105,7 @@ pub(super) fn keys_of(cluster: &Cluster, topic: Uuid, suffix: &str) -> Vec<Strin
         .collect()
 }
 
-/// Returns the last step of a restore, without the waiting time.
+/// Returns the command that deletes the source of a restore, without the waiting time.
 pub(super) fn gc_line(topic: Uuid) -> String {
-    format!("gc --topic-id {topic} --min-age-hours 0 --execute")
+    format!("gc --topic-id {topic} --original-destroyed --min-age-hours 0 --execute")
 }

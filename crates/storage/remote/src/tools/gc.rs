@@ -63,6 +63,9 @@ pub struct OrphanFilter {
     pub foreign_topics: BTreeSet<Uuid>,
     /// Whether to delete `foreign_topics` without a restored copy. For an existing topic, this selects the uploads without metadata.
     pub discards_records: bool,
+    /// Whether the operator states that no other cluster still has `foreign_topics`. The bucket cannot prove that, because a
+    /// stopped cluster writes nothing.
+    pub is_original_destroyed: bool,
 }
 
 /// A listing of the bucket, and the state of the cluster after it.
@@ -226,6 +229,9 @@ impl Evidence<'_> {
                 recent.key
             ));
         }
+        if state.is_foreign(topic) && !self.filter.is_original_destroyed {
+            return Err(MAY_BE_IN_USE.to_owned());
+        }
         if self.filter.discards_records {
             return Ok(uploads
                 .iter()
@@ -262,8 +268,8 @@ impl Evidence<'_> {
                 .is_some_and(|attempt| attempt.intent.source_id == topic);
             if is_source && !record.is_done && self.state.is_foreign(*target) {
                 return Err(format!(
-                    "Its restore into the topic with ID {target}, which this cluster does not have, is unfinished. If that restore \
-                     was abandoned, remove it with klamm remote gc --topic-id {target} --discard."
+                    "Its restore into the topic with ID {target}, which this cluster does not have, is unfinished. If that topic \
+                     no longer exists in any cluster, remove its objects with klamm remote gc --topic-id {target} --discard."
                 ));
             }
         }
@@ -296,7 +302,7 @@ impl Evidence<'_> {
         let uploads = uploads.filter(|upload| !selected.contains(&upload.id.id));
         let mut objects = uploads.flat_map(|upload| &upload.objects).chain(&self.heartbeats);
         objects.find(|object| object.modified > started).map_or(Ok(()), |object| {
-            Err(format!("Its cluster may still be running: {} was written after the restore started. Skip this step in a drill.", object.key))
+            Err(format!("Its cluster may still be running: {} was written after the restore started. Never delete the source of a drill.", object.key))
         })
     }
 
@@ -383,3 +389,6 @@ fn require_complete(found: &Verification, risk: &str) -> Result<()> {
         "Cannot delete the objects, because {risk}. klamm remote verify shows the details."
     )))
 }
+
+const MAY_BE_IN_USE: &str = "Another cluster may still need them: a stopped or idle cluster looks like a lost one. Never delete the \
+    source of a drill. Add --original-destroyed only if the cluster that wrote them can never start again, or has deleted the topic.";
