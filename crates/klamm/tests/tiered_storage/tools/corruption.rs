@@ -3,7 +3,7 @@
 use klamm_io::sim;
 
 use super::operator::{fails, gc_line, keys_of, lose, lose_topic, succeeds, topic_id, uploaded};
-use crate::tiered_storage::simulated_cluster::{Cluster, LATEST, TIERED};
+use crate::tiered_storage::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds};
 
 #[test]
 fn a_corrupt_segment_blocks_neither_other_topics_nor_other_offsets() {
@@ -96,6 +96,37 @@ fn corrupt_indexes_cost_no_records_and_a_corrupt_manifest_only_its_own() {
         fails(&cluster, "restore --topic t --execute", "add --skip-corrupt").await;
         succeeds(&cluster, "restore --topic t --skip-corrupt --execute", "skipped").await;
         records.drain(start_offset(&manifests[1]) as usize..start_offset(&manifests[2]) as usize);
+        assert_eq!(cluster.read("t").await, records);
+    });
+}
+
+#[test]
+fn a_segment_that_an_unclean_election_discarded_does_not_fill_a_gap() {
+    sim::run(4, |simulation| async move {
+        let mut original = Cluster::start(&simulation, 3, "").await;
+        let mut records = original.tier(&[1, 2]).await;
+        let id = topic_id(&original, "t").await;
+        original.alter("t", &[("unclean.leader.election.enable", "true")]).await;
+        original.stop(2).await;
+        original.produce("t", 4).await;
+        sleep_seconds(5).await;
+        original.kill(1).await;
+        let earlier = keys_of(&original, id, "");
+        original.start_node(2).await.unwrap();
+        records.extend(original.produce("t", 20).await);
+        original.until_remote("t", 54).await;
+        let mut records = uploaded(&original, "t", records).await;
+
+        // Both leaders have uploaded the offsets 36 to 41, and their records differ from 40 on.
+        for key in keys_of(&original, id, "") {
+            if start_offset(&key) == 36 && !earlier.contains(&key) {
+                original.bucket.set_object(&key, None);
+            }
+        }
+        let cluster = Cluster::start_named(&simulation, "second", 1, "").await;
+        fails(&cluster, "restore --execute", "lineage 1: offsets 40 to 41 are missing").await;
+        succeeds(&cluster, "restore --lineage 1 --skip-corrupt --execute", "Restored").await;
+        records.drain(40..42);
         assert_eq!(cluster.read("t").await, records);
     });
 }

@@ -113,8 +113,43 @@ impl<'a> Upload<'a> {
         }
     }
 
+    /// Returns whether the upload has, or may have, a record in `offsets` at which `log` is already in a newer leader epoch.
+    async fn has_replaced_records(
+        &self,
+        storage: &Arc<SegmentStorage>,
+        offsets: &Range<Offset>,
+        log: &Lineage,
+    ) -> Result<bool> {
+        let is_replaced =
+            |offset: Offset| offsets.contains(&offset) && self.segment.epoch_at(offset) < log.epoch_at(offset);
+        let starts: BTreeSet<Offset> = log
+            .epochs
+            .iter()
+            .map(|entry| entry.start_offset.max(offsets.start))
+            .filter(|start| is_replaced(*start))
+            .collect();
+        for start in starts {
+            match self.batch_from(storage, start).await {
+                Ok(Some(batch)) if is_replaced(batch.base_offset().max(start)) => return Ok(true),
+                Ok(_) => {}
+                Err(TieringError::Corrupt { .. }) => return Ok(true),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the batch with `offset`, or `None` if compaction, which each replica runs separately, has changed or removed it.
     async fn batch_at(&self, storage: &Arc<SegmentStorage>, offset: Offset) -> Result<Option<BatchHeader>> {
+        Ok(self.batch_from(storage, offset).await?.filter(|batch| {
+            batch.base_offset() <= offset
+                && batch.records_count() > batch.last_offset_delta()
+                && !batch.has_delete_horizon()
+        }))
+    }
+
+    /// Returns the first batch that ends at or after `offset`.
+    async fn batch_from(&self, storage: &Arc<SegmentStorage>, offset: Offset) -> Result<Option<BatchHeader>> {
         let reader = self.objects.open(storage, self.segment.clone()).await?;
         let Some(block) = reader.load_from(offset).await? else {
             return Ok(None);
@@ -122,11 +157,7 @@ impl<'a> Upload<'a> {
         let batch = Batches::new(&block.bytes)
             .flatten()
             .find(|batch| batch.last_offset() >= offset);
-        Ok(batch.map(|batch| *batch.header()).filter(|batch| {
-            batch.base_offset() <= offset
-                && batch.records_count() > batch.last_offset_delta()
-                && !batch.has_delete_horizon()
-        }))
+        Ok(batch.map(|batch| *batch.header()))
     }
 }
 
@@ -230,12 +261,9 @@ async fn split_by_epochs(
             );
         }
     }
-    while let Some(((last_epoch, end, last_upload, id), last)) = remaining.pop_last() {
+    while let Some(((last_epoch, _, last_upload, id), last)) = remaining.pop_last() {
         let epochs = read_epochs(storage, timeline, last).await?;
-        let mut parts: Vec<Coverage> = catalog
-            .partition(last.segment.id.partition)
-            .chain(Offset::ZERO..end, &epochs)
-            .collect();
+        let mut parts = select_parts(storage, timeline, catalog.clone(), last, &epochs).await?;
         // A segment with other epochs can bridge a gap that compaction left, but must not replace an unreadable upload.
         parts.retain(|part| {
             epochs.shared_end(&part.segment, part.offsets.start).is_some()
@@ -264,6 +292,35 @@ async fn split_by_epochs(
         });
     }
     Ok(found)
+}
+
+/// Returns the parts of the log that ends with `last`.
+///
+/// The bucket does not record which segments the brokers have marked as discarded. Once its replacement is deleted, such a segment
+/// has the same metadata as one that bridges a compaction gap, so its records decide.
+async fn select_parts(
+    storage: &Arc<SegmentStorage>,
+    timeline: &[Upload<'_>],
+    mut catalog: Catalog,
+    last: &Upload<'_>,
+    log: &Lineage,
+) -> Result<Vec<Coverage>> {
+    let (partition, mut parts, mut from) = (last.segment.id.partition, Vec::new(), Offset::ZERO);
+    loop {
+        let Some(part) = catalog.partition(partition).chain(from..last.end, log).next() else {
+            return Ok(parts);
+        };
+        let id = part.segment.id.id;
+        if log.shared_end(&part.segment, part.offsets.start).is_none()
+            && let Some(upload) = timeline.iter().find(|upload| upload.segment.id.id == id)
+            && upload.has_replaced_records(storage, &part.offsets, log).await?
+        {
+            catalog.discard(partition, id);
+        } else {
+            from = part.offsets.end;
+            parts.push(part);
+        }
+    }
 }
 
 /// Returns the leader epochs of the log that ends with `last`. They start at the log start offset at the time of that upload. If
