@@ -59,7 +59,7 @@ fn a_cluster_is_restored_from_the_bucket_and_export_file_of_format_3() {
     format_storage(&file, &[]);
     with_node(&file, || {
         run_tool(directory, port, "remote restore server.properties --execute");
-        run_tool(directory, port, "import export.json");
+        run_tool(directory, port, "import export.json --assume-same-records");
         let mut client = Client::connect(port);
         check_partition_list(&mut client, items(&expected["partitions"]));
         // The bucket has the offsets below 45, and does not record that the first ones were deleted.

@@ -46,6 +46,8 @@ async fn produce(cluster: &SimulatedCluster, topic: &str, count: usize) {
         };
         let delivery = producer.send(record, cluster.io().clock.wall().0).await.unwrap();
         delivery.await.unwrap();
+        // Each record gets its own timestamp.
+        time::sleep(Duration::from_millis(2)).await;
     }
 }
 
@@ -145,7 +147,7 @@ fn existing_values_are_replaced_only_on_request() {
             "skipped  partitions=2 of topic a: the topic has 1",
             "a-1 does not exist",
         ];
-        import(&cluster, "", 1, &lines).await;
+        import(&cluster, "--assume-same-records", 1, &lines).await;
         cluster.output("topics --alter --topic a --partitions 2").await;
         write(9, 20);
         import(
@@ -218,7 +220,14 @@ fn an_offset_past_the_end_skips_no_record_of_a_recreated_topic() {
         let entry = |group: &str, offset: i64| json!({"group": group, "topic": "a", "partitions": {"0": offset}});
         let backup = json!({"version": 1, "offsets": [entry("at-end", 5), entry("past-end", 6)]});
         cluster.write("/backup.json", &backup.to_string());
-        import(&cluster, "", 0, &["offsets: 2 applied"]).await;
+        import(&cluster, "", 1, &["cannot verify that a-0", "offsets: 1 applied"]).await;
+        import(
+            &cluster,
+            "--assume-same-records",
+            0,
+            &["offsets: 1 applied, 1 unchanged"],
+        )
+        .await;
         assert_eq!(
             export(&cluster).await["offsets"],
             json!([entry("at-end", 5), entry("past-end", 2)])

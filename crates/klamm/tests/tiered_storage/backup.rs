@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use klamm_client::{Producer, ProducerConfig, ProducerRecord};
 use klamm_io::ConnectOptions;
 use klamm_io::sim::{self, BucketBehavior, Simulation};
 use klamm_tools::{Terminal, execute};
@@ -148,14 +149,70 @@ fn offsets_are_right_after_imports_before_during_and_after_a_restore() {
         // New records reuse the lost offsets. The end of the restore is also found for a file without IDs and export time.
         cluster.produce("t", 40).await;
         assert!(cluster.offset("t", LATEST).await > 40);
-        for field in ["exported_at", "topic_ids"] {
+        for (field, line) in [
+            ("exported_at", "import /backup"),
+            ("topic_ids", "import /backup --assume-same-records"),
+        ] {
             backup.as_object_mut().unwrap().remove(field);
             write(&cluster, &backup);
             cluster.admin.delete_group("ahead").await.unwrap();
-            check(&cluster, "import /backup", 0, "offsets: 1 applied, 1 unchanged").await;
+            check(&cluster, line, 0, "offsets: 1 applied, 1 unchanged").await;
             assert_eq!(export(&cluster).await["offsets"], expected);
         }
     });
+}
+
+#[test]
+fn an_import_does_not_skip_backdated_records_that_reuse_offsets() {
+    sim::run(3, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.create("t", &[1], &[("retention.ms", "-1")]).await;
+        produce_at(&cluster, &[10, 20, 30, 5]).await;
+        commit(&cluster, "g", 4).await;
+        let mut backup = export(&cluster).await;
+        write(&cluster, &backup);
+        cluster.admin.delete_group("g").await.unwrap();
+        check(
+            &cluster,
+            "import /backup",
+            0,
+            "1 lowered to the end of the verified records",
+        )
+        .await;
+        assert_eq!(export(&cluster).await["offsets"][0]["partitions"]["0"], 3);
+
+        // The topic keeps its ID, and the new records even have the timestamps of the lost ones.
+        cluster.admin.delete_group("g").await.unwrap();
+        cluster.stop(1).await;
+        let (disk, data) = (cluster.hosts[1].io().disk.clone(), Path::new("/data"));
+        disk.remove_dir_all(&data.join("t-0")).unwrap();
+        for entry in disk.list(data).unwrap() {
+            if entry.name.ends_with("checkpoint") {
+                disk.remove_file(&data.join(&entry.name)).unwrap();
+            }
+        }
+        cluster.start_node(1).await.unwrap();
+        sleep_seconds(5).await;
+        produce_at(&cluster, &[10, 20, 30, 5, 6]).await;
+        check(&cluster, "import /backup", 1, "cannot verify that t-0").await;
+        for field in ["fingerprints", "topic_ids"] {
+            backup.as_object_mut().unwrap().remove(field).unwrap();
+            write(&cluster, &backup);
+            check(&cluster, "import /backup", 1, "cannot verify that t-0").await;
+        }
+        assert_eq!(export(&cluster).await["offsets"], json!([]));
+    });
+}
+
+async fn produce_at(cluster: &Cluster, timestamps: &[i64]) {
+    let producer = Producer::new(cluster.client.clone(), ProducerConfig::default());
+    for &timestamp in timestamps {
+        let record = ProducerRecord {
+            topic: "t".to_owned(),
+            ..ProducerRecord::default()
+        };
+        producer.send(record, timestamp).await.unwrap().await.unwrap();
+    }
 }
 
 /// Returns a page of the first broker's console.

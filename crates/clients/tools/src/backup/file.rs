@@ -12,6 +12,7 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use super::fingerprints::Fingerprint;
 use super::{acls, inventory};
 use crate::text_file;
 
@@ -39,6 +40,8 @@ pub(super) struct Backup {
     /// The ID of each topic, which identifies the log that the offsets refer to. Files of Klamm 0.2 have none.
     #[serde(default, deserialize_with = "unique_keys")]
     pub(super) topic_ids: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) fingerprints: Vec<Fingerprint>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -162,6 +165,9 @@ impl Backup {
         write_list(&mut json, "acls", &self.acls)?;
         write_list(&mut json, "quotas", &self.quotas)?;
         write_list(&mut json, "offsets", &self.offsets)?;
+        if !self.fingerprints.is_empty() {
+            write_list(&mut json, "fingerprints", &self.fingerprints)?;
+        }
         if !self.topic_ids.is_empty() {
             let ids = serde_json::to_string_pretty(&self.topic_ids)?.replace('\n', "\n  ");
             json.extend(format!(",\n  \"topic_ids\": {ids}").bytes());

@@ -42,6 +42,10 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "Keep every offset as it is in the file, even if its group then skips records.",
     ),
     flag(
+        "assume-same-records",
+        "Import offsets without proof that the records dated before the export are those that the groups have read.",
+    ),
+    flag(
         "empty-tiered-topics",
         "Create missing tiered topics without records, instead of leaving them to klamm remote restore.",
     ),
@@ -68,6 +72,7 @@ pub(super) struct ImportOptions {
     pub(super) is_dry_run: bool,
     pub(super) overwrites: bool,
     pub(super) keeps_exact_offsets: bool,
+    pub(super) assumes_same_records: bool,
     pub(super) replication_factor: Option<i16>,
     pub(super) creates_tiered_topics: bool,
     is_unverified: bool,
@@ -88,6 +93,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         creates_tiered_topics: options.has("empty-tiered-topics"),
         overwrites: options.has("overwrite"),
         keeps_exact_offsets: options.has("exact-offsets"),
+        assumes_same_records: options.has("assume-same-records"),
         replication_factor: options.number("replication-factor")?,
         sections: Section::selected(&options)?,
         are_sections_explicit: options.has("only"),
@@ -237,6 +243,7 @@ fn select_topics(mut backup: Backup, names: &BTreeSet<&str>) -> Result<Backup, S
         cluster_id: backup.cluster_id,
         exported_at: backup.exported_at,
         topic_ids: backup.topic_ids,
+        fingerprints: backup.fingerprints,
         topics: backup.topics,
         offsets: backup.offsets,
         ..Backup::default()

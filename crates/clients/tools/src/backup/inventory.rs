@@ -219,12 +219,21 @@ pub(super) async fn list_offsets(
     partitions: &BTreeSet<TopicPartition>,
     timestamp: i64,
 ) -> Result<ListedOffsets, ClientError> {
+    let queries: Vec<_> = partitions
+        .iter()
+        .map(|partition| (partition.clone(), timestamp))
+        .collect();
+    list_offsets_at(admin, &queries).await
+}
+
+/// Looks up a separate timestamp in each partition.
+pub(super) async fn list_offsets_at(
+    admin: &Admin,
+    queries: &[(TopicPartition, i64)],
+) -> Result<ListedOffsets, ClientError> {
     let mut listed = ListedOffsets::new();
-    for partitions in Vec::from_iter(partitions).chunks(LISTED_PARTITIONS_MAX) {
-        let timestamps = partitions
-            .iter()
-            .map(|&partition| (partition.clone(), timestamp))
-            .collect();
+    for queries in queries.chunks(LISTED_PARTITIONS_MAX) {
+        let timestamps = queries.iter().cloned().collect();
         listed.extend(
             admin
                 .client

@@ -11,6 +11,7 @@ mod configs;
 mod destination;
 pub(crate) mod export;
 mod file;
+mod fingerprints;
 pub(crate) mod import;
 mod inventory;
 mod journal;

@@ -2,15 +2,18 @@
 //!
 //! A group must not skip a record that it has not read. It can have read only records that the exported topic had at the
 //! time of the export, so an offset is lowered to the end of those records. It is never raised above an existing record.
+//! Timestamps can only lower an offset, because producers may backdate records. Skipping any record also requires a
+//! [`Fingerprint`], a restore from the exported topic, or the operator's statement.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{ClientError, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffsets};
+use klamm_client::{ClientError, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, ListedOffsets};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::file::Backup;
+use super::fingerprints::Fingerprint;
 use super::import::Importer;
-use super::inventory::{Origin, list_offsets, unfinished_restore};
+use super::inventory::{Origin, list_offsets, list_offsets_at, unfinished_restore};
 use super::topics::PartitionCounts;
 
 pub(super) struct OffsetTranslator<'a> {
@@ -20,6 +23,10 @@ pub(super) struct OffsetTranslator<'a> {
     ends: ListedOffsets,
     /// The first record of each partition with a timestamp after the export, or `None` if the file has no export time.
     newer: Option<ListedOffsets>,
+    backup: &'a Backup,
+    fingerprints: BTreeMap<TopicPartition, &'a Fingerprint>,
+    /// The record that each partition now has at the timestamp of its fingerprint.
+    at_fingerprints: ListedOffsets,
 }
 
 /// The offset to commit, and a description of that position if the exported offset does not apply.
@@ -38,7 +45,7 @@ impl<'a> OffsetTranslator<'a> {
     /// Reads the offsets of the partitions. `planned` has the partition counts after the import of the topics.
     pub(super) async fn read(
         importer: &'a Importer,
-        backup: &Backup,
+        backup: &'a Backup,
         planned: &'a PartitionCounts,
     ) -> Result<Self, ClientError> {
         let mut wanted = BTreeSet::new();
@@ -49,6 +56,14 @@ impl<'a> OffsetTranslator<'a> {
                 .map_or(0, |topic| topic.partitions);
             let indexes = entry.partitions.keys().filter(|index| **index < count);
             wanted.extend(indexes.map(|index| TopicPartition::new(&entry.topic, *index)));
+        }
+        let (mut fingerprints, mut queries) = (BTreeMap::new(), Vec::new());
+        for fingerprint in &backup.fingerprints {
+            let partition = TopicPartition::new(&fingerprint.topic, fingerprint.partition);
+            if wanted.contains(&partition) && !importer.options.assumes_same_records {
+                queries.push((partition.clone(), fingerprint.timestamp.max(0)));
+                fingerprints.insert(partition, fingerprint);
+            }
         }
         let admin = &importer.admin;
         Ok(Self {
@@ -61,11 +76,15 @@ impl<'a> OffsetTranslator<'a> {
                 Some(timestamp) => Some(list_offsets(admin, &wanted, timestamp).await?),
                 None => None,
             },
+            backup,
+            fingerprints,
+            at_fingerprints: list_offsets_at(admin, &queries).await?,
         })
     }
 
-    /// Translates one offset. The error is the reason why it cannot be imported now.
-    pub(super) fn translate(&self, partition: &TopicPartition, offset: i64) -> Result<Translation, String> {
+    /// Translates one offset. Returns `None` if the records before it cannot be verified. The error is the reason why it cannot be
+    /// imported now.
+    pub(super) fn translate(&self, partition: &TopicPartition, offset: i64) -> Result<Option<Translation>, String> {
         let (name, index) = (partition.topic.as_str(), partition.partition.0);
         let topic = self.importer.inventory.topics.get(name);
         if topic.is_some_and(|topic| topic.origin == Origin::Restoring) {
@@ -76,28 +95,58 @@ impl<'a> OffsetTranslator<'a> {
             return Err(format!("{partition} does not exist"));
         }
         if self.importer.options.keeps_exact_offsets {
-            return Ok((offset, None));
+            return Ok(Some((offset, None)));
         }
         let (limit, position) = match existing {
-            Some(topic) => offset_limit(&topic.origin, index, self.log_offsets(partition)?, offset),
+            Some(topic) => {
+                let log = self.log_offsets(partition)?;
+                let (limit, position) = offset_limit(&topic.origin, index, log, offset);
+                if limit.min(offset) <= log.start || self.importer.options.assumes_same_records {
+                    (limit, position)
+                } else {
+                    match self.verified_end(partition, &topic.origin, log.start)? {
+                        Some(end) if end < limit => (end, VERIFIED_END),
+                        Some(_) => (limit, position),
+                        None => return Ok(None),
+                    }
+                }
+            }
             None => (0, START),
         };
         // An offset of another log may also be below the start, where `auto.offset.reset` would decide.
         let is_replaced = limit < offset || position == START && limit != offset;
-        Ok(if is_replaced {
+        Ok(Some(if is_replaced {
             (limit, Some(position))
         } else {
             (offset, None)
-        })
+        }))
+    }
+
+    /// Returns the offset up to which the partition has the exported log, or `None` if there is no evidence of that.
+    fn verified_end(&self, partition: &TopicPartition, origin: &Origin, start: i64) -> Result<Option<i64>, String> {
+        let fingerprint = self.fingerprints.get(partition);
+        if let Origin::Restored { ends } = origin
+            && self.backup.topic_id(partition.topic.as_str()).is_some()
+        {
+            let end = ends.get(&partition.partition.0).copied().unwrap_or(0);
+            // The fingerprint's record is often too recent for the bucket. Otherwise it reveals a copy of another lineage.
+            let is_same = match fingerprint.filter(|fingerprint| (start..end).contains(&fingerprint.offset)) {
+                Some(fingerprint) => fingerprint.has_position_of(&find_listed(&self.at_fingerprints, partition)?),
+                None => true,
+            };
+            return Ok(is_same.then_some(end));
+        }
+        let Some(fingerprint) = fingerprint else {
+            return Ok(None);
+        };
+        let found = find_listed(&self.at_fingerprints, partition)?;
+        let is_same =
+            found.offset >= 0 && fingerprint.has_position_of(&found) && fingerprint.leader_epoch == found.leader_epoch;
+        Ok(is_same.then_some(found.offset.saturating_add(1)))
     }
 
     fn log_offsets(&self, partition: &TopicPartition) -> Result<LogOffsets, String> {
-        let find = |listed: &ListedOffsets| match listed.get(partition) {
-            Some(Ok(found)) => Ok(found.offset),
-            Some(Err(ErrorCode::LEADER_NOT_AVAILABLE)) => Err(format!("{partition} has no leader")),
-            Some(Err(code)) => Err(format!("cannot read the offsets of {partition}: {code}")),
-            None => Err(format!("the leader of {partition} did not report its offsets")),
-        };
+        let find = |listed: &ListedOffsets| find_listed(listed, partition).map(|found| found.offset);
         let (start, end) = (find(&self.starts)?, find(&self.ends)?);
         let newer = self.newer.as_ref().map(find).transpose()?;
         let first_newer = newer.map(|offset| if offset < 0 { end } else { offset });
@@ -109,7 +158,16 @@ impl<'a> OffsetTranslator<'a> {
     }
 }
 
-/// Returns the highest offset that skips no unread record, with its description.
+fn find_listed(listed: &ListedOffsets, partition: &TopicPartition) -> Result<ListedOffset, String> {
+    match listed.get(partition) {
+        Some(Ok(found)) => Ok(*found),
+        Some(Err(ErrorCode::LEADER_NOT_AVAILABLE)) => Err(format!("{partition} has no leader")),
+        Some(Err(code)) => Err(format!("cannot read the offsets of {partition}: {code}")),
+        None => Err(format!("the leader of {partition} did not report its offsets")),
+    }
+}
+
+/// Returns the end of the records that the group can have read, with its description.
 fn offset_limit(origin: &Origin, partition: i32, log: LogOffsets, offset: i64) -> (i64, &'static str) {
     let older_end = log.first_newer.unwrap_or(log.end);
     match origin {
@@ -127,6 +185,7 @@ fn offset_limit(origin: &Origin, partition: i32, log: LogOffsets, offset: i64) -
 
 const START: &str = "the start of the partition";
 const RESTORED_END: &str = "the end of the restored records";
+const VERIFIED_END: &str = "the end of the verified records";
 const OLDER_END: &str = "the end of the records from before the export";
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
 use super::file::{Backup, OffsetEntry};
+use super::fingerprints;
 use super::import::Importer;
 use super::inventory::Topics;
 use super::journal::{HAS_OTHER_VALUE, Journal};
@@ -61,6 +62,7 @@ pub(super) async fn export(admin: &Admin, existing: &Topics, backup: &mut Backup
             backup.offsets.extend(entries.into_values());
         }
     }
+    fingerprints::export(admin, backup).await;
     Ok(())
 }
 
@@ -241,7 +243,16 @@ impl GroupPlan {
     ) {
         for (&index, &offset) in &entry.partitions {
             let partition = TopicPartition::new(&entry.topic, index);
-            let (target, position) = match translator.translate(&partition, offset) {
+            let translation = translator.translate(&partition, offset).and_then(|translation| {
+                // An offset that the import does not change needs no proof.
+                let is_kept = current
+                    .get(&partition)
+                    .is_some_and(|(existing, _)| *existing == offset || !importer.options.overwrites);
+                translation
+                    .or(is_kept.then_some((offset, None)))
+                    .ok_or_else(|| format!("cannot verify that {partition} {UNVERIFIED_RECORDS}"))
+            });
+            let (target, position) = match translation {
                 Ok(translation) => translation,
                 Err(reason) => {
                     self.failures.entry(entry.topic.clone()).or_insert((0, reason)).0 += 1;
@@ -289,6 +300,8 @@ impl GroupPlan {
     }
 }
 
+const UNVERIFIED_RECORDS: &str = "has the records that the group has read; reset the group with kafka-consumer-groups.sh, or add \
+    --assume-same-records if no other records have taken their offsets";
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The states in which a group has no members.
 const INACTIVE_STATES: [&str; 2] = ["Empty", "Dead"];
