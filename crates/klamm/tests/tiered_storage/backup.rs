@@ -77,6 +77,16 @@ async fn interrupt_restore(cluster: &Cluster) {
     }
 }
 
+#[test]
+fn a_read_only_tiered_topic_is_exported() {
+    sim::run(4, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.tier(&[1]).await;
+        cluster.alter("t", &[("max.message.bytes", "0")]).await;
+        assert_eq!(export(&cluster).await["topics"][0]["configs"]["max.message.bytes"], "0");
+    });
+}
+
 async fn export_and_lose_cluster(simulation: &Simulation) -> Value {
     let mut lost = Cluster::start(simulation, 1, "").await;
     lost.tier(&[1]).await;

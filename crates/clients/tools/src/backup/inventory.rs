@@ -252,7 +252,11 @@ pub(super) fn is_internal(topic: &str) -> bool {
 
 /// Returns whether a topic has the overrides with which `klamm remote restore` rejects producers until it has finished.
 pub(super) fn is_being_restored(overrides: &VisibleOverrides) -> bool {
-    is_tiered(overrides) && has_override(overrides, keys::MAX_MESSAGE_BYTES.name(), "0")
+    // An operator may also set `max.message.bytes=0`, to make a topic read-only.
+    let local_retention = [keys::LOCAL_RETENTION_MS.name(), keys::LOCAL_RETENTION_BYTES.name()];
+    is_tiered(overrides)
+        && has_override(overrides, keys::MAX_MESSAGE_BYTES.name(), "0")
+        && local_retention.iter().any(|key| has_override(overrides, key, "-2"))
 }
 
 fn is_tiered(overrides: &VisibleOverrides) -> bool {
