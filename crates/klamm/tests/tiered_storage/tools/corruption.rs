@@ -37,6 +37,37 @@ fn a_corrupt_segment_blocks_neither_other_topics_nor_other_offsets() {
 }
 
 #[test]
+fn an_intact_duplicate_replaces_a_corrupt_segment() {
+    sim::run(5, |simulation| async move {
+        let (id, records) = lose_topic(&simulation, "lost", "").await;
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        let key = keys_of(&cluster, id, ".log").remove(2);
+        let first = key.strip_suffix(".log").unwrap();
+        let second = format!("{}9a4jPQ6qR7CfkYwjBGMMrw", &first[..first.len() - 22]);
+        for suffix in ["log", "indexes", "rsm-manifest"] {
+            let contents = cluster.bucket.object(&format!("{first}.{suffix}"));
+            cluster.bucket.set_object(&format!("{second}.{suffix}"), contents);
+        }
+        // The plan selects one of the two uploads.
+        for (name, stem) in [("a", first), ("b", second.as_str())] {
+            let key = format!("{stem}.log");
+            let intact = cluster.bucket.object(&key).unwrap();
+            let mut bytes = intact.to_vec();
+            *bytes.last_mut().unwrap() ^= 1;
+            cluster.bucket.set_object(&key, Some(bytes.into()));
+            succeeds(
+                &cluster,
+                &format!("restore --topic t --rename {name} --execute"),
+                "Restored",
+            )
+            .await;
+            assert_eq!(cluster.read(name).await, records);
+            cluster.bucket.set_object(&key, Some(intact));
+        }
+    });
+}
+
+#[test]
 fn transactions_keep_their_outcomes_around_any_corrupt_segment() {
     sim::run(2, |simulation| async move {
         let cluster = Cluster::start(&simulation, 1, "").await;

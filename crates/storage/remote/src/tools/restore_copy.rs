@@ -9,7 +9,9 @@ use std::sync::Arc;
 use klamm_client::Client;
 use klamm_log::SegmentIndexer;
 use klamm_records::{Batch, BatchMut, Batches};
-use klamm_remote_metadata::{EpochStart, PartitionSegments, RemoteRecord, RemoteSegment, SegmentId, SegmentState};
+use klamm_remote_metadata::{
+    EpochStart, Lineage, PartitionSegments, RemoteRecord, RemoteSegment, SegmentId, SegmentState,
+};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Timestamp, TopicIdPartition};
 
 use super::history;
@@ -109,8 +111,12 @@ impl PartitionCopy<'_> {
                 Ok((reader, _)) => copy.copy_batches(&reader, part.offsets.end).await,
                 Err(error) => Err(error),
             };
+            if matches!(copied, Err(TieringError::Corrupt { .. })) {
+                self.copy_duplicates(part, &mut copy, before.is_none()).await?;
+            }
             let copied_end = copy.offsets.end;
             match copied {
+                Err(TieringError::Corrupt { .. }) if copied_end >= part.offsets.end => {}
                 Err(error @ TieringError::Corrupt { .. }) => self.skip_rest(part, &mut copy, error).await?,
                 copied => copied?,
             }
@@ -158,6 +164,56 @@ impl PartitionCopy<'_> {
             start_offset = start_offset.min(first.unwrap_or(start_offset));
         }
         Ok((reader, start_offset))
+    }
+
+    /// Continues the copy of a corrupt segment as far as other uploads of its lineage have the same records.
+    async fn copy_duplicates(&self, part: &Part, copy: &mut NewSegment<'_>, is_first: bool) -> Result<()> {
+        let (_, corrupt) = match self.describe(part).await {
+            Err(TieringError::Corrupt { .. }) => return Ok(()),
+            described => described?,
+        };
+        if is_first && copy.offsets.end == part.offsets.start && part.offsets.start > corrupt.start_offset {
+            // The log may start inside a batch, which would then start before the copy.
+            return Ok(());
+        }
+        let log = Lineage {
+            epochs: corrupt.epochs.clone(),
+            end_offset: part.offsets.end,
+        };
+        for upload in self.neighbors(part) {
+            match self.copy_shared(upload, &log, copy).await {
+                Err(TieringError::Corrupt { .. }) => {}
+                copied => copied?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the other uploads of the lineage that start in `part` or shortly before it, by start offset.
+    fn neighbors(&self, part: &Part) -> Vec<&SegmentObjects> {
+        let mut uploads: Vec<&SegmentObjects> = self.topic.uploads.values().collect();
+        uploads.retain(|upload| {
+            upload.id.id != part.segment
+                && upload.start_offset < part.offsets.end
+                && upload.is_finished(self.source)
+                && self.attempt.covers(self.partition.partition, upload.id.id)
+        });
+        uploads.sort_by_key(|upload| upload.start_offset);
+        let earlier = uploads.partition_point(|upload| upload.start_offset < part.offsets.start);
+        uploads.split_off(earlier.saturating_sub(EARLIER_NEIGHBORS_MAX))
+    }
+
+    /// Appends the records that `upload` shares with `log` from the end of `copy` on.
+    async fn copy_shared(&self, upload: &SegmentObjects, log: &Lineage, copy: &mut NewSegment<'_>) -> Result<()> {
+        let segment = copy.writer.while_uploading(upload.describe(self.source)).await??;
+        let Some(end) = log.shared_end(&segment, copy.offsets.end) else {
+            return Ok(());
+        };
+        let reader = copy
+            .writer
+            .while_uploading(upload.open(self.source, Arc::new(segment)))
+            .await??;
+        copy.copy_batches(&reader, end).await
     }
 
     /// Completes `copy` without the remaining records of a corrupt segment, if the operator has allowed that.
@@ -282,3 +338,5 @@ fn invalid(id: &SegmentId, offset: Offset, reason: impl std::fmt::Display) -> Ti
 }
 
 const EPOCH: LeaderEpoch = LeaderEpoch(0);
+/// The limit on the search for a duplicate, which must read a manifest to find the end of each upload.
+const EARLIER_NEIGHBORS_MAX: usize = 16;
