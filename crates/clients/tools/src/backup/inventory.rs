@@ -219,12 +219,21 @@ pub(super) async fn list_offsets(
     partitions: &BTreeSet<TopicPartition>,
     timestamp: i64,
 ) -> Result<ListedOffsets, ClientError> {
+    let queries: Vec<_> = partitions
+        .iter()
+        .map(|partition| (partition.clone(), timestamp))
+        .collect();
+    list_offsets_at(admin, &queries).await
+}
+
+/// Looks up a separate timestamp in each partition.
+pub(super) async fn list_offsets_at(
+    admin: &Admin,
+    queries: &[(TopicPartition, i64)],
+) -> Result<ListedOffsets, ClientError> {
     let mut listed = ListedOffsets::new();
-    for partitions in Vec::from_iter(partitions).chunks(LISTED_PARTITIONS_MAX) {
-        let timestamps = partitions
-            .iter()
-            .map(|&partition| (partition.clone(), timestamp))
-            .collect();
+    for queries in queries.chunks(LISTED_PARTITIONS_MAX) {
+        let timestamps = queries.iter().cloned().collect();
         listed.extend(
             admin
                 .client
@@ -243,7 +252,11 @@ pub(super) fn is_internal(topic: &str) -> bool {
 
 /// Returns whether a topic has the overrides with which `klamm remote restore` rejects producers until it has finished.
 pub(super) fn is_being_restored(overrides: &VisibleOverrides) -> bool {
-    is_tiered(overrides) && has_override(overrides, keys::MAX_MESSAGE_BYTES.name(), "0")
+    // An operator may also set `max.message.bytes=0`, to make a topic read-only.
+    let local_retention = [keys::LOCAL_RETENTION_MS.name(), keys::LOCAL_RETENTION_BYTES.name()];
+    is_tiered(overrides)
+        && has_override(overrides, keys::MAX_MESSAGE_BYTES.name(), "0")
+        && local_retention.iter().any(|key| has_override(overrides, key, "-2"))
 }
 
 fn is_tiered(overrides: &VisibleOverrides) -> bool {

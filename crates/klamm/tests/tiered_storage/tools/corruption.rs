@@ -3,7 +3,7 @@
 use klamm_io::sim;
 
 use super::operator::{fails, gc_line, keys_of, lose, lose_topic, succeeds, topic_id, uploaded};
-use crate::tiered_storage::simulated_cluster::{Cluster, LATEST, TIERED};
+use crate::tiered_storage::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds};
 
 #[test]
 fn a_corrupt_segment_blocks_neither_other_topics_nor_other_offsets() {
@@ -33,6 +33,37 @@ fn a_corrupt_segment_blocks_neither_other_topics_nor_other_offsets() {
         assert_eq!(cluster.read("a").await, first);
         succeeds(&cluster, "verify --deep", "No records are missing.").await;
         fails(&cluster, &gc_line(id), "No finished restore has copied all").await;
+    });
+}
+
+#[test]
+fn an_intact_duplicate_replaces_a_corrupt_segment() {
+    sim::run(5, |simulation| async move {
+        let (id, records) = lose_topic(&simulation, "lost", "").await;
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        let key = keys_of(&cluster, id, ".log").remove(2);
+        let first = key.strip_suffix(".log").unwrap();
+        let second = format!("{}9a4jPQ6qR7CfkYwjBGMMrw", &first[..first.len() - 22]);
+        for suffix in ["log", "indexes", "rsm-manifest"] {
+            let contents = cluster.bucket.object(&format!("{first}.{suffix}"));
+            cluster.bucket.set_object(&format!("{second}.{suffix}"), contents);
+        }
+        // The plan selects one of the two uploads.
+        for (name, stem) in [("a", first), ("b", second.as_str())] {
+            let key = format!("{stem}.log");
+            let intact = cluster.bucket.object(&key).unwrap();
+            let mut bytes = intact.to_vec();
+            *bytes.last_mut().unwrap() ^= 1;
+            cluster.bucket.set_object(&key, Some(bytes.into()));
+            succeeds(
+                &cluster,
+                &format!("restore --topic t --rename {name} --execute"),
+                "Restored",
+            )
+            .await;
+            assert_eq!(cluster.read(name).await, records);
+            cluster.bucket.set_object(&key, Some(intact));
+        }
     });
 }
 
@@ -96,6 +127,37 @@ fn corrupt_indexes_cost_no_records_and_a_corrupt_manifest_only_its_own() {
         fails(&cluster, "restore --topic t --execute", "add --skip-corrupt").await;
         succeeds(&cluster, "restore --topic t --skip-corrupt --execute", "skipped").await;
         records.drain(start_offset(&manifests[1]) as usize..start_offset(&manifests[2]) as usize);
+        assert_eq!(cluster.read("t").await, records);
+    });
+}
+
+#[test]
+fn a_segment_that_an_unclean_election_discarded_does_not_fill_a_gap() {
+    sim::run(4, |simulation| async move {
+        let mut original = Cluster::start(&simulation, 3, "").await;
+        let mut records = original.tier(&[1, 2]).await;
+        let id = topic_id(&original, "t").await;
+        original.alter("t", &[("unclean.leader.election.enable", "true")]).await;
+        original.stop(2).await;
+        original.produce("t", 4).await;
+        sleep_seconds(5).await;
+        original.kill(1).await;
+        let earlier = keys_of(&original, id, "");
+        original.start_node(2).await.unwrap();
+        records.extend(original.produce("t", 20).await);
+        original.until_remote("t", 54).await;
+        let mut records = uploaded(&original, "t", records).await;
+
+        // Both leaders have uploaded the offsets 36 to 41, and their records differ from 40 on.
+        for key in keys_of(&original, id, "") {
+            if start_offset(&key) == 36 && !earlier.contains(&key) {
+                original.bucket.set_object(&key, None);
+            }
+        }
+        let cluster = Cluster::start_named(&simulation, "second", 1, "").await;
+        fails(&cluster, "restore --execute", "lineage 1: offsets 40 to 41 are missing").await;
+        succeeds(&cluster, "restore --lineage 1 --skip-corrupt --execute", "Restored").await;
+        records.drain(40..42);
         assert_eq!(cluster.read("t").await, records);
     });
 }
