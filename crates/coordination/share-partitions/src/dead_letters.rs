@@ -318,7 +318,7 @@ fn read_originals(log: &Partition, from: Offset, last: Offset) -> (BTreeMap<Offs
     let mut last_read = last;
     let mut size = 0;
     for batch in Batches::new(&bytes).map_while(Result::ok) {
-        if batch.base_offset() > last {
+        if batch.first_offset() > last {
             return (found, last);
         }
         last_read = batch.last_offset().min(last);

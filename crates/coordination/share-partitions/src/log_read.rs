@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::path::Path;
 
 use klamm_log::{AbortedTxn, FileRegion, LogError};
-use klamm_records::BatchHeader;
+use klamm_records::{BatchHeader, Batches};
 use klamm_replica::{Isolation, Partition, PartitionError, ReadFrom, ReadRequest};
 use klamm_share::{AcquiredRecords, LogRead, OffsetRange};
 use klamm_types::{LeaderEpoch, Offset, ProducerId};
@@ -67,14 +68,22 @@ impl BatchesRead {
             hidden: Vec::new(),
         };
         let mut aborted = AbortedTransactions::new(aborted);
+        let mut failure = None;
         region.visit_headers(|position, header| {
-            let first = read.batches.first().map_or(header.base_offset(), |batch| batch.first);
+            let first_offset = match read_first_offset(&region, position, header) {
+                Ok(offset) => offset,
+                Err(error) => {
+                    failure = Some(error);
+                    return ControlFlow::Break(());
+                }
+            };
+            let first = read.batches.first().map_or(first_offset, |batch| batch.first);
             let until = first.max(limits.new_from) + limits.new_count.max(1);
-            if header.base_offset() >= until || read.batches.len() >= BATCHES_MAX {
+            if first_offset >= until || read.batches.len() >= BATCHES_MAX {
                 return ControlFlow::Break(());
             }
             let range = OffsetRange {
-                first: header.base_offset(),
+                first: first_offset,
                 last: header.last_offset(),
             };
             read.batches.push(range);
@@ -86,7 +95,11 @@ impl BatchesRead {
             }
             ControlFlow::Continue(())
         })?;
-        Ok(read)
+        // The batches before an unreadable one are still delivered.
+        match failure {
+            Some(error) if read.batches.is_empty() => Err(error),
+            _ => Ok(read),
+        }
     }
 
     pub(crate) fn as_log_read(&self) -> LogRead<'_> {
@@ -147,5 +160,58 @@ impl AbortedTransactions {
     }
 }
 
+/// Returns the first offset of the batch at `position`. A compressed v0 or v1 message is read for this, because its header
+/// has only its last offset.
+fn read_first_offset(region: &FileRegion, position: u64, header: &BatchHeader) -> Result<Offset, LogError> {
+    if header.magic() >= 2 || !header.is_compressed() {
+        return Ok(header.base_offset());
+    }
+    let mut wrapper = region.clone();
+    (wrapper.position, wrapper.len) = (position, header.size_bytes() as u32);
+    let bytes = wrapper.read(Path::new("the log of a share partition"))?;
+    let Some(Ok(batch)) = Batches::new(&bytes).next() else {
+        return Err(region.corrupt(&"a compressed message does not match its header"));
+    };
+    // The records of a corrupt message would otherwise count as removed by compaction, and never be delivered.
+    batch.verify_crc().map_err(|error| region.corrupt(&error))?;
+    Ok(batch.first_offset())
+}
+
 /// The maximum number of batches per read. At the minimum batch size, this corresponds to about 2 MB of log data.
 const BATCHES_MAX: usize = 20_000;
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::MemoryFile;
+
+    use super::*;
+
+    #[test]
+    fn a_compressed_legacy_message_covers_all_its_records_unless_it_is_corrupt() {
+        let scan = |bytes: Vec<u8>, from: Offset| {
+            let region = FileRegion::in_memory(MemoryFile(bytes.into()), from..from + 3);
+            let limits = ReadLimits {
+                bytes: u32::MAX,
+                min_one_message: true,
+                new_from: from,
+                new_count: 1,
+                isolation: Isolation::ReadUncommitted,
+            };
+            BatchesRead::scan_headers(from, region, Vec::new(), limits)
+        };
+        let log = include_bytes!("../../../wire/records/tests/fixtures/legacy.log");
+        let batches = Batches::new(log).map(Result::unwrap);
+        let wrappers: Vec<_> = batches.filter(|batch| batch.is_compressed()).collect();
+        assert_eq!(wrappers.len(), 7);
+        for wrapper in wrappers {
+            let (first, last) = (wrapper.last_offset() - 2, wrapper.last_offset());
+            let mut bytes = wrapper.bytes().to_vec();
+            assert_eq!(
+                scan(bytes.clone(), first).unwrap().batches,
+                [OffsetRange { first, last }]
+            );
+            *bytes.last_mut().unwrap() ^= 1;
+            assert!(matches!(scan(bytes, first), Err(LogError::Corrupt { .. })));
+        }
+    }
+}
