@@ -68,10 +68,10 @@ pub(crate) struct RecordLimits {
 }
 
 impl Message {
-    pub(super) fn from_batch(partition: i32, batch: &Batch<'_>, kind: Kind) -> Self {
+    pub(super) fn from_batch(partition: i32, offset: i64, batch: &Batch<'_>, kind: Kind) -> Self {
         Self {
             partition,
-            offset: batch.base_offset().0,
+            offset,
             timestamp: batch.max_timestamp().0,
             is_append_time: batch.timestamp_type() == TimestampType::LogAppendTime,
             compression: batch.compression().ok(),
@@ -85,7 +85,7 @@ impl Message {
     }
 
     pub(super) fn with_record(mut self, record: &Record<'_>, is_control: bool, limits: RecordLimits) -> Self {
-        (self.offset, self.timestamp) = (record.offset.0, record.timestamp.0);
+        self.timestamp = record.timestamp.0;
         if is_control {
             self.kind = match ControlRecord::decode(record) {
                 Ok(ControlRecord::EndTransaction(marker)) if marker.is_commit => Kind::CommitMarker,

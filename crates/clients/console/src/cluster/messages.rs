@@ -393,11 +393,13 @@ impl<'a> Reader<'a> {
                 (true, true) => Kind::Aborted,
                 (true, false) => Kind::Committed,
             };
-            let (begin, end) = (batch.base_offset().0, batch.next_offset().0);
+            let (begin, end) = (batch.first_offset().0, batch.next_offset().0);
             cursor.offset_bytes = batch.size_bytes() as i64 / (end - begin).max(1);
             covered = Some((covered.map_or(begin, |(first, _)| first), end));
             if begin < range.end {
-                self.collect_batch(cursor.partition, &batch, &kind, &range, found).await;
+                let wanted = begin.max(range.start)..range.end;
+                self.collect_batch(cursor.partition, &batch, &kind, &wanted, found)
+                    .await;
             }
             if end >= range.end || self.is_exhausted() || !self.is_backward && found.len() == PAGE_MESSAGES {
                 break;
@@ -461,7 +463,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Keeps at most one page of a batch's records: the last records when reading backward, and the first records when
-    /// reading forward.
+    /// reading forward. `range` must not start before the batch.
     async fn collect_batch(
         &mut self,
         partition: i32,
@@ -479,7 +481,7 @@ impl<'a> Reader<'a> {
                 found.push_back(message);
             }
         };
-        let mut next = batch.base_offset().0.max(range.start);
+        let mut next = range.start;
         let collected = async {
             let mut records = batch.records(&DECOMPRESSION_LIMITS)?;
             while let Some(record) = records.next_record()? {
@@ -502,7 +504,7 @@ impl<'a> Reader<'a> {
                             .matches(&record, &mut self.decoder, &mut self.undecoded)
                             .await
                 {
-                    let message = Message::from_batch(partition, batch, kind.clone());
+                    let message = Message::from_batch(partition, record.offset.0, batch, kind.clone());
                     let mut message = message.with_record(&record, batch.is_control(), self.limits);
                     let kept_bytes = message.keep_encoded(&record, &self.decoder);
                     self.encoded_bytes_left = self.encoded_bytes_left.saturating_sub(kept_bytes);
@@ -516,11 +518,8 @@ impl<'a> Reader<'a> {
             .err()
             .filter(|_| range.contains(&next) && next < batch.next_offset().0)
         {
-            let unreadable = Message::from_batch(partition, batch, Kind::Unreadable(error.to_string()));
-            keep(Message {
-                offset: next,
-                ..unreadable
-            });
+            let unreadable = Message::from_batch(partition, next, batch, Kind::Unreadable(error.to_string()));
+            keep(unreadable);
         }
     }
 }
