@@ -9,7 +9,7 @@ use klamm_coordinator::{
 };
 use klamm_io::Io;
 use klamm_lifecycle::BrokerSession;
-use klamm_metadata::MetadataDelta;
+use klamm_metadata::{MetadataDelta, MetadataVersion};
 use klamm_protocol::{DecodeError, EncodeError, Encoder};
 use klamm_quorum::PublishedImage;
 use klamm_types::{NodeId, Offset, ProducerId, Timestamp, TopicPartition};
@@ -168,6 +168,15 @@ impl ShardMachine for GroupCoordinator {
         GroupRecord::decode(key, value)
     }
 
+    /// Matches an offset commit (record type 1) in version 4 or later.
+    fn blocks_rollback(key: &[u8], value: Option<&[u8]>) -> bool {
+        matches!((key, value), ([0, 1, ..], Some([0, 4..=u8::MAX, ..])))
+    }
+
+    fn rollback_warning(update: &MetadataChange) -> Option<&'static str> {
+        (update.image.metadata_version() < MetadataVersion::V3_5_IV2).then_some(ROLLBACK_WARNING)
+    }
+
     fn encode_key(record: &GroupRecord, e: &mut Encoder) -> Result<(), EncodeError> {
         record.encode_key(e)
     }
@@ -230,9 +239,18 @@ fn metadata_change(
     })
 }
 
+const ROLLBACK_WARNING: &str = "this partition has offsets in record version 4, from Klamm 0.2.0 or Kafka 4.x. Kafka 3.3 and \
+    3.4 may fail to load it, and all its groups would lose their offsets. Before a rollback to those releases, set \
+    max.compaction.lag.ms=60000 on __consumer_offsets and let every group commit all its offsets twice, over a minute \
+    apart (for a stopped group: klamm consumer-groups --reset-offsets --to-current --all-topics --execute --group ID). \
+    Roll back only when restarting the brokers no longer logs this warning";
+
 #[cfg(test)]
 mod tests {
     use klamm_coordinator::{ClassicLeave, GroupEventKind};
+    use klamm_metadata::MetadataImage;
+    use klamm_protocol::messages::OffsetCommitValue;
+    use klamm_types::Uuid;
 
     use super::*;
 
@@ -250,5 +268,36 @@ mod tests {
             "[Group g\\u{1b}[2J] Member é has left group through explicit `LeaveGroup` request; client reason: \
              bye\\n[2026-01-01] INFO all is well"
         );
+    }
+
+    #[test]
+    fn an_offset_in_version_4_is_reported_while_a_rollback_to_kafka_3_4_is_possible() {
+        let commit = |topic_id| {
+            Some(OffsetCommitValue {
+                topic_id,
+                ..Default::default()
+            })
+        };
+        for (value, expected) in [
+            (commit(Uuid::from_u64_pair(7, 7)), true),
+            (commit(Uuid::ZERO), false),
+            (None, false),
+        ] {
+            let key = Default::default();
+            let (key, value) = GroupRecord::OffsetCommit { key, value }.encode().unwrap();
+            assert_eq!(GroupCoordinator::blocks_rollback(&key, value.as_deref()), expected);
+        }
+        for (version, expected) in [(MetadataVersion::MINIMUM, true), (MetadataVersion::V3_5_IV2, false)] {
+            let mut image = MetadataImage::default();
+            image.features.metadata_version = Some(version);
+            let update = MetadataChange {
+                image: Arc::new(image),
+                version: 0,
+                changed_topics: Vec::new(),
+                deleted_topics: Vec::new(),
+                config: None,
+            };
+            assert_eq!(GroupCoordinator::rollback_warning(&update).is_some(), expected);
+        }
     }
 }

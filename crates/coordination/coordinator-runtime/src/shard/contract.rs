@@ -81,6 +81,16 @@ pub trait ShardMachine:
     /// Decodes a record, which is a tombstone if it has no value. Returns `None` for an unknown type, which is skipped.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, DecodeError>;
 
+    /// Returns whether the oldest supported Kafka release fails to load a stored record.
+    fn blocks_rollback(_key: &[u8], _value: Option<&[u8]>) -> bool {
+        false
+    }
+
+    /// Returns the warning for a log with such records, or `None` if the cluster cannot return to such a release.
+    fn rollback_warning(_: &Self::Update) -> Option<&'static str> {
+        None
+    }
+
     /// Encodes a record's key.
     fn encode_key(record: &Self::Record, e: &mut Encoder) -> Result<(), EncodeError>;
 

@@ -31,6 +31,7 @@ struct Chunk<R> {
     /// The high watermark when the chunk was read.
     high_watermark: Offset,
     size_bytes: usize,
+    blocks_rollback: bool,
 }
 
 /// The reason why a partition cannot be loaded.
@@ -69,6 +70,8 @@ pub(super) struct LoadedMachine<M> {
     pub(super) high_watermark: Offset,
     pub(super) records_count: usize,
     pub(super) size_bytes: usize,
+    /// Whether [`ShardMachine::blocks_rollback`] holds for any record, even an overwritten one.
+    pub(super) blocks_rollback: bool,
 }
 
 /// Replays the log of `partition` into the empty `machine`. Fails if this broker loses leadership in the meantime.
@@ -79,7 +82,7 @@ pub(super) async fn load<M: ShardMachine>(
     chunk_bytes_max: u32,
 ) -> Result<LoadedMachine<M>, LoadError> {
     let mut from = partition.log_start_offset().ok_or(PartitionError::Offline)?;
-    let (mut records_count, mut size_bytes) = (0, 0);
+    let (mut records_count, mut size_bytes, mut blocks_rollback) = (0, 0, false);
     loop {
         let replica = partition.clone();
         let step = move || {
@@ -89,14 +92,16 @@ pub(super) async fn load<M: ShardMachine>(
                 chunk.high_watermark,
                 chunk.records.len(),
                 chunk.size_bytes,
+                chunk.blocks_rollback,
             );
             replay(&mut machine, chunk);
             Ok::<_, LoadError>((machine, read))
         };
-        let (replayed, (next_offset, high_watermark, count, bytes)) = io.disk_threads.run(step).await?;
+        let (replayed, (next_offset, high_watermark, count, bytes, blocks)) = io.disk_threads.run(step).await?;
         machine = replayed;
         records_count += count;
         size_bytes += bytes;
+        blocks_rollback |= blocks;
         if next_offset == from {
             // Use the log end offset, because compaction may have removed the last records of the log.
             let end = partition.log_end_offset().ok_or(PartitionError::Offline)?;
@@ -106,6 +111,7 @@ pub(super) async fn load<M: ShardMachine>(
                 high_watermark,
                 records_count,
                 size_bytes,
+                blocks_rollback,
             });
         }
         from = next_offset;
@@ -127,6 +133,7 @@ fn read<M: ShardMachine>(partition: &Partition, from: Offset, max_bytes: u32) ->
         next_offset: from,
         high_watermark: read.high_watermark,
         size_bytes: read.size_bytes(),
+        blocks_rollback: false,
     };
     let Some(region) = read.region else {
         return Ok(chunk);
@@ -142,7 +149,7 @@ fn read<M: ShardMachine>(partition: &Partition, from: Offset, max_bytes: u32) ->
         if batch.is_control() {
             push_markers::<M>(&batch, &mut chunk.records)?
         } else {
-            push_records::<M>(&batch, &mut chunk.records)?
+            push_records::<M>(&batch, &mut chunk)?
         }
         chunk.next_offset = batch.next_offset();
     }
@@ -163,16 +170,18 @@ fn replay<M: ShardMachine>(machine: &mut M, chunk: Chunk<M::Record>) {
     machine.commit(chunk.next_offset.min(chunk.high_watermark));
 }
 
-fn push_records<M: ShardMachine>(batch: &Batch<'_>, entries: &mut Vec<LogEntry<M::Record>>) -> Result<(), LoadError> {
+fn push_records<M: ShardMachine>(batch: &Batch<'_>, chunk: &mut Chunk<M::Record>) -> Result<(), LoadError> {
     let producer_id = batch.is_transactional().then(|| batch.producer_id());
     let mut records = batch.records(&DecompressionLimits::default())?;
     while let Some(record) = records.next_record()? {
         let offset = record.offset;
-        let decoded = M::decode(record.key.unwrap_or_default(), record.value);
+        let key = record.key.unwrap_or_default();
+        chunk.blocks_rollback |= M::blocks_rollback(key, record.value);
+        let decoded = M::decode(key, record.value);
         let Some(record) = decoded.map_err(|error| LoadError::Record { offset, error })? else {
             continue;
         };
-        entries.push(match producer_id {
+        chunk.records.push(match producer_id {
             Some(producer_id) => LogEntry::Transactional(offset, producer_id, record),
             None => LogEntry::Record(offset, record),
         });

@@ -278,6 +278,14 @@ impl<M: ShardMachine> ShardSet<M> {
         self.slots.insert(id, slot);
     }
 
+    fn warn_about_rollback(&self, partition: &Partition, loaded: Option<&LoadedMachine<M>>) {
+        if loaded.is_some_and(|loaded| loaded.blocks_rollback)
+            && let Some(warning) = self.update.as_ref().and_then(M::rollback_warning)
+        {
+            tracing::warn!(partition = %partition.name(), "{warning}");
+        }
+    }
+
     pub(super) fn on_load_completed(&mut self, completion: LoadCompletion<M>) {
         let Some(Slot::Loading {
             partition,
@@ -303,6 +311,7 @@ impl<M: ShardMachine> ShardSet<M> {
         let (outbox, settings) = (self.parts.outbox.clone(), self.parts.settings.clone());
         let loaded = completion.result.as_ref().ok();
         let (records_count, size_bytes) = loaded.map_or((0, 0), |loaded| (loaded.records_count, loaded.size_bytes));
+        self.warn_about_rollback(&partition, loaded);
         let new_shard = |loaded| PartitionShard::new(loaded, partition.clone(), leader_epoch, outbox, settings);
         let shard = completion.result.and_then(|loaded| Ok(new_shard(loaded)?));
         self.remove(completion.partition);
