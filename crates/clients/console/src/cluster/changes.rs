@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use klamm_config::{HIDDEN, Scope, is_hidden};
+use klamm_config::{Scope, loggable_value};
 use klamm_io::{Io, TaskKind};
 use klamm_metadata::{BrokerRegistration, ConfigResource, MetadataDelta, ResourceType, TopicImage};
 use klamm_quorum::MetadataUpdate;
@@ -246,8 +246,7 @@ impl ChangeCollector<'_> {
         let [before, after] = [self.delta.base(), self.delta.image()]
             .map(|image| image.configs.resources.get(resource).cloned().unwrap_or_default());
         let descriptions = differences(&before, &after).map(|(key, before, after)| {
-            let [before, after] =
-                [before, after].map(|value| value.map(|value| if is_hidden(scope, key) { HIDDEN } else { value }));
+            let [before, after] = [before, after].map(|value| value.map(|value| loggable_value(scope, key, value)));
             match (before, after) {
                 (Some(before), Some(after)) => format!("{key} = {after} (was {before})."),
                 (None, Some(after)) => format!("{key} = {after}."),
@@ -483,5 +482,23 @@ mod tests {
             "alice: num.io.threads = 4.",
         ];
         assert_eq!(descriptions.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_changed_url_is_shown_without_its_credentials() {
+        let log = ChangeLog {
+            since: 0,
+            recent: Mutex::default(),
+        };
+        let key = "listener.name.a.sasl.oauthbearer.jwks.endpoint.url";
+        set(
+            &log,
+            &mut MetadataImage::default(),
+            1000,
+            key,
+            Some("https://user:canary@idp/keys"),
+        );
+        let (change, _) = log.with_requesters(&[]).into_iter().next().unwrap();
+        assert_eq!(change.sentence, format!("{key} = https://[hidden]@idp/keys."));
     }
 }

@@ -3,7 +3,7 @@
 
 use axum::Extension;
 use axum::extract::{Form, Path, Query, State};
-use klamm_config::{ConfigSource, DefaultValue, Scope};
+use klamm_config::{ConfigSource, DefaultValue, Scope, hide_secrets};
 use klamm_metadata::{ConfigResource, ResourceType, TopicImage};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
 use maud::{Markup, html};
@@ -151,6 +151,7 @@ fn listing(scope: Scope, entries: &[Entry], params: &Setting) -> Markup {
             .value
             .as_deref()
             .filter(|_| !entry.is_sensitive)
+            .map(hide_secrets)
             .unwrap_or_default();
         let text = format!("{} {value} {description}", entry.name).to_lowercase();
         filter.split_whitespace().all(|word| text.contains(word))
@@ -188,7 +189,7 @@ fn listing(scope: Scope, entries: &[Entry], params: &Setting) -> Markup {
     }
 }
 
-/// Renders a configuration value. A value in milliseconds or bytes is also shown in a larger unit.
+/// Renders a configuration value without secrets. A value in milliseconds or bytes is also shown in a larger unit.
 fn value(key: &str, text: Option<&str>) -> Markup {
     let amount = text
         .and_then(|text| text.parse::<i64>().ok())
@@ -199,7 +200,7 @@ fn value(key: &str, text: Option<&str>) -> Markup {
         _ => key.ends_with(".bytes").then(|| bytes(amount as f64)),
     });
     html! {
-        @match text { Some("") => span.faint { "empty" }, Some(text) => code { (Name(text, 1000)) }, None => span.faint { "none" } }
+        @match text { Some("") => span.faint { "empty" }, Some(text) => code { (Name(&hide_secrets(text), 1000)) }, None => span.faint { "none" } }
         @if let Some(readable) = readable { div.faint { (readable) } }
     }
 }
@@ -217,4 +218,28 @@ fn source(code: i8) -> &'static str {
         .into_iter()
         .find(|(source, _)| source.code() == code)
         .map_or("unknown", |(_, labels)| labels)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_credentials_of_a_url_are_neither_shown_nor_searchable() {
+        let entries = [Entry {
+            name: "sasl.oauthbearer.jwks.endpoint.url".to_owned(),
+            value: Some("https://user:canary@idp/keys?key=canary".to_owned()),
+            ..Entry::default()
+        }];
+        let search = |text: &str| {
+            let params = Setting {
+                q: text.to_owned(),
+                ..Setting::default()
+            };
+            listing(Scope::Broker, &entries, &params).into_string()
+        };
+        let page = search("");
+        assert!(page.contains("idp") && !page.contains("canary"), "{page}");
+        assert!(search("canary").contains("No keys match"));
+    }
 }
