@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_client::{Admin, ClientError, Target, resource_type};
 use klamm_config::keys::{BALANCER_STATE_PREFIX, MIN_INSYNC_REPLICAS};
-use klamm_config::{Scope, broker_synonyms, is_hidden, is_secret_key};
+use klamm_config::{Scope, broker_synonyms, hide_secrets, is_hidden, is_secret_key};
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -129,7 +129,7 @@ pub(super) fn remove_secrets(
 ) -> BTreeMap<String, String> {
     let mut values = BTreeMap::new();
     for (key, value) in overrides {
-        match value.filter(|_| !is_secret_key(&key)) {
+        match value.filter(|value| !is_secret_key(&key) && !is_url_with_secrets(&key, value)) {
             Some(value) => drop(values.insert(key, value)),
             None => not_exported.push(format!("the hidden value of {key} of {subject}")),
         }
@@ -278,11 +278,16 @@ async fn set_configs(
 
 /// Formats a setting for the output. The value of a password or an unknown key, which a user may have added, is left out.
 fn describe_setting(scope: Scope, key: &str, value: &str) -> String {
-    if is_hidden(scope, key) {
+    if is_hidden(scope, key) || is_url_with_secrets(key, value) {
         key.to_owned()
     } else {
         format!("{key}={value}")
     }
+}
+
+/// Returns whether a value is a URL with credentials or a query, which DescribeConfigs returns in full.
+fn is_url_with_secrets(key: &str, value: &str) -> bool {
+    key.ends_with(".url") && hide_secrets(value) != value
 }
 
 fn scope_of(kind: i8) -> Scope {
@@ -307,3 +312,28 @@ const WEAKER_MIN_ISR: &str = "it could change an existing topic, but the importe
     --only configs --overwrite sets it";
 /// The operation of IncrementalAlterConfigs that sets a value.
 const SET: i8 = 0;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_with_credentials_is_neither_exported_nor_printed() {
+        let key = "sasl.oauthbearer.jwks.endpoint.url";
+        for (url, is_public) in [
+            ("https://idp/keys", true),
+            ("https://user:canary@idp/keys", false),
+            ("https://idp/keys?key=canary", false),
+        ] {
+            let mut not_exported = Vec::new();
+            let overrides = VisibleOverrides::from([(key.to_owned(), Some(url.to_owned()))]);
+            let exported = remove_secrets(overrides, "broker 1", &mut not_exported);
+            let is_printed = describe_setting(Scope::Broker, key, url).contains("idp");
+            assert_eq!(
+                [exported.contains_key(key), not_exported.is_empty(), is_printed],
+                [is_public; 3],
+                "{url}"
+            );
+        }
+    }
+}
