@@ -1,6 +1,6 @@
 //! Audited configuration changes. Values that DescribeConfigs hides are also hidden in audit events.
 
-use klamm_config::{HIDDEN, Scope, is_hidden};
+use klamm_config::{HIDDEN, Scope, hide_secrets, is_hidden};
 use klamm_metadata::ResourceType;
 use klamm_protocol::messages::*;
 use serde_json::{Value, json};
@@ -98,7 +98,7 @@ pub(super) fn setting(scope: Scope, name: &str, value: Option<&str>, operation: 
         if is_hidden(scope, name) {
             HIDDEN.to_owned()
         } else {
-            truncate(value)
+            truncate(&hide_secrets(value))
         }
     });
     setting_json(name, value, operation)
@@ -116,3 +116,15 @@ fn setting_json(name: &str, value: Option<String>, operation: Option<&str>) -> V
 pub const BROKER_LOGGER: &str = "broker_logger";
 /// The names of the IncrementalAlterConfigs operations, indexed by code.
 const OPERATIONS: [&str; 4] = ["set", "delete", "append", "subtract"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_audited_without_its_credentials() {
+        let url = Some("https://user:canary@idp/keys");
+        let audited = setting(Scope::Broker, "sasl.oauthbearer.jwks.endpoint.url", url, None);
+        assert_eq!(audited["value"], "https://[hidden]@idp/keys");
+    }
+}
