@@ -8,6 +8,8 @@ use klamm_config::keys;
 use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration, TopicImage};
 use klamm_types::{NodeId, PartitionId};
 
+use crate::visitor::Permission;
+
 /// A partition problem, ordered from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PartitionProblem {
@@ -24,7 +26,9 @@ pub(crate) struct UnhealthyPartition<'a> {
     pub(crate) partition: PartitionId,
     pub(crate) registration: &'a PartitionRegistration,
     /// The effective minimum ISR size: the lesser of `min.insync.replicas` and the number of replicas.
-    pub(crate) min_isr: usize,
+    /// It is `None` if the visitor may not know it.
+    pub(crate) min_isr: Option<usize>,
+    shows_reassignment: bool,
 }
 
 /// The reason why one broker's replica is missing from a partition.
@@ -110,19 +114,35 @@ pub(crate) fn unhealthy_partitions<'a>(
             topic,
             partition,
             registration,
-            min_isr,
+            min_isr: Some(min_isr),
+            shows_reassignment: true,
         })
     })
 }
 
 impl UnhealthyPartition<'_> {
+    /// Removes the details that only DescribeConfigs and ListPartitionReassignments return, unless `may` allows them.
+    pub(crate) fn restrict(mut self, may: impl Fn(Permission<'_>) -> bool) -> Self {
+        if !may(Permission::DescribeTopicConfigs(&self.topic.name)) {
+            self.min_isr = None;
+            if self.problem == PartitionProblem::UnderMinIsr {
+                self.problem = PartitionProblem::UnderReplicated;
+            }
+        }
+        self.shows_reassignment = may(Permission::DescribeCluster);
+        self
+    }
+
     /// Yields the cause for each missing replica.
     pub(crate) fn causes(&self, image: &MetadataImage) -> impl Iterator<Item = Cause> {
-        let registration = self.registration;
+        let (registration, shows_reassignment) = (self.registration, self.shows_reassignment);
         let replicas = registration.replicas.iter();
         let missing = replicas.filter(|replica| !registration.has_leader() || !registration.isr.contains(replica));
         missing.map(move |replica| Cause {
-            fault: replica_fault(image, registration, *replica),
+            fault: match replica_fault(image, registration, *replica) {
+                ReplicaFault::Reassigning if !shows_reassignment => ReplicaFault::Lagging,
+                fault => fault,
+            },
             broker: *replica,
         })
     }
@@ -286,5 +306,20 @@ mod tests {
                 &["3 is fenced", "only in an unclean election"],
             )),
         );
+    }
+
+    #[test]
+    fn the_minimum_isr_needs_the_permission_to_describe_configs() {
+        let image = image(&[(&[1, 2], &[1])], "2");
+        let seen = |may_describe_configs: bool| {
+            let topic = image.topics.get_by_name("t").unwrap();
+            let entry = unhealthy_partitions(&image, topic, 1).next().unwrap();
+            let entry = entry.restrict(|permission| {
+                may_describe_configs || !matches!(permission, Permission::DescribeTopicConfigs("t"))
+            });
+            (entry.problem, entry.min_isr)
+        };
+        assert_eq!(seen(true), (PartitionProblem::UnderMinIsr, Some(2)));
+        assert_eq!(seen(false), (PartitionProblem::UnderReplicated, None));
     }
 }

@@ -45,6 +45,15 @@ pub(crate) async fn delete(
     finish_form(deleted, |failure| deletion_form(&visitor, &group, failure))
 }
 
+/// Describes the members of a non-empty group. If they are hidden, the protocol reveals only the group's state.
+pub(super) fn describe_members(group: &Group) -> String {
+    if group.has_hidden_members {
+        "active members".to_owned()
+    } else {
+        plural(group.members.len(), "member")
+    }
+}
+
 fn deletion_form(visitor: &Visitor, group: &Group, failure: Option<&Failure>) -> Page {
     let topics: BTreeSet<&str> = group
         .positions
@@ -56,7 +65,7 @@ fn deletion_form(visitor: &Visitor, group: &Group, failure: Option<&Failure>) ->
         h2 { "Delete this group?" }
         @if let Some(failure) = failure { (failure) }
         @else if !group.members.is_empty() {
-            p.notice.warn { "The group has " (plural(group.members.len(), "member")) ". Stop all members before you delete it." }
+            p.notice.warn { "The group has " (describe_members(group)) ". Stop all members before you delete it." }
         }
         p.prose {
             "The group and all its offsets will be deleted permanently. If its consumers start again, they continue according to "
@@ -73,3 +82,28 @@ fn deletion_form(visitor: &Visitor, group: &Group, failure: Option<&Failure>) ->
 }
 
 const TOPICS_SHOWN: usize = 10;
+
+#[cfg(test)]
+mod tests {
+    use klamm_types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn hidden_members_are_not_counted() {
+        for (has_hidden_members, expected) in [(false, "1 member"), (true, "active members")] {
+            let group = Group {
+                id: "g".to_owned(),
+                coordinator: NodeId(1),
+                kind: "consumer".to_owned(),
+                state: "Stable".to_owned(),
+                details: Default::default(),
+                members: vec![Default::default()],
+                positions: Vec::new(),
+                has_hidden_topics: has_hidden_members,
+                has_hidden_members,
+            };
+            assert_eq!(describe_members(&group), expected);
+        }
+    }
+}

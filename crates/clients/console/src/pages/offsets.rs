@@ -349,7 +349,7 @@ fn reset_layout(visitor: &Visitor, group: &Group, body: Markup) -> Page {
     let body = html! {
         @if !group.members.is_empty() {
             p.notice.warn {
-                "The group has " (plural(group.members.len(), "member"))
+                "The group has " (super::group_forms::describe_members(group))
                 ". You can preview a reset, but must stop all members to apply it."
             }
         }

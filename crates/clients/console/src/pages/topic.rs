@@ -62,7 +62,7 @@ pub(crate) async fn page(
             section { h2 { "Groups" } (freshness("Lag", lags.as_ref())) @if let Some(lags) = &lags { (consumer_groups(lags, &name, &params.groups)) } }
             section {
                 h2 { "Partitions" }
-                (partitions(cluster, &topic, shown, &bounds, disks.as_deref()))
+                (partitions(cluster, &visitor, &topic, shown, &bounds, disks.as_deref()))
                 (paging.links(&path, &[], "page"))
             }
         }
@@ -122,6 +122,7 @@ fn consumer_groups(lags: &Lags, topic: &str, page: &str) -> Markup {
 
 fn partitions(
     cluster: &Cluster,
+    visitor: &Visitor,
     topic: &TopicImage,
     shown: &[i32],
     bounds: &ByPartition<OffsetRange>,
@@ -130,6 +131,7 @@ fn partitions(
     let published = cluster.published();
     let image = &published.image;
     let unhealthy = health::unhealthy_partitions(image, topic, cluster.config().get(keys::MIN_INSYNC_REPLICAS));
+    let unhealthy = unhealthy.map(|entry| entry.restrict(|permission| visitor.may(permission)));
     let unhealthy: ByPartition<_> = unhealthy.map(|entry| (entry.partition.0, entry)).collect();
     let registered = shown
         .iter()

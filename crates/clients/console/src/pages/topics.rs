@@ -5,12 +5,13 @@ use std::cmp::Reverse;
 use axum::Extension;
 use axum::extract::{Query, State};
 use klamm_config::{TopicConfig, keys};
-use klamm_metadata::TopicImage;
+use klamm_metadata::{MetadataImage, TopicImage};
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{ConsoleState, Page, Section, acl_note, confirmation, field, groups, overview, sortable_header, unhealthy};
-use crate::cluster::{Cluster, health, is_internal};
+use crate::cluster::health::{self, PartitionProblem};
+use crate::cluster::{Cluster, is_internal};
 use crate::render::{
     Paging, bytes, count, duration, freshness, lag_records, lag_time, or_dash, rate, table, topic_link, url,
 };
@@ -63,7 +64,7 @@ pub(crate) async fn page(
                 td.name {
                     (topic_link(&topic.name))
                     @if is_internal(&topic.name) { " " span.tag { "internal" } }
-                    @if let Some(worst) = health::unhealthy_partitions(image, topic, min_isr).map(|entry| entry.problem).min() { " " (unhealthy::state(worst)) }
+                    @if let Some(worst) = worst_problem(image, topic, min_isr, &visitor) { " " (unhealthy::state(worst)) }
                 }
                 td.n { (count(topic.partitions.len())) " × " (replication_factor(topic)) }
                 td.n {
@@ -152,4 +153,15 @@ fn retention(config: &TopicConfig) -> String {
         (false, limits) if limits.is_empty() => "unlimited".to_owned(),
         (false, limits) => limits,
     }
+}
+
+fn worst_problem(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    min_isr: i32,
+    visitor: &Visitor,
+) -> Option<PartitionProblem> {
+    health::unhealthy_partitions(image, topic, min_isr)
+        .map(|entry| entry.restrict(|permission| visitor.may(permission)).problem)
+        .min()
 }

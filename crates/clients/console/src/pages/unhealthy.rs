@@ -12,7 +12,7 @@ use super::{ConsoleState, Page, Section, acl_note};
 use crate::cluster::Cluster;
 use crate::cluster::health::{self, AffectedPartitions, Cause, PartitionProblem, UnhealthyPartition};
 use crate::render::{Paging, count, first_few, or_dash, plural, table, topic_link, url};
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Visitor, VisitorExtension};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -61,7 +61,7 @@ pub(crate) async fn page(
                 (causes_table(causes_paging.rows(&causes)))
                 (causes_paging.links("/unhealthy", &[], "causes"))
                 h2 { "Partitions" }
-                (table("Partitions", head, html! { @for entry in paging.rows(&unhealthy) { (partition_row(&visitor, image, entry)) } }))
+                (table("Partitions", head, html! { @for entry in paging.rows(&unhealthy) { (partition_row(image, entry)) } }))
                 (paging.links("/unhealthy", &[("cause", &params.cause)], "page"))
             }
         }
@@ -76,6 +76,7 @@ pub(super) fn find<'a>(cluster: &Cluster, image: &'a MetadataImage, visitor: &Vi
     let topics = image.topics.iter().filter(|topic| visitor.sees_topic(&topic.name));
     let mut unhealthy: Vec<_> = topics
         .flat_map(|topic| health::unhealthy_partitions(image, topic, min_isr))
+        .map(|entry| entry.restrict(|permission| visitor.may(permission)))
         .collect();
     unhealthy.sort_by_key(|entry| (entry.problem, &entry.topic.name));
     unhealthy
@@ -108,7 +109,11 @@ pub(super) fn summary(image: &MetadataImage, unhealthy: &[UnhealthyPartition<'_>
         ),
         (
             PartitionProblem::UnderReplicated,
-            "with out-of-sync replicas: available, but with reduced redundancy.",
+            if unhealthy.iter().all(|entry| entry.min_isr.is_some()) {
+                "with out-of-sync replicas: available, but with reduced redundancy."
+            } else {
+                "with out-of-sync replicas: produce requests with acks=all may be rejected."
+            },
         ),
     ];
     let causes = health::group_by_cause(image, unhealthy);
@@ -138,7 +143,7 @@ fn causes_table(causes: &[(Cause, AffectedPartitions<'_>)]) -> Markup {
     table("Causes", head, rows)
 }
 
-fn partition_row(visitor: &Visitor, image: &MetadataImage, entry: &UnhealthyPartition<'_>) -> Markup {
+fn partition_row(image: &MetadataImage, entry: &UnhealthyPartition<'_>) -> Markup {
     html! {
         tr {
             td.name { (topic_link(&entry.topic.name)) }
@@ -146,7 +151,7 @@ fn partition_row(visitor: &Visitor, image: &MetadataImage, entry: &UnhealthyPart
             td { (state(entry.problem)) }
             td {
                 (entry.registration.isr.len()) " of " (entry.registration.replicas.len())
-                @if visitor.may(Permission::DescribeTopicConfigs(&entry.topic.name)) { ", " (entry.min_isr) " needed" }
+                @if let Some(min_isr) = entry.min_isr { ", " (min_isr) " needed" }
             }
             td.prose { (entry.reasons(image).join(" ")) }
         }
