@@ -36,6 +36,8 @@ pub(super) struct BrokerStatus {
     pub(super) metadata_lag: Option<i64>,
     /// The problems of remote storage, or `None` if the broker does not report them.
     pub(super) remote_storage_problems: Option<Vec<String>>,
+    /// Whether the broker may use remote storage, but does not report its health.
+    pub(super) remote_storage_unknown: bool,
     #[serde(flatten)]
     pub(super) load: ReplicaCounts,
     /// The finalized feature levels as this broker reports them.

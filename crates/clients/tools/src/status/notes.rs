@@ -1,8 +1,12 @@
 //! Reports the states that an operator must know about but that do not make a cluster unhealthy: maintenance,
-//! decommissioning, cordons and stray data. A rolling restart must be able to continue during each of them.
+//! decommissioning, cordons, stray data, and remote storage whose health a broker never reports. A rolling restart must be
+//! able to continue during each of them.
 
+use futures_util::future::join_all;
 use klamm_balancer::Journal;
 use klamm_client::{Admin, resource_type};
+use klamm_config::keys::{KLAMM_REMOTE_STORAGE_URL, REMOTE_LOG_STORAGE_SYSTEM_ENABLE};
+use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::brokers::{BrokerStatus, DiskStatus};
 use crate::config_overrides::read_overrides;
@@ -23,8 +27,28 @@ pub(super) async fn read(admin: &Admin, brokers: &mut [BrokerStatus]) -> Vec<Str
             java::error_message(&error)
         )),
     }
+    join_all(brokers.iter_mut().map(|broker| check_remote_storage(admin, broker))).await;
     notes.extend(brokers.iter().flat_map(describe_broker));
     notes
+}
+
+/// Marks a broker that responded without a storage report, unless its configuration shows that it has no remote storage.
+async fn check_remote_storage(admin: &Admin, broker: &mut BrokerStatus) {
+    if broker.is_live() && broker.error.is_none() && broker.remote_storage_problems.is_none() {
+        let name = broker.id.to_string();
+        let configs = admin.describe_configs(resource_type::BROKER, &name, false).await;
+        broker.remote_storage_unknown = may_use_remote_storage(configs.ok().as_deref());
+    }
+}
+
+/// Returns whether a broker's configs enable remote storage, or could not be read.
+fn may_use_remote_storage(configs: Option<&[DescribeConfigsResourceResult]>) -> bool {
+    let enables = |entry: &DescribeConfigsResourceResult| {
+        let is_true = entry.value.as_deref() == Some("true");
+        entry.name == REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name() && is_true
+            || entry.name == KLAMM_REMOTE_STORAGE_URL.name() && entry.value.is_some()
+    };
+    configs.is_none_or(|configs| configs.iter().any(enables))
 }
 
 fn mark(broker: &mut BrokerStatus, journal: &Journal) {
@@ -37,6 +61,11 @@ fn mark(broker: &mut BrokerStatus, journal: &Journal) {
 
 fn describe_broker(broker: &BrokerStatus) -> Vec<String> {
     let (id, mut notes) = (broker.id, Vec::new());
+    if broker.remote_storage_unknown {
+        notes.push(format!(
+            "Broker {id} does not report the health of its remote storage. Check its log and its tiered storage metrics"
+        ));
+    }
     if broker.maintenance {
         notes.push(format!(
             "Broker {id} is in maintenance. To end it, run `klamm brokers maintenance {id} --end`"
@@ -69,4 +98,32 @@ fn describe_broker(broker: &BrokerStatus) -> Vec<String> {
         }
     }
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreported_remote_storage_is_noted_unless_it_is_known_to_be_disabled() {
+        for (setting, notes_count) in [
+            (Some(("remote.log.storage.system.enable", "false")), 0),
+            (Some(("remote.log.storage.system.enable", "true")), 1),
+            (Some(("klamm.remote.storage.url", "s3://bucket")), 1),
+            (None, 1),
+        ] {
+            let configs = setting.map(|(name, value)| {
+                vec![DescribeConfigsResourceResult {
+                    name: name.to_owned(),
+                    value: Some(value.to_owned()),
+                    ..Default::default()
+                }]
+            });
+            let broker = BrokerStatus {
+                remote_storage_unknown: may_use_remote_storage(configs.as_deref()),
+                ..BrokerStatus::default()
+            };
+            assert_eq!(describe_broker(&broker).len(), notes_count, "{setting:?}");
+        }
+    }
 }

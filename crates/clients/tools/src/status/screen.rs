@@ -43,6 +43,9 @@ pub(super) fn render(status: &ClusterStatus) -> String {
         lines.push(String::new());
     }
     let heading = match status.verdict {
+        Verdict::Yes if status.brokers.iter().any(|broker| broker.remote_storage_unknown) => {
+            "The brokers and partitions are healthy, but the health of remote storage is unknown."
+        }
         Verdict::Yes => "The cluster is healthy.",
         Verdict::No => "The cluster is not healthy:",
         Verdict::Unknown => "The health of the cluster is unknown:",
