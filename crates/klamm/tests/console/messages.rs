@@ -3,8 +3,10 @@
 
 use klamm_client::{ProducerConfig, ProducerRecord};
 use klamm_records::{Compression, CompressionType};
+use klamm_testkit::PipedNode;
 
 use super::console_node::{ConsoleNode, eventually, now, record, send};
+use crate::process::klamm;
 
 /// Returns the message values of the page at the path `first` and of all following pages.
 fn values(console: &ConsoleNode, first: &str) -> Vec<String> {
@@ -221,4 +223,28 @@ fn pages_stay_small_with_ten_megabyte_records() {
     );
     let file = console.get("/topics/t/messages/0/3/value");
     assert!(file.body == value(3) && file.header("content-disposition").starts_with("attachment"));
+}
+
+#[test]
+fn every_record_of_a_compressed_legacy_message_has_a_page() {
+    let mut console = ConsoleNode::start("");
+    console.run("topics --create --topic t --partitions 1 --config retention.ms=-1");
+    console.produce(ProducerConfig::default(), [record("t", 0, now(), "k", "v")]);
+    console.cluster.nodes.take(0).kill();
+    let segment = console.dir.path().join("data-1/t-0/00000000000000000000.log");
+    std::fs::write(
+        segment,
+        include_bytes!("../../../wire/records/tests/fixtures/legacy.log"),
+    )
+    .unwrap();
+    let properties = console.dir.path().join("server-1.properties");
+    console
+        .cluster
+        .nodes
+        .start(&[0], |_| PipedNode::start(klamm().arg("server").arg(&properties)));
+    let status = |offset: i64| console.get(&format!("/topics/t/messages/0/{offset}")).status;
+    eventually("the log is served", || (status(26) == 200).then_some(()));
+    for offset in 0..26 {
+        assert_eq!(status(offset), 200, "offset {offset}");
+    }
 }
