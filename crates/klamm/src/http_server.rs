@@ -59,6 +59,7 @@ impl HttpServer {
             quorum: shared.quorum.clone(),
             config: Box::new(move || configs.node()),
             broker: broker.map(|broker| (broker.lifecycle(), shared.group_lags())),
+            fencing: broker.map(|_| shared.fencing_check()),
         });
         let Some(ConsoleServer { thread, pending, .. }) = &mut self.console else {
             return;

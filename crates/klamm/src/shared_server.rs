@@ -11,7 +11,7 @@ use klamm_config::{NodeConfig, keys};
 use klamm_cruise_control::ReporterParts;
 use klamm_http::GroupLags;
 use klamm_io::{Io, SocketAddr};
-use klamm_lifecycle::{AdvertisedListener, BrokerChannels};
+use klamm_lifecycle::{AdvertisedListener, BrokerChannels, FencingCheck};
 use klamm_quorum::{MetadataCache, MetadataPublisher, Quorum, QuorumConfig, QuorumHandle};
 use klamm_raft::Endpoint;
 use klamm_replica::ReplicaManager;
@@ -91,6 +91,11 @@ impl SharedServer {
         let lags = Arc::new(GroupLags::new(&self.io, node_id, self.metadata.clone(), brokers));
         self.io.metrics.register(&lags);
         lags
+    }
+
+    pub(crate) fn fencing_check(&self) -> FencingCheck {
+        let brokers = self.broker_channels("klamm-readiness");
+        FencingCheck::new(&self.io, self.config.node_id(), self.metadata.clone(), brokers)
     }
 
     /// Starts the balancer service, which works on the active controller, and on one broker if that controller is dedicated.

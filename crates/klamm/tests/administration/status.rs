@@ -227,6 +227,30 @@ fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
 }
 
 #[test]
+fn a_broker_without_a_controller_is_ready_unless_it_was_fenced() {
+    with_properties("klamm.metrics.listeners=0.0.0.0:9404", |mut cluster| async move {
+        let quorum = cluster.output("metadata-quorum describe --status").await;
+        let leader = quorum.lines().find_map(|line| line.strip_prefix("LeaderId:"));
+        let leader: usize = leader.unwrap().trim().parse().unwrap();
+        let (isolated, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        cluster
+            .net
+            .partition(&[cluster.host(isolated).ip], &[cluster.host(leader).ip]);
+        time::sleep(Duration::from_secs(30)).await;
+        check_readiness(&cluster, isolated, "not ready: another broker reports").await;
+        check_readiness(&cluster, other, "ready").await;
+        cluster.net.heal();
+        time::sleep(Duration::from_secs(60)).await;
+        check_readiness(&cluster, isolated, "ready").await;
+
+        cluster.kill(leader);
+        cluster.kill(other);
+        time::sleep(Duration::from_secs(30)).await;
+        check_readiness(&cluster, isolated, "ready").await;
+    });
+}
+
+#[test]
 fn a_missing_permission_is_named_and_prevents_a_verdict() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                       allow.everyone.if.no.acl.found=true\nsuper.users=User:node\n\

@@ -9,6 +9,7 @@ mod broker_session;
 mod controller_channel;
 mod controller_registration;
 mod directory_assignments;
+mod fencing_check;
 mod node_properties;
 
 pub use alter_partition::start_alter_partition_sender;
@@ -21,4 +22,5 @@ pub use broker_session::BrokerSession;
 pub use controller_channel::{ControllerChannel, ControllerChannelConfig};
 pub use controller_registration::{ControllerRegistrar, ControllerRegistrationConfig};
 pub use directory_assignments::DirectoryAssignments;
+pub use fencing_check::FencingCheck;
 pub use node_properties::{LocalSource, NodePropertiesError, read_node_properties, resolve_node_properties};

@@ -13,7 +13,7 @@ use hyper::{Method, Response, StatusCode};
 use klamm_config::strimzi::MetricsReporterConfig;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::Io;
-use klamm_lifecycle::{BrokerLifecycle, BrokerState};
+use klamm_lifecycle::{BrokerLifecycle, BrokerState, FencingCheck};
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -41,6 +41,8 @@ pub struct Readiness {
     pub config: Box<dyn Fn() -> Arc<NodeConfig> + Send + Sync>,
     /// The broker's lifecycle and consumer lag collector, or `None` on a controller-only node.
     pub broker: Option<(BrokerLifecycle, Arc<GroupLags>)>,
+    /// The check for a broker that has lost contact with the controllers, or `None` on a controller-only node.
+    pub fencing: Option<FencingCheck>,
 }
 
 impl Monitoring {
@@ -76,7 +78,7 @@ impl Monitoring {
             ),
             "/metrics" => (StatusCode::OK, self.metrics_text().await),
             "/health/live" => (StatusCode::OK, "live\n".to_owned()),
-            "/health/ready" => match self.unready_reason() {
+            "/health/ready" => match self.unready_reason().await {
                 None => (StatusCode::OK, "ready\n".to_owned()),
                 Some(unready_reason) => (
                     StatusCode::SERVICE_UNAVAILABLE,
@@ -98,11 +100,21 @@ impl Monitoring {
         response
     }
 
-    fn unready_reason(&self) -> Option<&'static str> {
+    async fn unready_reason(&self) -> Option<&'static str> {
         let Some(node) = self.started.get() else {
             return Some(STARTING);
         };
-        node.unready_reason().or_else(|| self.stale_reason(node))
+        if let Some(reason) = node.unready_reason().or_else(|| self.stale_reason(node)) {
+            return Some(reason);
+        }
+        let fencing = node.fencing.as_ref()?;
+        let has_controller = node.quorum.status().has_controller();
+        if !has_controller && !fencing.is_fenced() {
+            fencing.refresh().await;
+        }
+        fencing
+            .is_fenced()
+            .then_some("another broker reports that the controller has fenced this broker")
     }
 
     /// Returns the reason why the node's metadata has been stale for a whole session timeout, or `None` if it has not.
