@@ -4,11 +4,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use klamm_config::NodeConfig;
 use klamm_io::{Io, block_on};
 use klamm_lifecycle::{LocalSource, read_node_properties};
-use klamm_quorum::{CopyPosition, MetadataCopy, Recovery, RecoveryOptions};
+use klamm_quorum::{CopyPosition, MetadataCopy, NodeReport, Recovery, RecoveryOptions};
 use klamm_types::NodeId;
 
 #[derive(clap::Subcommand, Debug)]
@@ -18,6 +18,9 @@ pub(crate) enum QuorumCommand {
         /// The node's properties file
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
+        /// Also save a report on the metadata and the partitions in this directory. The node must be stopped
+        #[arg(long, value_name = "DIRECTORY")]
+        save: Option<PathBuf>,
     },
     /// Start a new quorum on this controller from a surviving copy. Without --execute, only check and print the plan
     Recover(RecoverArguments),
@@ -31,10 +34,10 @@ pub(crate) struct RecoverArguments {
     /// A directory with another node's meta.properties and __cluster_metadata-0. The default is this controller's own
     #[arg(long, value_name = "DIRECTORY")]
     from: Option<PathBuf>,
-    /// The position of a surviving node, as `klamm quorum inspect` prints it. Repeat it for each node
-    #[arg(long, value_name = "POSITION")]
-    survivor: Vec<CopyPosition>,
-    /// The nodes whose storage will never return
+    /// A directory with the report of each surviving node, from `klamm quorum inspect --save`
+    #[arg(long, value_name = "DIRECTORY")]
+    reports: Option<PathBuf>,
+    /// The nodes whose metadata will never return
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
     lost: Vec<i32>,
     /// Use a corrupt copy up to its first unreadable record
@@ -48,7 +51,7 @@ pub(crate) struct RecoverArguments {
 pub(crate) fn run(command: &QuorumCommand) -> anyhow::Result<()> {
     let io = Io::real(1)?;
     let lines = match command {
-        QuorumCommand::Inspect { config } => inspect(&io, &read_config(&io, config)?)?,
+        QuorumCommand::Inspect { config, save } => inspect(&io, &read_config(&io, config)?, save.as_deref())?,
         QuorumCommand::Recover(arguments) => recover(&io, arguments)?,
     };
     Ok(writeln!(std::io::stdout(), "{}", lines.join("\n"))?)
@@ -59,33 +62,48 @@ pub(crate) fn read_config(io: &Io, file: &Path) -> anyhow::Result<NodeConfig> {
     Ok(NodeConfig::from_properties(&resolved.properties, &[])?)
 }
 
-fn inspect(io: &Io, config: &NodeConfig) -> anyhow::Result<Vec<String>> {
+fn inspect(io: &Io, config: &NodeConfig, save: Option<&Path>) -> anyhow::Result<Vec<String>> {
     let (id, dir) = (config.node_id(), PathBuf::from(config.metadata_log_dir()));
-    let Some(copy) = MetadataCopy::read(io, &dir)? else {
-        return Ok(vec![
-            format!(
-                "Node {id} has no metadata in {}. Check that its volume is mounted.",
-                dir.display()
-            ),
-            format!("Option:      --lost {id}"),
-        ]);
-    };
-    let found = copy.position.node.id;
+    let copy = MetadataCopy::read(io, &dir)?;
+    let position = copy.as_ref().map(|copy| copy.position);
+    let found = position.map_or(id, |position| position.node.id);
     ensure!(
         found == id,
         "{} belongs to node {found}, not to node {id}. Check --config.",
         dir.display()
     );
-    let mut lines = describe(&copy);
-    lines.push(format!("Option:      --survivor {}", copy.position));
+    let mut lines = match &copy {
+        Some(copy) => describe(copy),
+        None => vec![
+            format!(
+                "Node {id} has no metadata in {}. Check that its volume is mounted.",
+                dir.display()
+            ),
+            format!("Option:      --lost {id}"),
+        ],
+    };
+    if let Some(reports) = save {
+        let saved = NodeReport::collect(io, config, position)?.save(&*io.disk, &std::path::absolute(reports)?);
+        let path = saved.with_context(|| format!("cannot save the report in {}", reports.display()))?;
+        lines.push(format!("Report:      {}", path.display()));
+    }
     Ok(lines)
 }
 
 fn recover(io: &Io, arguments: &RecoverArguments) -> anyhow::Result<Vec<String>> {
+    let reports = match &arguments.reports {
+        Some(dir) => NodeReport::load_all(&*io.disk, dir)
+            .with_context(|| format!("cannot read the reports in {}", dir.display()))?,
+        None => Vec::new(),
+    };
     let options = RecoveryOptions {
         config: Arc::new(read_config(io, &arguments.config)?),
         source: arguments.from.clone(),
-        survivors: arguments.survivor.clone(),
+        survivors: reports.iter().filter_map(|report| report.position).collect(),
+        log_ends: reports
+            .into_iter()
+            .map(|report| (report.node, report.log_ends))
+            .collect(),
         lost: arguments.lost.iter().copied().map(NodeId).collect(),
         accept_incomplete: arguments.accept_incomplete,
     };

@@ -34,8 +34,13 @@ pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
         kubelet.blocked.clear();
         wait_for_output(kubelet, name, "the node does not start")?;
     }
-    let recover = "klamm quorum recover --config /tmp/klamm/server.properties --lost 0,1 --execute";
-    kubelet.pod(PODS[2])?.exec(&Vec::from_iter(recover.split(' ')))?;
+    for step in [
+        "inspect --save /tmp/reports",
+        "recover --reports /tmp/reports --lost 0,1 --execute",
+    ] {
+        let line = format!("klamm quorum {step} --config /tmp/klamm/server.properties");
+        kubelet.pod(PODS[2])?.exec(&Vec::from_iter(line.split(' ')))?;
+    }
     // Skip the hooks, because this kubelet does not update volumes while Helm waits.
     apply(kubelet, "--no-hooks")?;
     PODS.iter()

@@ -27,7 +27,18 @@ fn the_last_combined_node_recovers_all_records() {
         nodes.take(index).kill();
     }
     deployment.lose_volumes(&[0, 1], "the state of node 2 is unknown");
-    deployment.recover(2, &[]);
+    let rejected = failure_output(
+        &deployment
+            .quorum("recover", 2)
+            .args(["--lost", "0,1"])
+            .output()
+            .unwrap(),
+    );
+    assert!(
+        rejected.contains("partitions of broker 2 have not been compared"),
+        "{rejected}"
+    );
+    deployment.recover(2, &["--lost", "0,1"]);
     PipedNode::start_until(klamm().arg("server").arg(deployment.config(2)), "role=Leader").kill();
     nodes.start(&[2], |index| deployment.start(index));
     for index in [0, 1] {
@@ -46,23 +57,32 @@ fn the_last_combined_node_recovers_all_records() {
 }
 
 #[test]
-fn a_dedicated_controller_recovers_from_running_brokers() {
+fn a_dedicated_controller_recovers_from_brokers_whose_recorded_leaders_lack_records() {
     let deployment = Deployment::new(["controller", "broker", "broker"]);
     let mut nodes = deployment.start_and_fill("1:2,2:1");
     nodes.take(0).kill();
     deployment.lose_volumes(&[0], "node 2 has metadata");
+    let rejected = failure_output(&deployment.save_report(1).output().unwrap());
+    assert!(rejected.contains("Stop the node"), "{rejected}");
+    for index in [1, 2] {
+        nodes.take(index).kill();
+    }
+    for (index, partition) in [(1, "orders-0"), (2, "orders-1")] {
+        std::fs::write(
+            deployment.data(index).join(partition).join("00000000000000000000.log"),
+            b"",
+        )
+        .unwrap();
+    }
     let offset = |index: &usize| {
-        deployment.inspect(*index)[1]
-            .rsplit(':')
-            .next()
-            .unwrap()
-            .parse::<i64>()
-            .unwrap()
+        let text = output(&mut deployment.quorum("inspect", *index));
+        let (_, rest) = text.split_once(", offset ").unwrap();
+        rest.split_once(',').unwrap().0.parse::<i64>().unwrap()
     };
     let source = deployment.data([1, 2].into_iter().max_by_key(offset).unwrap());
     deployment.recover(0, &["--from", source.to_str().unwrap()]);
     PipedNode::start_until(klamm().arg("server").arg(deployment.config(0)), "role=Leader").kill();
-    nodes.start(&[0], |index| deployment.start(index));
+    nodes.start(&[0, 1, 2], |index| deployment.start(index));
     deployment.check_records();
 }
 
@@ -121,23 +141,23 @@ impl Deployment {
         assert!(!self.data(0).exists());
     }
 
-    /// Returns the option and its value that `inspect` prints.
-    fn inspect(&self, index: usize) -> Vec<String> {
-        interrupt(&mut self.quorum("inspect", index), || true);
-        let text = output(&mut self.quorum("inspect", index));
-        text.split_once("Option:")
-            .unwrap()
-            .1
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect()
+    fn save_report(&self, index: usize) -> Command {
+        let mut command = self.quorum("inspect", index);
+        command.arg("--save").arg(self.dir.path().join("reports"));
+        command
     }
 
-    fn recover(&self, target: usize, source: &[&str]) {
-        let options = Vec::from_iter((0..3).flat_map(|index| self.inspect(index)));
+    fn recover(&self, target: usize, options: &[&str]) {
+        for index in 0..3 {
+            interrupt(&mut self.save_report(index), || true);
+            output(&mut self.save_report(index));
+        }
         let command = || {
             let mut command = self.quorum("recover", target);
-            command.args(source).args(&options);
+            command
+                .args(options)
+                .arg("--reports")
+                .arg(self.dir.path().join("reports"));
             command
         };
         let journal = self.data(target).join("__cluster_metadata-0/klamm-recovery");

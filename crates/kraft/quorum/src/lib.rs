@@ -50,7 +50,7 @@ pub use metadata_log::{METADATA_LOG_DIR, MetadataLogConfig};
 pub use metadata_reader::{CommittedData, MetadataReader};
 pub use publisher::{MetadataCache, MetadataPublisher, MetadataUpdate, PublishedImage};
 pub use records::metadata_batch::{MetadataBatch, VersionedRecord};
-pub use recovery::{CopyPosition, MetadataCopy, Recovery, RecoveryError, RecoveryOptions};
+pub use recovery::{CopyPosition, LogEnds, MetadataCopy, NodeReport, Recovery, RecoveryError, RecoveryOptions};
 pub use snapshot::{LoadedSnapshot, Snapshot, SnapshotConfig};
 pub use status::{QuorumProgress, QuorumStatus};
 pub use task::Quorum;

@@ -188,6 +188,6 @@ impl FromStr for CopyPosition {
                 },
             })
         };
-        parse().ok_or("expected NODE:DIRECTORY:EPOCH:OFFSET, as `klamm quorum inspect` prints it")
+        parse().ok_or("expected NODE:DIRECTORY:EPOCH:OFFSET")
     }
 }

@@ -33,11 +33,19 @@ pub enum RecoveryError {
     )]
     Incomplete { end: Offset, expected: Offset },
     #[error(
-        "The metadata of these nodes has not been compared: {0}. Run `klamm quorum inspect` on each, and pass the option \
-         that it prints. Pass --lost ID only for a node whose storage will never return."
+        "The metadata of these nodes has not been compared: {0}. Run `klamm quorum inspect --save` on each, and add its \
+         report to --reports. Pass --lost ID only for a node whose storage will never return."
     )]
     Uncompared(String),
-    #[error("Node {0} is both lost and a survivor. Remove one of the options.")]
+    #[error(
+        "The partitions of broker {0} have not been compared. Run `klamm quorum inspect --save` on it, and add its report to --reports."
+    )]
+    MissingReport(NodeId),
+    #[error("The report {} is incomplete or corrupt. Save and copy it again.", .0.display())]
+    InvalidReport(PathBuf),
+    #[error("{} is not formatted. Mount its volume, or remove it from log.dirs if its disk is lost.", .0.display())]
+    UnformattedDirectory(PathBuf),
+    #[error("Node {0} is both lost and a survivor. Remove it from --lost, or remove its report.")]
     LostSurvivor(NodeId),
     #[error("Node {} has more recent metadata ({survivor}) than the source ({copy}). Recover from that node's copy.", .survivor.node.id)]
     NewerSurvivor { survivor: CopyPosition, copy: CopyPosition },

@@ -6,10 +6,12 @@
 
 mod changes;
 mod copy;
+mod election;
 mod error;
 mod journal;
+mod report;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,6 +28,7 @@ pub use self::copy::{CopyPosition, MetadataCopy};
 pub use self::error::RecoveryError;
 use self::journal::Journal;
 pub(crate) use self::journal::check_finished;
+pub use self::report::{LogEnds, NodeReport};
 use crate::config::local_voter;
 use crate::metadata_log::MetadataLog;
 use crate::records::control_record::ControlMessage;
@@ -40,6 +43,8 @@ pub struct RecoveryOptions {
     /// The metadata directory to recover from. The default is the controller's own.
     pub source: Option<PathBuf>,
     pub survivors: Vec<CopyPosition>,
+    /// The partitions of each inspected node.
+    pub log_ends: BTreeMap<NodeId, LogEnds>,
     pub lost: BTreeSet<NodeId>,
     pub accept_incomplete: bool,
 }
@@ -90,9 +95,14 @@ impl Recovery {
         {
             lost.insert(local);
         }
+        for id in source.image().cluster.brokers.keys() {
+            if !lost.contains(id) && !options.log_ends.contains_key(id) {
+                return Err(RecoveryError::MissingReport(*id));
+            }
+        }
         Ok(Self {
             epoch: LeaderEpoch(skip_epochs(source.position.end.epoch.0)?),
-            changes: Changes::new(&source, &lost)?,
+            changes: Changes::new(&source, &lost, &options.log_ends)?,
             backup_dir: None,
             source,
         })
@@ -103,12 +113,7 @@ impl Recovery {
     pub async fn execute(io: &Io, options: &RecoveryOptions) -> Result<Self, RecoveryError> {
         let config = &options.config;
         let metadata_dir = PathBuf::from(config.metadata_log_dir());
-        let locked = LogDir::open(io.disk.clone(), &metadata_dir).map_err(|error| match error {
-            LogError::Disk { source, .. } if source.kind() == ErrorKind::WouldBlock => {
-                RecoveryError::Locked(metadata_dir.clone())
-            }
-            error => error.into(),
-        })?;
+        let locked = lock_directory(io, &metadata_dir)?;
         let mut recovery = Self::plan(io, options).await?;
         let mut journal = Journal::start(&*io.disk, &metadata_dir)?;
         format(io, &FormatOptions::for_node(config, &recovery.source.cluster_id))?;
@@ -188,6 +193,15 @@ impl Recovery {
         log.close()?;
         Ok(end.offset)
     }
+}
+
+fn lock_directory(io: &Io, dir: &Path) -> Result<LogDir, RecoveryError> {
+    LogDir::open(io.disk.clone(), dir).map_err(|error| match error {
+        LogError::Disk { source, .. } if source.kind() == ErrorKind::WouldBlock => {
+            RecoveryError::Locked(dir.to_owned())
+        }
+        error => error.into(),
+    })
 }
 
 /// Returns the IDs of the node's formatted directories. Fails if one belongs to another node or cluster.

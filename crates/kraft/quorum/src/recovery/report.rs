@@ -1,0 +1,215 @@
+//! The report of a stopped node: the end of its metadata log and of each partition's log.
+//!
+//! ```text
+//! node 4
+//! metadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812      absent if the node has no metadata
+//! log orders-0 Fpf4KgOPSGO6agQjKZDtbw 7 5050    topic ID, leader epoch of the last batch or -1, log end offset
+//! end                                           reveals an incomplete copy of the file
+//! ```
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use klamm_config::NodeConfig;
+use klamm_io::{Disk, Io};
+use klamm_log::{DirKind, DirName, LogDir, LogEnd, LogError, MetaProperties, OffsetCheckpoint, partition_metadata};
+use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
+
+use super::{CopyPosition, RecoveryError, lock_directory};
+use crate::METADATA_LOG_DIR;
+use crate::metadata_log::stored_log::StoredLog;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeReport {
+    pub node: NodeId,
+    pub position: Option<CopyPosition>,
+    pub log_ends: LogEnds,
+}
+
+/// The ends of a broker's logs, by directory name and topic ID. The ID is zero if a power loss has destroyed it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogEnds(BTreeMap<(String, Uuid), LogEnd>);
+
+impl NodeReport {
+    /// Reads the node's partitions. Fails on a running broker, because logs that still grow cannot be compared.
+    pub fn collect(io: &Io, config: &NodeConfig, position: Option<CopyPosition>) -> Result<Self, RecoveryError> {
+        let mut log_ends = LogEnds::default();
+        let dirs = if config.is_broker() {
+            config.log_dirs()
+        } else {
+            Vec::new()
+        };
+        for dir in dirs.into_iter().map(PathBuf::from) {
+            if MetaProperties::read(&*io.disk, &dir)?.is_some() {
+                log_ends.add_directory(&*io.disk, &lock_directory(io, &dir)?)?;
+            } else if position.is_some() {
+                return Err(RecoveryError::UnformattedDirectory(dir));
+            }
+        }
+        Ok(Self {
+            node: config.node_id(),
+            position,
+            log_ends,
+        })
+    }
+
+    /// Writes the report to a file in `dir`, and returns the file's path.
+    pub fn save(&self, disk: &dyn Disk, dir: &Path) -> Result<PathBuf, RecoveryError> {
+        let path = dir.join(format!("node-{}{SUFFIX}", self.node));
+        disk.create_dir_all(dir)?;
+        disk.replace(&path, self.to_string().as_bytes())?;
+        Ok(path)
+    }
+
+    /// Reads all reports in `dir`.
+    pub fn load_all(disk: &dyn Disk, dir: &Path) -> Result<Vec<Self>, RecoveryError> {
+        let mut reports = Vec::new();
+        for entry in disk.list(dir)?.iter().filter(|entry| entry.name.ends_with(SUFFIX)) {
+            let path = dir.join(&entry.name);
+            let report = Self::parse(&String::from_utf8_lossy(&disk.read(&path)?));
+            reports.push(report.ok_or(RecoveryError::InvalidReport(path))?);
+        }
+        Ok(reports)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.trim_end().strip_suffix("\nend")?.lines();
+        let mut report = Self {
+            node: NodeId(lines.next()?.strip_prefix("node ")?.parse().ok()?),
+            position: None,
+            log_ends: LogEnds::default(),
+        };
+        for line in lines {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            match words[..] {
+                ["metadata", position] => report.position = Some(position.parse().ok()?),
+                ["log", name, topic_id, epoch, offset] => {
+                    let epoch: i32 = epoch.parse().ok()?;
+                    let end = LogEnd {
+                        offset: Offset(offset.parse().ok()?),
+                        epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
+                    };
+                    report.log_ends.0.insert((name.to_owned(), topic_id.parse().ok()?), end);
+                }
+                _ => return None,
+            }
+        }
+        Some(report)
+    }
+}
+
+impl LogEnds {
+    /// Returns the end of a partition's log, or `None` if the broker has no directory for it.
+    pub(super) fn get(&self, name: &str, topic_id: Uuid) -> Option<LogEnd> {
+        [topic_id, Uuid::ZERO]
+            .into_iter()
+            .find_map(|id| self.0.get(&(name.to_owned(), id)).copied())
+    }
+
+    fn add_directory(&mut self, disk: &dyn Disk, dir: &LogDir) -> Result<(), RecoveryError> {
+        let recovery_points = dir.read_checkpoint(OffsetCheckpoint::RecoveryPoint)?;
+        for entry in disk.list(dir.path())? {
+            let is_partition = entry.is_dir && entry.name != METADATA_LOG_DIR;
+            let Some(name) = DirName::parse(&entry.name).filter(|name| is_partition && name.kind == DirKind::Current)
+            else {
+                continue;
+            };
+            let path = dir.path().join(&entry.name);
+            let recovery_point = recovery_points
+                .get(&name.topic_partition)
+                .copied()
+                .unwrap_or(Offset::ZERO);
+            let end = read_verified_end(disk, &path, recovery_point)?;
+            self.0.insert((entry.name, read_topic_id(disk, &path)?), end);
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for NodeReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "node {}", self.node)?;
+        if let Some(position) = self.position {
+            writeln!(f, "metadata {position}")?;
+        }
+        for ((name, topic_id), end) in &self.log_ends.0 {
+            writeln!(
+                f,
+                "log {name} {topic_id} {} {}",
+                end.epoch.map_or(-1, |epoch| epoch.0),
+                end.offset
+            )?;
+        }
+        writeln!(f, "end")
+    }
+}
+
+/// Returns the end of a log without the batches that crash recovery will truncate.
+fn read_verified_end(disk: &dyn Disk, dir: &Path, recovery_point: Offset) -> Result<LogEnd, RecoveryError> {
+    let end = LogEnd::read(disk, dir)?;
+    if end.epoch.is_none() || end.offset <= recovery_point {
+        return Ok(end);
+    }
+    let mut verified = LogEnd {
+        offset: recovery_point,
+        epoch: None,
+    };
+    // Include the last synced batch, for its epoch.
+    StoredLog::list(disk, dir)?.read_from(disk, Offset(recovery_point.0.saturating_sub(1)), |batch| {
+        verified = LogEnd {
+            offset: batch.next_offset(),
+            epoch: Some(batch.leader_epoch()),
+        };
+        Ok(())
+    })?;
+    Ok(verified)
+}
+
+fn read_topic_id(disk: &dyn Disk, dir: &Path) -> Result<Uuid, RecoveryError> {
+    if !disk.exists(&dir.join(partition_metadata::FILE_NAME))? {
+        return Ok(Uuid::ZERO);
+    }
+    match partition_metadata::read(disk, dir) {
+        Err(LogError::Corrupt { .. }) => Ok(Uuid::ZERO),
+        result => result.map_err(RecoveryError::from),
+    }
+}
+
+const SUFFIX: &str = ".report";
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::RealDisk;
+    use klamm_types::Timestamp;
+
+    use super::*;
+    use crate::records::metadata_batch::encode_batches;
+
+    #[test]
+    fn only_a_complete_report_is_accepted() {
+        let text = "node 4\nmetadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812\nlog a-0 Fpf4KgOPSGO6agQjKZDtbw 7 50\n\
+                    log b-0 AAAAAAAAAAAAAAAAAAAAAA -1 9\nend\n";
+        let report = NodeReport::parse(text).unwrap();
+        assert_eq!(report.to_string(), text);
+        let other_topic = Uuid::from_u64_pair(7, 7);
+        assert_eq!(report.log_ends.get("a-0", other_topic), None);
+        assert_eq!(report.log_ends.get("b-0", other_topic).unwrap().offset, Offset(9));
+        for length in 0..text.len() - 1 {
+            assert_eq!(NodeReport::parse(&text[..length]), None);
+        }
+    }
+
+    #[test]
+    fn a_torn_batch_does_not_count() {
+        let batch =
+            |offset, epoch| encode_batches(Offset(offset), LeaderEpoch(epoch), Timestamp(1), &[vec![1]]).concat();
+        let (dir, mut bytes) = (tempfile::tempdir().unwrap(), [batch(0, 3), batch(1, 4)].concat());
+        *bytes.last_mut().unwrap() ^= 1;
+        std::fs::write(dir.path().join("00000000000000000000.log"), bytes).unwrap();
+        for recovery_point in [Offset(0), Offset(1)] {
+            let end = read_verified_end(&RealDisk, dir.path(), recovery_point).unwrap();
+            assert_eq!((end.offset, end.epoch), (Offset(1), Some(LeaderEpoch(3))));
+        }
+    }
+}
