@@ -3,7 +3,7 @@
 //! Raft compares logs by offset and epoch. A second quorum with the same cluster ID reuses both, so only the content
 //! distinguishes its log or snapshot from the original.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use klamm_protocol::MetadataRecord;
@@ -14,6 +14,7 @@ use klamm_types::{LeaderEpoch, Offset, Uuid};
 use super::MetadataLog;
 use crate::error::QuorumError;
 use crate::records::batch_file::parse;
+use crate::recovery::SKIPPED_EPOCHS;
 use crate::snapshot::{Snapshot, SnapshotFile};
 
 /// The position and checksum of a batch. The checksum covers the records and the time of their append.
@@ -27,7 +28,8 @@ pub(crate) struct BatchFingerprint {
 /// The random IDs in a copy of the metadata, which a second quorum cannot have generated too.
 #[derive(Default)]
 pub(super) struct Identifiers {
-    topics: BTreeSet<Uuid>,
+    /// The highest partition ID of each topic.
+    topics: BTreeMap<Uuid, i32>,
     /// The incarnation ID of each registration, with the broker epoch if it has one.
     registrations: BTreeSet<(Uuid, Option<i64>)>,
 }
@@ -62,11 +64,12 @@ impl MetadataLog {
         Ok(BatchFingerprint::parse(&self.read(committed - 1, 1)?))
     }
 
-    /// Fails if the leader's snapshot would replace committed topics and has nothing in common with the local metadata.
+    /// Fails if the leader's snapshot would replace committed topics and has nothing in common with the local metadata, or
+    /// if it lacks committed partitions after a recovery that this node has missed.
     pub(super) fn check_snapshot_history(&self, id: OffsetAndEpoch, fetched: &Identifiers) -> Result<(), QuorumError> {
         let local = self.committed_identifiers()?;
-        let is_unrelated =
-            local.topics.is_disjoint(&fetched.topics) && local.registrations.is_disjoint(&fetched.registrations);
+        let is_unrelated = !local.topics.keys().any(|topic| fetched.topics.contains_key(topic))
+            && local.registrations.is_disjoint(&fetched.registrations);
         if is_unrelated && !local.topics.is_empty() {
             return Err(self.conflict(format!(
                 "the leader's snapshot {}-{} has none of the {} topics and none of the registrations that this node knows",
@@ -74,6 +77,15 @@ impl MetadataLog {
                 id.epoch,
                 local.topics.len()
             )));
+        }
+        // Only a recovery skips this many epochs. The snapshot does not show whether its source ever had the partitions, so their
+        // absence is no proof of a deletion. The margin allows for elections that the source had missed.
+        if id.epoch.0.saturating_sub(self.view().end().epoch.0) > SKIPPED_EPOCHS / 2 {
+            for (topic, last) in &local.topics {
+                if fetched.topics.get(topic).is_none_or(|found| found < last) {
+                    return Err(self.conflict(format!("the leader's snapshot {}-{} follows a recovery and lacks partitions of the topic with ID {topic}", id.offset, id.epoch)));
+                }
+            }
         }
         Ok(())
     }
@@ -128,15 +140,24 @@ impl Identifiers {
 
     fn add(&mut self, record: &MetadataRecord) {
         match record {
-            MetadataRecord::Topic(topic) => self.topics.insert(topic.topic_id),
-            MetadataRecord::RemoveTopic(topic) => self.topics.remove(&topic.topic_id),
-            MetadataRecord::RegisterBroker(broker) => self
-                .registrations
-                .insert((broker.incarnation_id, Some(broker.broker_epoch))),
-            MetadataRecord::RegisterController(controller) => {
-                self.registrations.insert((controller.incarnation_id, None))
+            MetadataRecord::Topic(topic) => {
+                self.topics.insert(topic.topic_id, 0);
             }
-            _ => false,
-        };
+            MetadataRecord::Partition(partition) => {
+                let last = self.topics.entry(partition.topic_id).or_default();
+                *last = partition.partition_id.max(*last);
+            }
+            MetadataRecord::RemoveTopic(topic) => {
+                self.topics.remove(&topic.topic_id);
+            }
+            MetadataRecord::RegisterBroker(broker) => {
+                self.registrations
+                    .insert((broker.incarnation_id, Some(broker.broker_epoch)));
+            }
+            MetadataRecord::RegisterController(controller) => {
+                self.registrations.insert((controller.incarnation_id, None));
+            }
+            _ => {}
+        }
     }
 }

@@ -83,6 +83,6 @@ const EMPTY_LOG: LogEnd = LogEnd {
     offset: Offset::ZERO,
     epoch: None,
 };
-const SKIPPED_EPOCHS: i32 = 100_000;
+pub(crate) const SKIPPED_EPOCHS: i32 = 100_000;
 /// A million blocks of producer IDs.
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;

@@ -23,6 +23,7 @@ use klamm_log::{LogDir, LogError, MetaProperties};
 use klamm_raft::{CommitPoint, ControlRecord, KRaftVersion, VoterSet};
 use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
 
+pub(crate) use self::changes::SKIPPED_EPOCHS;
 use self::changes::{Changes, skip_epochs};
 pub use self::copy::{CopyPosition, MetadataCopy};
 pub use self::error::RecoveryError;
@@ -136,7 +137,7 @@ impl Recovery {
         let ((id, image), now) = (&self.source.stable, io.clock.wall());
         let header = SnapshotHeaderSpec {
             epoch: id.epoch,
-            // Retention counts from this time, and a node that is ahead is detected only while the snapshot is retained.
+            // Retention counts from this time, and the snapshot is the exact evidence that a node is ahead.
             last_contained_log_timestamp: now,
             kraft_version: if voters.is_some() {
                 KRaftVersion::V1

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use klamm_io::sim::{self, Fault, Simulation};
 use klamm_io::{Disk, Io};
 use klamm_quorum::{MetadataCopy, Recovery, RecoveryOptions, StoredSettings};
-use klamm_types::NodeId;
+use klamm_types::{ErrorCode, NodeId};
 
 use super::cluster::{Cluster, LOG_DIR, SEGMENT};
 use crate::voters::node::DIR;
@@ -164,6 +164,49 @@ fn a_broker_that_is_ahead_stops_until_its_copy_is_moved_away() {
         cluster.start(3);
         assert!(cluster.converges().await);
     });
+}
+
+#[test]
+fn a_broker_keeps_its_topics_after_the_recovered_snapshot_has_expired() {
+    for is_ahead in [true, false] {
+        sim::run(1, |simulation| async move {
+            let mut cluster = Cluster::new(&simulation, 1, 1);
+            cluster.start_all();
+            assert!(cluster.converges().await);
+            let node = cluster.node(0);
+            let leader = crate::node::Node {
+                io: cluster.hosts[0].io(),
+                quorum: node.quorum,
+                controller: node.controller,
+                metadata: node.metadata,
+            };
+            leader.bring_up_broker(0).await;
+            assert_eq!(leader.create_topic("older").await, ErrorCode::NONE);
+            cluster.run_for(1000).await;
+            let (_, mut options) = cluster.prepare_recovery(0, 1);
+            if is_ahead {
+                assert_eq!(leader.create_topic("newer").await, ErrorCode::NONE);
+                cluster.run_for(1000).await;
+            }
+            cluster.kill(1);
+            cluster.lose_volume(0);
+            options.survivors.clear();
+            options.lost.insert(NodeId(1));
+            Recovery::execute(&cluster.hosts[0].io(), &options).await.unwrap();
+            cluster.extra_properties =
+                "metadata.log.max.record.bytes.between.snapshots=1000\nmetadata.max.retention.bytes=1\n".to_owned();
+            cluster.start(0);
+            cluster.run_for(130_000).await;
+            cluster.start(1);
+            if is_ahead {
+                cluster.run_for(5000).await;
+                let error = cluster.failure(1).await.unwrap();
+                assert!(error.contains("follows a recovery"), "{error}");
+            } else {
+                assert!(cluster.converges().await);
+            }
+        });
+    }
 }
 
 #[test]
