@@ -86,6 +86,9 @@ pub(super) fn growth(plane: &ControlPlane) -> Result<()> {
     )?;
     client.run("topics --create --topic new")?;
     expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=2")?;
+    client.run("configs --alter --entity-type brokers --entity-default --add-config min.insync.replicas=1")?;
+    deploy(kubelet, VALUES)?;
+    expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=1")?;
     apply(kubelet, &format!(r"{VALUES} --set config.min\.insync\.replicas=3"))?;
     wait_for_rollout(kubelet)?;
     expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=3")

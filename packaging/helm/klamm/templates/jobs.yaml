@@ -13,20 +13,27 @@
 {{- /* The other Jobs need a quorum. */}}
 {{- if not .Values.controllers.recovery }}
 {{- $config := mergeOverwrite (include "klamm.replicationDefaults" . | fromYaml) .Values.config }}
-{{- /* The chart's default never lowers a value that an operator has set in the cluster. */}}
-{{- $durability := list .Values.brokers.replicas (hasKey .Values.config "min.insync.replicas" | ternary "set" "raise") (get $config "min.insync.replicas") }}
+{{- $before := include "klamm.installedBrokers" . | default .Values.scaling.previousBrokers | int }}
+{{- $after := int .Values.brokers.replicas }}
+{{- /* The chart's default replaces a stored minimum ISR only when growth changes that default, because an operator may have set it. */}}
+{{- $hasGrown := and (lt 0 $before) (lt $before 3) (ge $after 3) }}
+{{- $mode := $hasGrown | ternary "raise" "keep" }}
+{{- $isSet := hasKey .Values.config "min.insync.replicas" }}
+{{- $durability := list $after ($isSet | ternary "set" $mode) (get $config "min.insync.replicas") }}
 {{- range $topic, $prefix := dict "__consumer_offsets" "offsets.topic" "__transaction_state" "transaction.state.log" "__share_group_state" "share.coordinator.state.topic" }}
-{{- $durability = printf "%s:%v:%v" $topic (printf "%s.replication.factor" $prefix | get $config) (printf "%s.min.isr" $prefix | get $config) | append $durability }}
+{{- $key := printf "%s.min.isr" $prefix }}
+{{- $factor := printf "%s.replication.factor" $prefix | get $config }}
+{{- $durability = printf "%s:%v:%s:%v" $topic $factor (hasKey $.Values.config $key | ternary "raise" $mode) (get $config $key) | append $durability }}
 {{- end }}
+{{- /* A rollback to this revision is no growth. */}}
+{{- $hook := and $hasGrown (not $isSet) | ternary "post-upgrade" "post-upgrade,post-rollback" }}
 ---
-{{ include "klamm.job" (dict "root" . "name" "durability" "hook" "post-upgrade,post-rollback" "weight" 1 "isVersioned" true "script" "durability.sh" "arguments" $durability) }}
+{{ include "klamm.job" (dict "root" . "name" "durability" "hook" $hook "weight" 1 "isVersioned" true "script" "durability.sh" "arguments" $durability) }}
 {{- $scram := without .Values.sasl.mechanisms "PLAIN" }}
 {{- if and .Values.sasl.enabled $scram }}
 ---
 {{ include "klamm.job" (dict "root" . "name" "users" "hook" "post-install,post-upgrade" "script" "scram-users.sh" "arguments" $scram) }}
 {{- end }}
-{{- $before := include "klamm.installedBrokers" . | default .Values.scaling.previousBrokers | int }}
-{{- $after := int .Values.brokers.replicas }}
 {{- if gt $before $after }}
 {{- $removed := untilStep $after $before 1 | toStrings }}
 {{- /* If the drain fails, Helm abandons the upgrade, so no broker that still has replicas is stopped. */}}
