@@ -61,10 +61,12 @@ if [ -d "$MOUNTS/users" ]; then
   write_secret users.jaas "$PLAIN_MODULE$users;"
 fi
 # The properties are in the pod's specification, so a restarted container keeps those of its revision. Only the pods of
-# chart 0.2.0 read them from the ConfigMap.
+# chart 0.2.0 read them from the ConfigMap, which may already belong to a newer revision, so they reuse their file.
 [ -z "${CHART_ADMIN_PROPERTIES:-}" ] || write_secret admin.properties "$CHART_ADMIN_PROPERTIES"
-printf '%s\n' "${CHART_PROPERTIES:-$(<"$MOUNTS/chart/server.properties")}" >"$PROPERTIES"
-node_properties >>"$PROPERTIES"
+if [ -v CHART_PROPERTIES ] || [ ! -s "$PROPERTIES" ]; then
+  properties=${CHART_PROPERTIES:-$(<"$MOUNTS/chart/server.properties")}$'\n'$(node_properties)
+  write_secret server.properties "$properties"
+fi
 if ! is_formatted || [ -e "$PAUSE_FILE" ]; then
   prepare_volume
 fi
