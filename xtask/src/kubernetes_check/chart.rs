@@ -20,6 +20,11 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
     for values in ["", SECURED, LOAD_BALANCER] {
         command::execute(&mut helm(plane, &format!("lint --strict {chart} {values}")))?;
     }
+    let manifests = command::capture(&mut helm(plane, &format!("template {chart}")))?;
+    ensure!(
+        manifests.matches("publishNotReadyAddresses: true").count() == 1,
+        "only the headless Service may publish pods that are not ready"
+    );
     let metadata = command::capture(&mut helm(plane, &format!("show chart {chart}")))?;
     for field in ["appVersion", "\nversion"] {
         expect_text(&metadata, &format!("{field}: {}\n", env!("CARGO_PKG_VERSION")))?;

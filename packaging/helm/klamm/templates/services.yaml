@@ -1,6 +1,6 @@
 {{- /*
-All Services publish pods that are not ready. A node must be reachable to catch up, and it already leads partitions and
-serves clients while it is still catching up with others.
+The headless and per-broker Services publish pods that are not ready. A node must be reachable to catch up, and it already
+leads partitions and serves clients while it is still catching up with others. The bootstrap Services select only ready pods.
 */ -}}
 {{- $brokerLabels := include "klamm.poolLabels" (dict "root" . "pool" "broker") -}}
 apiVersion: v1
@@ -24,7 +24,6 @@ kind: Service
 metadata:
   {{- include "klamm.metadata" (dict "root" . "suffix" "") | nindent 2 }}
 spec:
-  publishNotReadyAddresses: true
   selector:
     {{- $brokerLabels | nindent 4 }}
   ports:
@@ -47,7 +46,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ $external.type }}
-  publishNotReadyAddresses: true
+  publishNotReadyAddresses: {{ ge $index 0 }}
   {{- if and (eq $external.type "LoadBalancer") $external.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson $external.loadBalancerSourceRanges }}
   {{- end }}
