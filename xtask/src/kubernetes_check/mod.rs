@@ -74,6 +74,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chart with a lost quorum", safety::lost_quorum),
     ("chart with an invalid property", safety::invalid_property),
     ("chart growing from one broker", safety::growth),
+    ("chart rolling back to 0.2.0", safety::rollback),
     ("strimzi layer", strimzi::run),
 ];
 

@@ -10,7 +10,7 @@ use super::helm::{self, apply, deploy, wait_for_rollout};
 use super::kubelet::Kubelet;
 use super::pod::claim_directory;
 use super::traffic::Client;
-use super::{expect_failure, expect_text};
+use super::{expect_failure, expect_text, scratch};
 
 /// Two pods that return with empty volumes must not found a quorum, and the runbook must bring the records back.
 pub(super) fn lost_quorum(plane: &ControlPlane) -> Result<()> {
@@ -92,6 +92,28 @@ pub(super) fn growth(plane: &ControlPlane) -> Result<()> {
     apply(kubelet, &format!(r"{VALUES} --set config.min\.insync\.replicas=3"))?;
     wait_for_rollout(kubelet)?;
     expect_text(&client.run("topics --describe --topic new")?, "min.insync.replicas=3")
+}
+
+/// A rollback must not restore the initial controllers with which the start script of chart 0.2.0 founds a quorum.
+pub(super) fn rollback(plane: &ControlPlane) -> Result<()> {
+    const STATE: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: klamm-state}\n\
+                         data: {controllerCount: '3', formed: 'false', initialControllers: '0@host:9093:id'}\n";
+    let (kubelet, chart) = (&mut Kubelet::new(plane, "rollback")?, scratch("former-chart"));
+    fs::create_dir_all(chart.join("templates"))?;
+    fs::write(
+        chart.join("Chart.yaml"),
+        "apiVersion: v2\nname: klamm\nversion: 0.2.0\n",
+    )?;
+    fs::write(chart.join("templates/state.yaml"), STATE)?;
+    helm::run(
+        kubelet,
+        &format!("install klamm {} --namespace rollback", chart.display()),
+    )?;
+    deploy(kubelet, "--no-hooks --set brokers.replicas=1")?;
+    expect_failure(helm::run(kubelet, "rollback klamm 1 --namespace rollback"), "immutable")?;
+    let state = plane.get(&kubelet.path("configmaps/klamm-state"))?;
+    ensure!(state["data"]["initialControllers"].as_str() == Some(""), "{state}");
+    Ok(())
 }
 
 fn write_records(kubelet: &Kubelet<'_>, client: &Client) -> Result<()> {

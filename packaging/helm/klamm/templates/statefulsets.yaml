@@ -153,7 +153,7 @@ spec:
         {{- include "klamm.commonVolumes" $ | nindent 8 }}
         - name: state
           configMap:
-            name: {{ include "klamm.fullname" $ }}-state
+            name: {{ include "klamm.fullname" $ }}-cluster
         {{- if not $values.persistence.enabled }}
         - name: data
           emptyDir: {}
