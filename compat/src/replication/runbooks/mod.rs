@@ -3,6 +3,7 @@
 //!
 //! Each entry of [`RUNBOOKS`] gets its own filled cluster, causes a loss, follows the manual and checks the result.
 
+mod lost_quorum;
 mod operator;
 mod site;
 
@@ -19,7 +20,11 @@ use crate::object_stores::S3Server;
 
 type Runbook = fn(&mut Site<'_>) -> Result<()>;
 
-const RUNBOOKS: &[(&str, Runbook)] = &[("lost-disk", lost_disk), ("lost-cluster", lost_cluster)];
+const RUNBOOKS: &[(&str, Runbook)] = &[
+    ("lost-disk", lost_disk),
+    ("lost-cluster", lost_cluster),
+    ("lost-quorum", lost_quorum::run),
+];
 const PAGE: &str = "disaster-recovery.md";
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {

@@ -37,7 +37,7 @@ fn every_command_works_as_written() {
     let mut count = 0;
     for document in Document::all(&root()) {
         let blocks = document.blocks();
-        if [recipe::DOCUMENT, recovery::DOCUMENT].contains(&document.path.as_str()) {
+        if [recipe::DOCUMENT, recovery::DOCUMENT, recovery::QUORUM_DOCUMENT].contains(&document.path.as_str()) {
             continue;
         }
         for block in blocks {

@@ -9,6 +9,8 @@ use crate::console::eventually;
 
 /// The document whose commands only work after a loss.
 pub(super) const DOCUMENT: &str = "docs/operating/disaster-recovery.md";
+/// The document whose commands need several nodes, so that only the compatibility case runs them.
+pub(super) const QUORUM_DOCUMENT: &str = "docs/operating/quorum-recovery.md";
 
 struct Operator {
     node: Option<RunningCommand>,
