@@ -83,7 +83,10 @@ impl MetadataLog {
         if id.epoch.0.saturating_sub(self.view().end().epoch.0) > SKIPPED_EPOCHS / 2 {
             for (topic, last) in &local.topics {
                 if fetched.topics.get(topic).is_none_or(|found| found < last) {
-                    return Err(self.conflict(format!("the leader's snapshot {}-{} follows a recovery and lacks partitions of the topic with ID {topic}", id.offset, id.epoch)));
+                    return Err(self.conflict(format!(
+                        "the leader's snapshot {}-{} follows a recovery and lacks partitions of topic ID {topic}",
+                        id.offset, id.epoch
+                    )));
                 }
             }
         }

@@ -34,11 +34,12 @@ pub enum RecoveryError {
     Incomplete { end: Offset, expected: Offset },
     #[error(
         "The metadata of these nodes has not been compared: {0}. Run `klamm quorum inspect --save` on each, and add its \
-         report to --reports. Pass --lost ID only for a node whose storage will never return."
+         report to --reports. Pass --lost ID only for a node whose metadata will never return."
     )]
     Uncompared(String),
     #[error(
-        "The partitions of broker {0} have not been compared. Run `klamm quorum inspect --save` on it, and add its report to --reports."
+        "The partitions of broker {0} have not been compared. Run `klamm quorum inspect --save` on it, and add \
+         its report to --reports."
     )]
     MissingReport(NodeId),
     #[error("The report {} is incomplete or corrupt. Save and copy it again.", .0.display())]
