@@ -117,7 +117,7 @@ impl TruncationReason {
         let verified_end = log.suspect_offset().unwrap_or(log.log_end_offset());
         match self {
             Self::LeaderStart(start) => offset <= start && !(log.log_start_offset()..verified_end).contains(&start),
-            Self::RemoteEnd(_) => log.config().tiering.is_some(),
+            Self::RemoteEnd(end) => log.config().tiering.is_some() && offset <= end,
             Self::CheckpointedStart(start) => offset == start,
             Self::Quorum => is_metadata_log(log),
             Self::Diverged(_) | Self::LeaderEnd(_) | Self::SuspectRange | Self::InvalidBatch(_) => false,
