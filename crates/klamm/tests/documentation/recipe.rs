@@ -1,4 +1,4 @@
-//! Runs the recipes (step-by-step procedures) of `docs/operating/securing.md`. Unlike in other documents, the command
+//! Runs the recipes (step-by-step procedures) of `docs/operating/security.md`. Unlike in other documents, the command
 //! blocks of a recipe depend on each other: they run in one directory and span several sections, and the nodes that they
 //! start keep running.
 //!
@@ -11,7 +11,7 @@ use std::path::Path;
 use super::shell::{Outcome, RunningCommand, Sandbox};
 
 /// The document whose commands only work as recipes.
-pub(crate) const DOCUMENT: &str = "docs/operating/securing.md";
+pub(crate) const DOCUMENT: &str = "docs/operating/security.md";
 
 struct Section {
     /// The anchor by which Markdown links refer to the section.

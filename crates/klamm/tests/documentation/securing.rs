@@ -1,4 +1,4 @@
-//! Tests each recipe of `docs/operating/securing.md` by running it exactly as written.
+//! Tests each recipe of `docs/operating/security.md` by running it exactly as written.
 
 use std::fs;
 use std::net::TcpStream;
