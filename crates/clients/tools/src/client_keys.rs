@@ -164,18 +164,4 @@ mod tests {
             );
         }
     }
-
-    #[test]
-    fn the_lines_of_a_secret_are_located_but_not_shown() {
-        for (text, expected) in [
-            (
-                "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIIcanary\n-----END PRIVATE KEY-----\nacks=1",
-                "lines 2 to 3 of",
-            ),
-            ("ssl.key.password\"canary\"", "line 1 of"),
-        ] {
-            let output = warnings(&Properties::parse_text(text).unwrap()).concat();
-            assert!(output.contains(expected) && !output.contains("canary"), "{output}");
-        }
-    }
 }

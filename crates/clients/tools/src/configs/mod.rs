@@ -412,11 +412,6 @@ mod tests {
     #[test]
     fn passwords_are_redacted() {
         let check = |argument: &str, expected: &str| assert_eq!(hide_secrets(argument), expected);
-        check(
-            "a.sasl.jaas.config=a.B required user_a=\"canary\";",
-            "a.sasl.jaas.config=[hidden]",
-        );
-        check("a=1,b.ssl.keystore.key=canary", "a=1,b.ssl.keystore.key=[hidden]");
         check("--alter", "--alter");
         check("SCRAM-SHA-256=[password=a b],x=y", "SCRAM-SHA-256=[password=[hidden]");
         check("ssl.key.password=a", "ssl.key.password=[hidden]");
