@@ -312,10 +312,25 @@ fn check_broker(
         .map(String::as_str)
         .collect();
     if is_per_broker {
+        check_cordon(&layers, updated)?;
         check_security(broker, &layers, updated, &changed)
     } else {
         Ok(None)
     }
+}
+
+/// Validates the cordon even if it is unchanged, as Kafka does. A cordon that names a removed directory is skipped as a whole, so
+/// it must be corrected before its other directories receive replicas.
+fn check_cordon(layers: &BrokerConfigs, updated: &Overrides) -> Result<(), Failure> {
+    let key = klamm_config::keys::CORDONED_LOG_DIRS.name();
+    let Some(cordon) = updated.get(key) else {
+        return Ok(());
+    };
+    let mut without_overrides = layers.clone();
+    without_overrides.set_broker_overrides(&Overrides::new());
+    without_overrides
+        .validate(&Overrides::from([(key.to_owned(), cordon.clone())]), true)
+        .map_err(|error| invalid(error.message().to_owned()))
 }
 
 /// Checks that the new key stores and trust stores can replace the current stores, and returns the change to the listeners.
