@@ -10,6 +10,8 @@ use crate::tiered_storage::simulated_cluster::{Cluster, LATEST_TIERED, Records, 
 
 /// Returns whether the command succeeded, and its output followed by its error.
 pub(super) async fn run(cluster: &Cluster, line: &str) -> (bool, String) {
+    // A broker has started once a heartbeat unfences it, which its own metadata shows slightly later.
+    until("a broker", async || !cluster.client.nodes().await.unwrap().is_empty()).await;
     let broker = cluster.client.nodes().await.unwrap().remove(0).endpoint;
     let line = format!(
         "{line} --bootstrap-server {broker} --url {}",
