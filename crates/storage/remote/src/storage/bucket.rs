@@ -95,6 +95,7 @@ impl Bucket {
 
     /// Probes the bucket and records the outcome in its health.
     pub(super) async fn update_health(&self, directory: &str) {
+        self.health.record_probe_start();
         let _ = self
             .run(Operation::Probe, self.timeout, || self.store.list(directory, 1))
             .await;

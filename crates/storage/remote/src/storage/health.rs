@@ -39,6 +39,10 @@ struct State {
     failures: BTreeMap<Operation, Failure>,
     /// Whether the current outage has been logged.
     is_reported: bool,
+    /// Whether any probe has finished. Until then, the store's health is unknown.
+    is_probed: bool,
+    /// The start of the probe that is in flight.
+    probe_started_at: Option<Monotonic>,
 }
 
 #[derive(Debug)]
@@ -59,9 +63,17 @@ impl StoreHealth {
         }
     }
 
+    pub(super) fn record_probe_start(&self) {
+        self.state.lock().probe_started_at = Some(self.io.clock.monotonic());
+    }
+
     /// Records the outcome of a request, and logs the start and the end of an outage. A missing object is left to the caller.
     pub(super) fn record<T>(&self, operation: Operation, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
         let (store, now, mut state) = (&self.name, self.io.clock.monotonic(), self.state.lock());
+        if operation == Operation::Probe {
+            state.is_probed = true;
+            state.probe_started_at = None;
+        }
         let previous = state.failures.remove(&operation);
         match &outcome {
             Err(error) if error.kind != StoreErrorKind::NotFound => {
@@ -104,17 +116,27 @@ impl StoreHealth {
             .map(|failure| failure.error.clone())
     }
 
-    /// Describes the current outage, or returns `None` if requests succeed.
+    /// Describes the current outage, or returns `None` if requests are known to succeed.
     pub(super) fn outage(&self) -> Option<String> {
         let state = self.state.lock();
-        let Failure { error, first_at, .. } = state.failures.values().next()?;
-        let (store, seconds) = (&self.name, self.io.clock.monotonic().since(*first_at).as_secs());
+        let (store, now) = (&self.name, self.io.clock.monotonic());
+        let Some(Failure { error, first_at, .. }) = state.failures.values().next() else {
+            let is_overdue = state
+                .probe_started_at
+                .is_some_and(|start| now.since(start) >= PROBE_LATENCY_MAX);
+            return (is_overdue || !state.is_probed).then(|| {
+                format!("the remote storage {store} has not responded yet; if this persists, check the endpoint and the network")
+            });
+        };
+        let seconds = now.since(*first_at).as_secs();
         Some(format!(
             "requests to the remote storage {store} fail (for {seconds} s): {error}"
         ))
     }
 }
 
+/// A slower probe counts as an outage, because its timeouts and retries can take minutes.
+const PROBE_LATENCY_MAX: Duration = Duration::from_secs(10);
 /// How long a failure that is not repeated counts while other requests succeed. It exceeds the default timeouts and backoff of
 /// a retry.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(180);

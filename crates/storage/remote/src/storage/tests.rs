@@ -337,6 +337,25 @@ fn a_directory_that_is_not_mounted_is_an_outage_and_is_not_created() {
 }
 
 #[test]
+fn a_store_is_healthy_only_while_it_responds_to_probes() {
+    sim::run(1, |simulation| async move {
+        let host = host(&simulation);
+        let storage = open(&host, &[BUCKET]);
+        let bucket = simulation.net.bucket("bucket");
+        assert!(storage.outage().unwrap().contains("has not responded"));
+        for hung_one_in in [0, 1, 0] {
+            bucket.set_behavior(BucketBehavior {
+                hung_one_in,
+                ..BucketBehavior::default()
+            });
+            let probed = time::timeout(Duration::from_secs(11), storage.update_health()).await;
+            assert_eq!(probed.is_ok(), hung_one_in == 0);
+            assert_eq!(storage.outage().is_none(), hung_one_in == 0);
+        }
+    });
+}
+
+#[test]
 fn an_empty_index_is_written_to_a_real_directory() {
     let (root, io) = (tempfile::tempdir().unwrap(), klamm_io::Io::real(1).unwrap());
     let settings = parse(&LOCAL.replace("=/tier", &format!("={}", root.path().display()))).unwrap();
