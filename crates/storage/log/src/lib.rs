@@ -52,7 +52,7 @@ pub use file_name::{DirKind, DirName, FileKind, FileName, FileState, marked_dir_
 pub use leader_epochs::{EpochEndOffset, EpochEntry};
 pub use log_config::{LogConfig, TieringConfig};
 pub use log_dir::{LogDir, LogDirEntry};
-pub use log_end::LogEnd;
+pub use log_end::{LogEnd, LogTail};
 pub use meta_properties::MetaProperties;
 pub use offset_checkpoint::{OffsetCheckpoint, OffsetEntries, Offsets};
 pub use open_files::OpenFiles;

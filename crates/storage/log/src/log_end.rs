@@ -24,9 +24,34 @@ pub struct LogEnd {
     pub epoch: Option<LeaderEpoch>,
 }
 
+/// The end of a log with its last batch, by which another replica's log can be compared with it.
+#[derive(Clone, Copy, Debug)]
+pub struct LogTail {
+    pub end: LogEnd,
+    pub last_batch: Option<BatchHeader>,
+    /// Whether bytes that are not a batch follow the end. A corrupt header hides all later records of its segment.
+    pub has_unreadable_bytes: bool,
+}
+
 impl LogEnd {
     /// Reads the end of the log in `dir` without modifying it. Ignores bytes after the last complete batch and does not
     /// verify checksums.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Self> {
+        Ok(LogTail::read(disk, dir)?.end)
+    }
+
+    /// Returns whether this log may contain all records of a log that ends at `other`. Returns `false` if this log has an
+    /// older leader epoch, even if it is longer.
+    pub fn covers(self, other: Self) -> bool {
+        self.offset >= other.offset && (self.epoch.is_none() || self.epoch >= other.epoch)
+    }
+}
+
+impl LogTail {
+    /// Reads the log in `dir` like [`LogEnd::read`].
     ///
     /// # Errors
     /// Returns any I/O error.
@@ -41,6 +66,7 @@ impl LogEnd {
         }
         segments.sort_unstable();
         let newest_base = segments.last().map_or(Offset::ZERO, |(base, _)| *base);
+        let (mut last_batch, mut has_unreadable_bytes) = (None, false);
         for (base, len) in segments.into_iter().rev().filter(|(_, len)| *len > 0) {
             let path = |kind| dir.join(FileName::live(base, kind).to_string());
             let file = disk.open(&path(FileKind::Log), OpenMode::Read)?;
@@ -49,29 +75,26 @@ impl LogEnd {
             if indexes.contains(&base)
                 && let Some(entry) = last_index_entry(disk, &path(FileKind::OffsetIndex), base)?
             {
-                let matches_index = |last: &BatchHeader| last.last_offset() >= entry.offset;
+                let matches_index = |(_, last): &(u32, BatchHeader)| last.last_offset() >= entry.offset;
                 last = last_header(&*file, entry.position.min(len)..len)?.filter(matches_index);
             }
             if last.is_none() {
                 last = last_header(&*file, 0..len)?;
             }
-            if let Some(last) = last {
-                return Ok(Self {
-                    offset: newest_base.max(last.next_offset()),
-                    epoch: Some(last.leader_epoch()),
-                });
+            has_unreadable_bytes |= last.is_none_or(|(position, last)| position + last.size_bytes() as u32 != len);
+            if let Some((_, last)) = last {
+                last_batch = Some(last);
+                break;
             }
         }
         Ok(Self {
-            offset: newest_base,
-            epoch: None,
+            end: LogEnd {
+                offset: last_batch.map_or(newest_base, |last| newest_base.max(last.next_offset())),
+                epoch: last_batch.as_ref().map(BatchHeader::leader_epoch),
+            },
+            last_batch,
+            has_unreadable_bytes,
         })
-    }
-
-    /// Returns whether this log may contain all records of a log that ends at `other`. Returns `false` if this log has an
-    /// older leader epoch, even if it is longer.
-    pub fn covers(self, other: Self) -> bool {
-        self.offset >= other.offset && (self.epoch.is_none() || self.epoch >= other.epoch)
     }
 }
 
@@ -88,13 +111,13 @@ fn last_index_entry(disk: &dyn Disk, path: &Path, base_offset: Offset) -> io::Re
     Ok(OffsetPosition::decode(base_offset, &bytes))
 }
 
-/// Returns the header of the last batch in `positions`. The scan stops at the first invalid header.
-fn last_header(file: &dyn File, positions: Range<u32>) -> io::Result<Option<BatchHeader>> {
+/// Returns the position and header of the last batch in `positions`. The scan stops at the first invalid header.
+fn last_header(file: &dyn File, positions: Range<u32>) -> io::Result<Option<(u32, BatchHeader)>> {
     let mut headers = HeaderReader::new(file, positions.start, positions.end);
     let mut last = None;
     loop {
         match headers.next() {
-            Ok(Some((_, header))) => last = Some(header),
+            Ok(Some(batch)) => last = Some(batch),
             Ok(None) | Err(ReadError::Corrupt { .. }) => return Ok(last),
             Err(ReadError::Disk(error)) => return Err(error),
         }

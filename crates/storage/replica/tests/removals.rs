@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use klamm_io::{sim, time};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_io::{Disk, sim, time};
+use klamm_records::{Batch, BatchBuilder, BatchSpec};
 use klamm_types::Offset;
 
 use crate::cluster::Cluster;
-use crate::fixture::{NOW, TestBroker, reassignment_record, topic_config_record, topic_id};
+use crate::fixture::{NOW, TestBroker, build_batch, directory, reassignment_record, topic_config_record, topic_id};
 
 /// Replaces the replica of broker 1 while it is down, and returns its number of strays a minute after its return.
 async fn strays_after_replacement(mut cluster: Cluster, replicas: &[i32], isr: &[i32]) -> usize {
@@ -33,6 +33,30 @@ fn a_stray_is_deleted_only_if_a_leader_with_a_full_isr_has_its_records() {
                 cluster.append(1, &["b"]).unwrap();
             }
             assert_eq!(strays_after_replacement(cluster, replicas, &[2]).await, expected);
+        });
+    }
+}
+
+#[test]
+fn a_stray_with_other_records_in_the_same_epoch_or_with_a_corrupt_header_is_kept() {
+    for is_corrupt in [false, true] {
+        sim::run(1, |simulation| async move {
+            let cluster = Cluster::new(&simulation, 2, "").await;
+            cluster.append_and_commit(1, &["a"]).await;
+            let disk = &cluster.brokers[&1].host.disk;
+            let path = directory(0).join("orders-0/00000000000000000000.log");
+            let original = disk.read(&path).unwrap();
+            let spec = BatchSpec {
+                leader_epoch: Batch::parse(&original).unwrap().unwrap().leader_epoch(),
+                ..BatchSpec::default()
+            };
+            let mut other = build_batch(spec, &["b"]);
+            if is_corrupt {
+                // The magic byte.
+                other[16] = 0x42;
+            }
+            disk.replace(&path, &other).unwrap();
+            assert_eq!(strays_after_replacement(cluster, &[2], &[2]).await, 1);
         });
     }
 }

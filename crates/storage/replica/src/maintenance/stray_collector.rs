@@ -1,7 +1,8 @@
 //! Measures the stray directories, and deletes those whose records the partition's replicas are proven to have.
 //!
 //! A full ISR alone is no proof: after an unclean election, or with metadata from a backup, the stray may have the only copy
-//! of some records. The leader must also confirm that its log continues the stray's last leader epoch and offset.
+//! of some records. Equal leader epochs and offsets are no proof either, because a restored backup reuses them. The leader must
+//! return the stray's last batch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,16 +10,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_client::Connection;
 use klamm_io::{Disk, TaskKind, Tasks, time};
-use klamm_log::{DirName, LogEnd, partition_metadata};
-use klamm_types::{LeaderEpoch, NodeId, TopicPartition, Uuid};
+use klamm_log::{DirName, LogTail, partition_metadata};
+use klamm_protocol::Records;
+use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_records::{BatchHeader, Batches};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::LogDeleter;
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
 use crate::directory_removal::DeletionReason;
-use crate::epoch_query::EpochQuery;
 use crate::log_directories::LogDirectories;
 use crate::metadata_state::MetadataState;
 
@@ -46,7 +50,7 @@ struct Stray {
     bytes: u64,
     /// The topic ID and the end of the log, or `None` if the stray must be kept because they are unreadable or the leader
     /// lacks some of its records.
-    log: Option<(Uuid, LogEnd)>,
+    log: Option<(Uuid, LogTail)>,
 }
 
 impl StrayCollector {
@@ -119,26 +123,19 @@ impl StrayCollector {
         self.context.io.disk_threads.run(move || collector.measure()).await;
         let strays = self.strays.lock().clone();
         for (path, stray) in strays {
-            if let Some((topic_id, end)) = stray.log {
-                self.delete_if_replicated(path, topic_id, end).await;
+            if let Some((topic_id, tail)) = stray.log {
+                self.delete_if_replicated(path, topic_id, tail).await;
             }
         }
     }
 
     /// Returns `None` if the check must be repeated later.
-    async fn delete_if_replicated(self: &Arc<Self>, path: PathBuf, topic_id: Uuid, end: LogEnd) -> Option<()> {
+    async fn delete_if_replicated(self: &Arc<Self>, path: PathBuf, topic_id: Uuid, tail: LogTail) -> Option<()> {
         let name = DirName::parse(path.file_name()?.to_str()?)?.topic_partition;
         let (leader, leader_epoch) = self.leader_with_full_isr(&name, topic_id)?;
-        if let Some(epoch) = end.epoch {
-            let query = EpochQuery {
-                node_id: self.context.node_id,
-                name: &name,
-                leader_epoch,
-            };
+        if let Some(batch) = &tail.last_batch {
             let connection = self.cluster.connect(leader, "strays").await.ok()?;
-            let (shared_epoch, shared_end) = query.end_of(epoch, &connection).await?;
-            // An empty replica that was elected reports any earlier epoch as ending at its own log start offset.
-            if shared_epoch != epoch || shared_end < end.offset {
+            if !has_committed_batch(&connection, &name, topic_id, leader_epoch, batch).await? {
                 tracing::warn!(
                     dir = %path.display(), %leader,
                     "keeping a stray directory, because it may have records that the leader lacks; remove it if they are not needed"
@@ -150,7 +147,7 @@ impl StrayCollector {
         let collector = self.clone();
         let reason = DeletionReason::Replicated {
             leader,
-            end: end.offset,
+            end: tail.end.offset,
         };
         let delete = move || collector.delete(&path, &name, &reason);
         self.context.io.disk_threads.run(delete).await;
@@ -176,11 +173,49 @@ impl StrayCollector {
 
 impl Stray {
     fn read(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
-        let end = LogEnd::read(disk, path)?;
+        let tail = LogTail::read(disk, path)?;
+        let topic_id = partition_metadata::read(disk, path).ok();
         Ok(Self {
             bytes: disk.list(path)?.iter().map(|file| file.len).sum(),
-            log: partition_metadata::read(disk, path).ok().map(|id| (id, end)),
+            log: topic_id.filter(|_| !tail.has_unreadable_bytes).map(|id| (id, tail)),
         })
+    }
+}
+
+/// Returns whether the leader serves a batch with the same header, which includes the checksum of the records. Returns `None`
+/// if the request must be repeated.
+async fn has_committed_batch(
+    connection: &Connection,
+    name: &TopicPartition,
+    topic_id: Uuid,
+    leader_epoch: LeaderEpoch,
+    batch: &BatchHeader,
+) -> Option<bool> {
+    let request = FetchRequest {
+        topics: vec![FetchTopic {
+            topic: name.topic.to_string(),
+            topic_id,
+            partitions: vec![FetchPartition {
+                partition: name.partition.0,
+                current_leader_epoch: leader_epoch.0,
+                fetch_offset: batch.last_offset().0,
+                // The first batch of a response is always complete.
+                partition_max_bytes: 1,
+                ..FetchPartition::default()
+            }],
+            ..FetchTopic::default()
+        }],
+        ..FetchRequest::default()
+    };
+    let response = connection.send(&request).await.ok()?;
+    let data = response.responses.first()?.partitions.first()?;
+    match ErrorCode(data.error_code) {
+        ErrorCode::NONE => {
+            let records = data.records.as_ref().map_or(&[][..], Records::bytes);
+            Some(Batches::new(records).next()?.ok()?.header() == batch)
+        }
+        ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::TOPIC_AUTHORIZATION_FAILED => Some(false),
+        _ => None,
     }
 }
 
