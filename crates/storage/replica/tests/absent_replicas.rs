@@ -203,7 +203,7 @@ fn a_reconciliation_survives_a_power_loss_and_a_new_leader_epoch() {
 #[test]
 fn a_repair_from_a_differently_compacted_replica_brings_back_no_deleted_or_aborted_record() {
     // The corrupt segment has the tombstone and the marker if only the leader compacts, and their records otherwise.
-    for (uncompacted, corrupt_segment) in [(2, 4), (1, 0)] {
+    for (uncompacted, corrupt_segment, retention_ms) in [(2, 4, "500"), (1, 0, "500"), (2, 4, "0"), (1, 0, "0")] {
         sim::run(3, |simulation| async move {
             let properties = format!("{PROPERTIES}klamm.scrub.interval.ms=1000\n");
             let mut cluster = Cluster::new(&simulation, 2, &properties).await;
@@ -229,6 +229,9 @@ fn a_repair_from_a_differently_compacted_replica_brings_back_no_deleted_or_abort
                 time::sleep(Duration::from_millis(50)).await;
             }
             write_filler(&cluster, 30).await;
+            cluster
+                .apply(&[topic_config_record("orders", "delete.retention.ms", retention_ms)])
+                .await;
             let path = directory(0).join(format!("orders-0/{corrupt_segment:020}.log"));
             cluster.brokers[&2].host.disk.flip_bits(&path, 65, 1).unwrap();
             time::sleep(Duration::from_secs(10)).await;

@@ -103,6 +103,10 @@ impl Repair {
         self.transactions.take().unwrap_or_default()
     }
 
+    pub fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
     /// Returns the first offset that is still missing.
     pub fn next_offset(&self) -> Offset {
         self.checker.from

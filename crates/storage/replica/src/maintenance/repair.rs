@@ -174,26 +174,35 @@ impl SegmentRepairer {
             return Err("cannot write the checkpoints".to_owned());
         }
         let clock = &self.context.io.clock;
-        let started = clock.wall();
-        let mut transactions = OpenTransactions::default();
-        for segment in segments {
-            let Some(mut repair) = self
-                .copy_segment(connection, partition, segment, Some(transactions))
-                .await?
-            else {
-                return Ok(false);
-            };
-            transactions = repair.take_transactions();
-            if segment == corrupt {
-                *repaired = Some(repair);
-            } else if !self.swap_in(partition, repair).await? {
-                return Ok(false);
+        let mut previous_sizes = None;
+        for _ in 0..2 {
+            if let Some(outdated) = repaired.take() {
+                self.on_disk(move || outdated.abandon()).await?;
             }
+            let started = clock.wall();
+            let (mut transactions, mut sizes) = (OpenTransactions::default(), Vec::new());
+            for &segment in &segments {
+                let Some(mut repair) = self
+                    .copy_segment(connection, partition, segment, Some(transactions))
+                    .await?
+                else {
+                    return Ok(false);
+                };
+                transactions = repair.take_transactions();
+                sizes.push(repair.size_bytes());
+                if segment == corrupt {
+                    *repaired = Some(repair);
+                } else if !self.swap_in(partition, repair).await? {
+                    return Ok(false);
+                }
+            }
+            // Two equal copies show that the other replica removed no records between them, however long they took.
+            if clock.wall().ms_since(started) <= retention_ms || previous_sizes.as_ref() == Some(&sizes) {
+                return Ok(true);
+            }
+            previous_sizes = Some(sizes);
         }
-        if clock.wall().ms_since(started) > retention_ms {
-            return Err("the copy may have missed tombstones; raise the topic's delete.retention.ms".to_owned());
-        }
-        Ok(true)
+        Err("the copy may have missed tombstones; raise the topic's delete.retention.ms".to_owned())
     }
 
     /// Writes the replacement of one segment. Returns `None` if the segment is gone.
