@@ -284,6 +284,13 @@ impl<'a> Attempt<'a> {
         let response = response.map_err(|error| AttemptError::Leader(error.to_string()))?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let code = ErrorCode(data.map_or(response.error_code, |data| data.error_code));
+        if code == ErrorCode::KAFKA_STORAGE_ERROR {
+            return Err(AttemptError::Leader(format!(
+                "the leader cannot read offset {offset} ({code}). If it has a corrupt segment and no other in-sync replica, \
+                 stop this broker and delete the partition's file reconciliation-required. The leader then repairs the segment \
+                 from this replica, but deleted keys and aborted records may reappear"
+            )));
+        }
         let data = data.filter(|_| code == ErrorCode::NONE);
         let data = data.ok_or_else(|| AttemptError::Leader(code.to_string()))?;
         self.committed = self.committed.max(Offset(data.high_watermark));
