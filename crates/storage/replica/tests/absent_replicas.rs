@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_io::sim::{self, Fault, SimHost, Simulation};
+use klamm_io::sim::{self, Fault, NetBehavior, SimHost, Simulation};
 use klamm_io::{Disk, time};
 use klamm_log::AppendOrigin;
 use klamm_records::control::EndTransactionMarker;
@@ -177,6 +177,34 @@ fn a_follower_is_reconciled_while_the_leader_keeps_compacting() {
         write_filler(&cluster, 20).await;
         assert!(!is_marked(&cluster.brokers[&2].host));
         assert_eq!(table(&cluster, 2), EXPECTED);
+    });
+}
+
+#[test]
+fn a_slow_comparison_finishes_although_the_leader_compacts_ahead_of_the_fetcher() {
+    sim::run(4, |simulation| async move {
+        let mut cluster = Cluster::new(&simulation, 2, PROPERTIES).await;
+        enable_compaction(&mut cluster).await;
+        cluster
+            .apply(&[topic_config_record("orders", "delete.retention.ms", "3600000")])
+            .await;
+        for key in 0..60 {
+            write(&cluster, BatchSpec::default(), &[(&key.to_string(), Some("1"))]);
+        }
+        cluster.wait_for_log_end(2, 60).await;
+        let host = cluster.kill(2);
+        cluster.elect(1, &[1]).await;
+        write_filler(&cluster, 10).await;
+        let latency = Duration::from_millis(200);
+        simulation.net.set_behavior(NetBehavior {
+            latency: latency..=latency,
+            ..NetBehavior::default()
+        });
+        cluster.restart(2, host).await;
+        write_filler(&cluster, 40).await;
+        assert!(is_marked(&cluster.brokers[&2].host));
+        write_filler(&cluster, 200).await;
+        assert!(!is_marked(&cluster.brokers[&2].host));
     });
 }
 

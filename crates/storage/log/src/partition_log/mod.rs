@@ -188,6 +188,11 @@ impl PartitionLog {
         &self.config
     }
 
+    /// Returns the configuration, whose identity shows whether it was changed and reverted in the meantime.
+    pub fn shared_config(&self) -> Arc<LogConfig> {
+        self.config.clone()
+    }
+
     /// Replaces the log's configuration. The change takes effect with the next append, roll or retention run. If it disables
     /// tiered storage, the log starts at its first local record from now on.
     pub fn update_config(&mut self, config: Arc<LogConfig>) {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_io::{LogRateLimiter, Tasks, time};
-use klamm_log::{CleanedSegment, LogError, Reconciliation, ReconciliationStep};
+use klamm_io::{LogRateLimiter, Monotonic, Tasks, time};
+use klamm_log::{CleanedSegment, LogConfig, LogError, PartitionLog, Reconciliation, ReconciliationStep};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
@@ -42,6 +42,8 @@ struct Attempt<'a> {
     connection: Connection,
     /// The offset below which the leader's records are known to be committed.
     committed: Offset,
+    /// The time and the log's configuration before the last fetch that returned the leader's high watermark.
+    last_fetch: Option<(Monotonic, Arc<LogConfig>)>,
 }
 
 enum AttemptError {
@@ -117,6 +119,7 @@ impl<'a> Attempt<'a> {
             leader_epoch: position.leader_epoch,
             connection: connection.map_err(AttemptError::Leader)?,
             committed: Offset::ZERO,
+            last_fetch: None,
         };
         let committed = attempt.query_committed_offsets(position).await?;
         attempt.catch_up(START_WAIT).await?;
@@ -158,7 +161,14 @@ impl<'a> Attempt<'a> {
     }
 
     async fn compare(&mut self, pass: &Arc<Mutex<Reconciliation>>) -> Result<(), AttemptError> {
+        let clock = self.fetchers.context.io.clock.clone();
+        let mut caught_up_at = clock.monotonic();
         loop {
+            // The comparison can use up a throttle, and would restart once the fetcher lags too far.
+            if clock.monotonic().since(caught_up_at) >= CATCH_UP_INTERVAL {
+                self.catch_up(PROGRESS_WAIT).await?;
+                caught_up_at = clock.monotonic();
+            }
             let shared = pass.clone();
             let advance = move |partition: &Partition| {
                 let mut pass = shared.lock();
@@ -209,6 +219,9 @@ impl<'a> Attempt<'a> {
         let caught_up = async {
             while self.release_fetcher()?.offset < self.committed {
                 time::sleep(POLL_INTERVAL).await;
+            }
+            if let Some((sent_at, config)) = &self.last_fetch {
+                self.partition.record_caught_up(self.leader_epoch, *sent_at, config);
             }
             Ok(())
         };
@@ -280,6 +293,8 @@ impl<'a> Attempt<'a> {
                     .map_or(AttemptError::Busy, AttemptError::Leader)
             })?
         };
+        let sent_at = self.fetchers.context.io.clock.monotonic();
+        let config = self.partition.inspect_log(PartitionLog::shared_config);
         let response = self.connection.send(&request).await;
         let response = response.map_err(|error| AttemptError::Leader(error.to_string()))?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
@@ -294,6 +309,7 @@ impl<'a> Attempt<'a> {
         let data = data.filter(|_| code == ErrorCode::NONE);
         let data = data.ok_or_else(|| AttemptError::Leader(code.to_string()))?;
         self.committed = self.committed.max(Offset(data.high_watermark));
+        self.last_fetch = config.map(|config| (sent_at, config));
         self.release_fetcher()?;
         let records = data.records.as_ref().map_or(&[][..], Records::bytes);
         self.fetchers
@@ -336,4 +352,5 @@ const CHUNK_BYTES: u32 = 16 << 20;
 const START_WAIT: Duration = Duration::from_secs(2);
 /// The longest wait for a throttle or for the fetcher during a comparison.
 const PROGRESS_WAIT: Duration = Duration::from_secs(120);
+const CATCH_UP_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);

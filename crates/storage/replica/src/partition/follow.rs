@@ -2,9 +2,12 @@
 //! divergence.
 
 use std::ops::Range;
+use std::time::Duration;
 
-use klamm_io::Clock;
-use klamm_log::{CompactionGaps, EpochEndOffset, LogStartReason, PartitionLog, RemoteState, TruncationReason};
+use klamm_io::{Clock, Monotonic};
+use klamm_log::{
+    CompactionGaps, EpochEndOffset, LogConfig, LogStartReason, PartitionLog, RemoteState, TruncationReason,
+};
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
@@ -105,6 +108,18 @@ impl Partition {
             && let Role::Follower(follower) = &mut state.role
         {
             follower.set_fetch_limit(limit);
+        }
+    }
+
+    /// Records that this follower has all records that were committed at `time`, unless its leader epoch or its
+    /// configuration has changed since then.
+    pub(crate) fn record_caught_up(&self, epoch: LeaderEpoch, time: Monotonic, config: &LogConfig) {
+        let mut state = self.state.lock();
+        if state.log.as_ref().is_some_and(|log| std::ptr::eq(log.config(), config))
+            && let Role::Follower(follower) = &mut state.role
+            && follower.epoch() == epoch
+        {
+            follower.record_caught_up(time, Duration::from_millis(config.delete_retention_ms.unsigned_abs()));
         }
     }
 

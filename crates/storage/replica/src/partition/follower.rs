@@ -28,7 +28,7 @@ pub struct Follower {
     fetcher: FetcherKind,
     /// A fetch below this offset cannot make the leader add this replica to the ISR.
     fetch_limit: Offset,
-    /// The time until which a copy that started with an empty log cannot miss a tombstone or marker.
+    /// The time until which a gap cannot hide a tombstone or marker.
     gaps_harmless_until: Monotonic,
 }
 
@@ -88,6 +88,14 @@ impl Follower {
     pub(crate) fn start_copy(&mut self, now: Monotonic, delete_retention: Duration) {
         if delete_retention >= TRUSTED_DELETE_RETENTION_MIN {
             self.gaps_harmless_until = now.plus(delete_retention / 2);
+        }
+    }
+
+    /// Records that the log has all records that were committed at `time`. The leader compacts later records only after that
+    /// time, and then keeps their tombstones and markers for `delete_retention`.
+    pub(crate) fn record_caught_up(&mut self, time: Monotonic, delete_retention: Duration) {
+        if delete_retention >= CAUGHT_UP_DELETE_RETENTION_MIN {
+            self.gaps_harmless_until = time.plus(delete_retention / 2);
         }
     }
 
@@ -208,6 +216,8 @@ impl Follower {
 
 /// Below this `delete.retention.ms`, a single cleaning round may use up the whole period.
 const TRUSTED_DELETE_RETENTION_MIN: Duration = Duration::from_secs(6 * 3600);
+/// Below this `delete.retention.ms`, a correction of the leader's clock may use up the whole period.
+const CAUGHT_UP_DELETE_RETENTION_MIN: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests {
