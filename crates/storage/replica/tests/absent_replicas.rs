@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_io::sim::{self, Fault, SimHost, Simulation};
+use klamm_io::sim::{self, Fault, NetBehavior, SimHost, Simulation};
 use klamm_io::{Disk, time};
 use klamm_log::AppendOrigin;
 use klamm_records::control::EndTransactionMarker;
@@ -181,6 +181,34 @@ fn a_follower_is_reconciled_while_the_leader_keeps_compacting() {
 }
 
 #[test]
+fn a_slow_comparison_finishes_although_the_leader_compacts_ahead_of_the_fetcher() {
+    sim::run(4, |simulation| async move {
+        let mut cluster = Cluster::new(&simulation, 2, PROPERTIES).await;
+        enable_compaction(&mut cluster).await;
+        cluster
+            .apply(&[topic_config_record("orders", "delete.retention.ms", "3600000")])
+            .await;
+        for key in 0..60 {
+            write(&cluster, BatchSpec::default(), &[(&key.to_string(), Some("1"))]);
+        }
+        cluster.wait_for_log_end(2, 60).await;
+        let host = cluster.kill(2);
+        cluster.elect(1, &[1]).await;
+        write_filler(&cluster, 10).await;
+        let latency = Duration::from_millis(200);
+        simulation.net.set_behavior(NetBehavior {
+            latency: latency..=latency,
+            ..NetBehavior::default()
+        });
+        cluster.restart(2, host).await;
+        write_filler(&cluster, 40).await;
+        assert!(is_marked(&cluster.brokers[&2].host));
+        write_filler(&cluster, 200).await;
+        assert!(!is_marked(&cluster.brokers[&2].host));
+    });
+}
+
+#[test]
 fn a_reconciliation_survives_a_power_loss_and_a_new_leader_epoch() {
     for operations in (0..400).step_by(9) {
         sim::run(operations, |simulation| async move {
@@ -203,7 +231,7 @@ fn a_reconciliation_survives_a_power_loss_and_a_new_leader_epoch() {
 #[test]
 fn a_repair_from_a_differently_compacted_replica_brings_back_no_deleted_or_aborted_record() {
     // The corrupt segment has the tombstone and the marker if only the leader compacts, and their records otherwise.
-    for (uncompacted, corrupt_segment) in [(2, 4), (1, 0)] {
+    for (uncompacted, corrupt_segment, retention_ms) in [(2, 4, "500"), (1, 0, "500"), (2, 4, "0"), (1, 0, "0")] {
         sim::run(3, |simulation| async move {
             let properties = format!("{PROPERTIES}klamm.scrub.interval.ms=1000\n");
             let mut cluster = Cluster::new(&simulation, 2, &properties).await;
@@ -229,6 +257,9 @@ fn a_repair_from_a_differently_compacted_replica_brings_back_no_deleted_or_abort
                 time::sleep(Duration::from_millis(50)).await;
             }
             write_filler(&cluster, 30).await;
+            cluster
+                .apply(&[topic_config_record("orders", "delete.retention.ms", retention_ms)])
+                .await;
             let path = directory(0).join(format!("orders-0/{corrupt_segment:020}.log"));
             cluster.brokers[&2].host.disk.flip_bits(&path, 65, 1).unwrap();
             time::sleep(Duration::from_secs(10)).await;
