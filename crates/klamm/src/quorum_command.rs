@@ -100,10 +100,7 @@ fn recover(io: &Io, arguments: &RecoverArguments) -> anyhow::Result<Vec<String>>
         config: Arc::new(read_config(io, &arguments.config)?),
         source: arguments.from.clone(),
         survivors: reports.iter().filter_map(|report| report.position).collect(),
-        log_ends: reports
-            .into_iter()
-            .map(|report| (report.node, report.log_ends))
-            .collect(),
+        reports: reports.into_iter().map(|report| (report.node, report)).collect(),
         lost: arguments.lost.iter().copied().map(NodeId).collect(),
         accept_incomplete: arguments.accept_incomplete,
     };

@@ -22,6 +22,7 @@ struct Deployment {
 #[test]
 fn the_last_combined_node_recovers_all_records() {
     let deployment = Deployment::new(["broker,controller"; 3]);
+    output(&mut deployment.save_report(2));
     let mut nodes = deployment.start_and_fill("0:1:2,1:2:0,2:0:1");
     for index in 0..3 {
         nodes.take(index).kill();
@@ -38,6 +39,12 @@ fn the_last_combined_node_recovers_all_records() {
         rejected.contains("partitions of broker 2 have not been compared"),
         "{rejected}"
     );
+    let mut outdated = deployment.quorum("recover", 2);
+    outdated
+        .args(["--lost", "0,1", "--reports"])
+        .arg(deployment.dir.path().join("reports"));
+    let rejected = failure_output(&outdated.output().unwrap());
+    assert!(rejected.contains("older than the last metadata record"), "{rejected}");
     deployment.recover(2, &["--lost", "0,1"]);
     PipedNode::start_until(klamm().arg("server").arg(deployment.config(2)), "role=Leader").kill();
     nodes.start(&[2], |index| deployment.start(index));

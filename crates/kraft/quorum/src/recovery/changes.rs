@@ -12,7 +12,7 @@ use klamm_protocol::messages::producer_ids_record::ProducerIdsRecord;
 use klamm_types::{NodeId, Offset};
 
 use super::election::elect_most_recent;
-use super::{LogEnds, MetadataCopy, RecoveryError};
+use super::{MetadataCopy, NodeReport, RecoveryError};
 use crate::QuorumError;
 use crate::records::metadata_batch::encode_record;
 
@@ -26,7 +26,7 @@ impl Changes {
     pub(super) fn new(
         source: &MetadataCopy,
         lost: &BTreeSet<NodeId>,
-        log_ends: &BTreeMap<NodeId, LogEnds>,
+        reports: &BTreeMap<NodeId, NodeReport>,
     ) -> Result<Self, RecoveryError> {
         let (image, mut records, mut incomplete_partitions) = (source.image(), Vec::new(), Vec::new());
         let version = image.metadata_version();
@@ -52,7 +52,7 @@ impl Changes {
                 let name = format!("{}-{}", topic.name.as_str(), id.0);
                 let ends = partition.replicas.iter().filter_map(|replica| {
                     // A node that has lost only its metadata still reports logs. An empty partition needs no directory.
-                    let end = log_ends.get(replica)?.get(&name, topic.id);
+                    let end = reports.get(replica)?.log_ends.get(&name, topic.id);
                     Some((
                         replica.0,
                         end.or_else(|| (!lost.contains(replica)).then_some(EMPTY_LOG))?,

@@ -44,6 +44,13 @@ pub enum RecoveryError {
     MissingReport(NodeId),
     #[error("The report {} is incomplete or corrupt. Save and copy it again.", .0.display())]
     InvalidReport(PathBuf),
+    #[error(
+        "The report of node {node} is older than {cause}, so its logs may have changed. Stop all nodes, save their \
+         reports in a new directory, and copy the source again. If this error persists, check the clocks."
+    )]
+    OutdatedReport { node: NodeId, cause: &'static str },
+    #[error("The report of node {0} is from another cluster than the source. Check --reports and --from.")]
+    ForeignReport(NodeId),
     #[error("{} is not formatted. Mount its volume, or remove it from log.dirs if its disk is lost.", .0.display())]
     UnformattedDirectory(PathBuf),
     #[error("Node {0} is both lost and a survivor. Remove it from --lost, or remove its report.")]

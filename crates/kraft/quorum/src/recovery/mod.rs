@@ -44,8 +44,7 @@ pub struct RecoveryOptions {
     /// The metadata directory to recover from. The default is the controller's own.
     pub source: Option<PathBuf>,
     pub survivors: Vec<CopyPosition>,
-    /// The partitions of each inspected node.
-    pub log_ends: BTreeMap<NodeId, LogEnds>,
+    pub reports: BTreeMap<NodeId, NodeReport>,
     pub lost: BTreeSet<NodeId>,
     pub accept_incomplete: bool,
 }
@@ -84,6 +83,9 @@ impl Recovery {
                 expected,
             });
         }
+        for report in options.reports.values() {
+            report.check_current(&source.cluster_id, source.timestamp, io.clock.wall())?;
+        }
         let mut survivors = options.survivors.clone();
         if options.source.is_some() && !options.lost.contains(&local) {
             survivors.extend(MetadataCopy::read(io, &metadata_dir)?.map(|own| own.position));
@@ -97,13 +99,13 @@ impl Recovery {
             lost.insert(local);
         }
         for id in source.image().cluster.brokers.keys() {
-            if !lost.contains(id) && !options.log_ends.contains_key(id) {
+            if !lost.contains(id) && !options.reports.contains_key(id) {
                 return Err(RecoveryError::MissingReport(*id));
             }
         }
         Ok(Self {
             epoch: LeaderEpoch(skip_epochs(source.position.end.epoch.0)?),
-            changes: Changes::new(&source, &lost, &options.log_ends)?,
+            changes: Changes::new(&source, &lost, &options.reports)?,
             backup_dir: None,
             source,
         })

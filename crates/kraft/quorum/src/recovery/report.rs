@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! node 4
+//! saved 1798562419822                           milliseconds since the Unix epoch
+//! cluster MkU3OEVBNTcwNTJENDM2Qg                absent if the node is not formatted
 //! metadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812      absent if the node has no metadata
 //! log orders-0 Fpf4KgOPSGO6agQjKZDtbw 7 5050    topic ID, leader epoch of the last batch or -1, log end offset
 //! end                                           reveals an incomplete copy of the file
@@ -14,7 +16,7 @@ use std::path::{Path, PathBuf};
 use klamm_config::NodeConfig;
 use klamm_io::{Disk, Io};
 use klamm_log::{DirKind, DirName, LogDir, LogEnd, LogError, MetaProperties, OffsetCheckpoint, partition_metadata};
-use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
+use klamm_types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 use super::{CopyPosition, RecoveryError, lock_directory};
 use crate::METADATA_LOG_DIR;
@@ -25,6 +27,8 @@ pub struct NodeReport {
     pub node: NodeId,
     pub position: Option<CopyPosition>,
     pub log_ends: LogEnds,
+    saved: Timestamp,
+    cluster_id: Option<String>,
 }
 
 /// The ends of a broker's logs, by directory name and topic ID. The ID is zero if a power loss has destroyed it.
@@ -35,13 +39,15 @@ impl NodeReport {
     /// Reads the node's partitions. Fails on a running broker, because logs that still grow cannot be compared.
     pub fn collect(io: &Io, config: &NodeConfig, position: Option<CopyPosition>) -> Result<Self, RecoveryError> {
         let mut log_ends = LogEnds::default();
+        let mut properties = MetaProperties::read(&*io.disk, Path::new(&config.metadata_log_dir()))?;
         let dirs = if config.is_broker() {
             config.log_dirs()
         } else {
             Vec::new()
         };
         for dir in dirs.into_iter().map(PathBuf::from) {
-            if MetaProperties::read(&*io.disk, &dir)?.is_some() {
+            if let Some(found) = MetaProperties::read(&*io.disk, &dir)? {
+                properties = Some(found);
                 log_ends.add_directory(&*io.disk, &lock_directory(io, &dir)?)?;
             } else if position.is_some() {
                 return Err(RecoveryError::UnformattedDirectory(dir));
@@ -51,7 +57,31 @@ impl NodeReport {
             node: config.node_id(),
             position,
             log_ends,
+            saved: io.clock.wall(),
+            cluster_id: properties.map(|properties| properties.cluster_id),
         })
+    }
+
+    /// Fails if the report is from another cluster, or if the logs may have changed since. A stopped broker's logs change only
+    /// after a quorum has registered it again, so the report must be newer than the last metadata record, written at `last_write`.
+    /// The age limit covers a source that is as outdated as the report, and one from a clock that was ahead.
+    pub(super) fn check_current(
+        &self,
+        cluster_id: &str,
+        last_write: Timestamp,
+        now: Timestamp,
+    ) -> Result<(), RecoveryError> {
+        if self.cluster_id.as_deref().is_some_and(|own| own != cluster_id) {
+            return Err(RecoveryError::ForeignReport(self.node));
+        }
+        let cause = if (self.saved..now).contains(&last_write) {
+            "the last metadata record"
+        } else if now.0.saturating_sub(self.saved.0) > AGE_MS_MAX {
+            "six hours"
+        } else {
+            return Ok(());
+        };
+        Err(RecoveryError::OutdatedReport { node: self.node, cause })
     }
 
     /// Writes the report to a file in `dir`, and returns the file's path.
@@ -77,10 +107,17 @@ impl NodeReport {
         let mut lines = text.trim_end().strip_suffix("\nend")?.lines();
         let mut report = Self {
             node: NodeId(lines.next()?.strip_prefix("node ")?.parse().ok()?),
+            saved: Timestamp(lines.next()?.strip_prefix("saved ")?.parse().ok()?),
+            cluster_id: None,
             position: None,
             log_ends: LogEnds::default(),
         };
         for line in lines {
+            // Kafka accepts any text as a cluster ID.
+            if let Some(id) = line.strip_prefix("cluster ") {
+                report.cluster_id = Some(id.to_owned());
+                continue;
+            }
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[..] {
                 ["metadata", position] => report.position = Some(position.parse().ok()?),
@@ -129,7 +166,10 @@ impl LogEnds {
 
 impl fmt::Display for NodeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "node {}", self.node)?;
+        writeln!(f, "node {}\nsaved {}", self.node, self.saved.0)?;
+        if let Some(id) = &self.cluster_id {
+            writeln!(f, "cluster {id}")?;
+        }
         if let Some(position) = self.position {
             writeln!(f, "metadata {position}")?;
         }
@@ -177,18 +217,19 @@ fn read_topic_id(disk: &dyn Disk, dir: &Path) -> Result<Uuid, RecoveryError> {
 }
 
 const SUFFIX: &str = ".report";
+const AGE_MS_MAX: i64 = 6 * 3_600_000;
 
 #[cfg(test)]
 mod tests {
     use klamm_io::RealDisk;
-    use klamm_types::Timestamp;
 
     use super::*;
     use crate::records::metadata_batch::encode_batches;
 
     #[test]
     fn only_a_complete_report_is_accepted() {
-        let text = "node 4\nmetadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812\nlog a-0 Fpf4KgOPSGO6agQjKZDtbw 7 50\n\
+        let text = "node 4\nsaved 9\ncluster c\n\
+                    metadata 4:zTvyNqEiRZ2Vt5HMo2jupQ:4:1812\nlog a-0 Fpf4KgOPSGO6agQjKZDtbw 7 50\n\
                     log b-0 AAAAAAAAAAAAAAAAAAAAAA -1 9\nend\n";
         let report = NodeReport::parse(text).unwrap();
         assert_eq!(report.to_string(), text);
@@ -197,6 +238,21 @@ mod tests {
         assert_eq!(report.log_ends.get("b-0", other_topic).unwrap().offset, Offset(9));
         for length in 0..text.len() - 1 {
             assert_eq!(NodeReport::parse(&text[..length]), None);
+        }
+    }
+
+    #[test]
+    fn only_a_current_report_of_the_same_cluster_is_accepted() {
+        let report = NodeReport::parse("node 4\nsaved 100\ncluster c\nend\n").unwrap();
+        for (cluster_id, last_write, now, expected) in [
+            ("c", 50, 200, "Ok"),
+            ("c", 900, 200, "Ok"),
+            ("c", 150, 200, "the last metadata record"),
+            ("c", 50, 200 + AGE_MS_MAX, "six hours"),
+            ("drill", 50, 200, "ForeignReport"),
+        ] {
+            let result = report.check_current(cluster_id, Timestamp(last_write), Timestamp(now));
+            assert!(format!("{result:?}").contains(expected), "{result:?}");
         }
     }
 

@@ -218,7 +218,7 @@ impl Cluster {
             config: self.config(target),
             source: (source != target).then(|| format!("/copy{DIR}").into()),
             survivors: all.clone().filter_map(|index| self.position(index)).collect(),
-            log_ends: BTreeMap::new(),
+            reports: BTreeMap::new(),
             lost: all
                 .filter(|index| self.position(*index).is_none())
                 .map(|index| NodeId(index as i32))
