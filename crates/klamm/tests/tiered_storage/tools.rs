@@ -6,6 +6,7 @@ mod interruptions;
 mod lineages;
 mod operator;
 
+use klamm_client::{Producer, ProducerConfig, ProducerRecord};
 use klamm_io::sim;
 use klamm_remote::TieringError;
 use klamm_remote::tools::{self, OrphanFilter};
@@ -61,6 +62,45 @@ fn verify_has_no_verdict_for_a_partition_without_a_leader() {
         succeeds(&cluster, "verify", "No records are missing.").await;
         cluster.stop(2).await;
         fails(&cluster, "verify", "Cannot determine whether records are missing").await;
+    });
+}
+
+#[test]
+fn verify_reports_no_loss_for_a_segment_that_ends_in_a_compaction_gap() {
+    sim::run(5, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 2, "").await;
+        let compacted = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")];
+        cluster.create("t", &[1], &compacted).await;
+        let producer = Producer::new(cluster.client.clone(), ProducerConfig::default());
+        // Each record fills a segment, and compaction removes the first one of the second epoch.
+        for key in ["a", "b", "b", "c"] {
+            let record = ProducerRecord {
+                topic: "t".to_owned(),
+                key: Some(key.to_owned().into()),
+                value: Some("v".repeat(600).into()),
+                ..ProducerRecord::default()
+            };
+            let now = cluster.client.io().clock.wall().0;
+            producer.send(record, now).await.unwrap().await.unwrap();
+            if key == "a" {
+                cluster.stop(1).await;
+                cluster.start_node(1).await.unwrap();
+            }
+        }
+        sleep_seconds(5).await;
+        cluster.reassign(&[1, 2]).await;
+        cluster.stop(1).await;
+        cluster.start_node(1).await.unwrap();
+        cluster.alter("t", &[("cleanup.policy", "delete")]).await;
+        cluster.alter("t", &TIERED[..1]).await;
+        sleep_seconds(10).await;
+        // Broker 2 has uploaded the offsets 0 and 1 as one segment of the first epoch.
+        let keys = cluster.bucket.keys();
+        let has_segment = |offset: i64| keys.iter().any(|key| key.contains(&format!("/{offset:020}-")));
+        assert_eq!([0, 1, 2].map(has_segment), [true, false, true]);
+        cluster.reassign(&[1]).await;
+        sleep_seconds(2).await;
+        succeeds(&cluster, "verify", "No records are missing.").await;
     });
 }
 

@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use klamm_client::{Client, EARLIEST_TIMESTAMP, IsolationLevel, Target};
 use klamm_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use klamm_remote_metadata::PartitionSegments;
+use klamm_remote_metadata::{PartitionSegments, RemoteSegment};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, TopicIdPartition, TopicPartition, Uuid};
 
 use super::cluster_state::ClusterState;
 use super::verify::{Problem, Verification};
 use crate::error::Result;
+use crate::storage::{BlockReader, SegmentStorage};
 
 struct LeaderLog {
     id: TopicIdPartition,
@@ -27,6 +29,7 @@ type LeaderLogs = BTreeMap<TopicPartition, LeaderLog>;
 /// Adds the offsets that no segment has, and the segments that no log has, to `found`. Returns the log start offsets.
 pub(super) async fn check_logs(
     client: &Client,
+    storage: &Arc<SegmentStorage>,
     state: &mut ClusterState,
     is_selected: &(dyn Fn(Uuid) -> bool + Sync),
     found: &mut Verification,
@@ -54,7 +57,7 @@ pub(super) async fn check_logs(
                 .problems
                 .push(problem(gap, "no remote segment has these offsets".to_owned()));
         }
-        if let Some(offsets) = discarded(state, log, *start) {
+        if let Some(offsets) = discarded(storage, state, log, *start).await? {
             let description = format!(
                 "the leader has lost these records, but the bucket has them. Copy them with klamm remote restore --topic-id {} \
                  --rename NAME",
@@ -191,19 +194,46 @@ fn epoch_request(logs: &LeaderLogs, epochs: &BTreeMap<TopicPartition, LeaderEpoc
 }
 
 /// Returns the span of the uploaded records from `start` on that neither the log nor a restored copy has.
-fn discarded(state: &ClusterState, log: &LeaderLog, start: Offset) -> Option<Range<Offset>> {
-    let finished = state
-        .history
-        .catalog
-        .partition(log.id)
-        .iter()
-        .filter(|segment| segment.is_finished());
-    let lost = finished.filter_map(|segment| {
-        let shared_end = *log.epoch_ends.get(&segment.last_epoch())?;
-        let offsets = shared_end.max(segment.start_offset).max(start)..segment.next_offset();
-        (!offsets.is_empty() && state.restore_of(&segment.id).is_none()).then_some(offsets)
-    });
-    lost.reduce(|span, next| span.start.min(next.start)..span.end.max(next.end))
+async fn discarded(
+    storage: &Arc<SegmentStorage>,
+    state: &ClusterState,
+    log: &LeaderLog,
+    start: Offset,
+) -> Result<Option<Range<Offset>>> {
+    let mut candidates = Vec::new();
+    for segment in state.history.catalog.partition(log.id).iter() {
+        if let Some(&shared_end) = log.epoch_ends.get(&segment.last_epoch()) {
+            let offsets = shared_end.max(segment.start_offset).max(start)..segment.next_offset();
+            if segment.is_finished() && !offsets.is_empty() && state.restore_of(&segment.id).is_none() {
+                candidates.push((Arc::clone(segment), offsets));
+            }
+        }
+    }
+    let mut lost = Vec::new();
+    for (segment, offsets) in candidates {
+        if offsets.start == segment.start_offset || may_have_batches_from(storage, segment, offsets.start).await? {
+            lost.push(offsets);
+        }
+    }
+    Ok(lost
+        .into_iter()
+        .reduce(|span, next| span.start.min(next.start)..span.end.max(next.end)))
+}
+
+/// Returns `false` if the rest of a segment is a compaction gap, within which each replica may start the next epoch elsewhere.
+async fn may_have_batches_from(
+    storage: &Arc<SegmentStorage>,
+    segment: Arc<RemoteSegment>,
+    offset: Offset,
+) -> Result<bool> {
+    let loaded = match BlockReader::open(storage, segment).await {
+        Ok(reader) => reader.load_from(offset).await,
+        Err(error) => Err(error),
+    };
+    match loaded {
+        Err(error) if error.is_permanent() => Ok(true),
+        loaded => loaded.map(|block| block.is_some()),
+    }
 }
 
 fn gaps(segments: &PartitionSegments, mut from: Offset, end: Offset) -> Vec<Range<Offset>> {

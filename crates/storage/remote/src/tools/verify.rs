@@ -156,7 +156,7 @@ pub(super) async fn verify_topics(
     verification
         .unfinished_restores
         .retain(|copy| !copy.is_finished && is_selected(copy.id));
-    let log_starts = check_logs(client, &mut state, is_selected, &mut verification).await?;
+    let log_starts = check_logs(client, storage, &mut state, is_selected, &mut verification).await?;
     let by_id: BTreeMap<Uuid, &SegmentObjects> = listed.iter().map(|objects| (objects.id.id, objects)).collect();
     let mut checks = Vec::new();
     for segment in &finished {
