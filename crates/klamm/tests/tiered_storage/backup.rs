@@ -82,8 +82,19 @@ fn a_read_only_tiered_topic_is_exported() {
     sim::run(4, |simulation| async move {
         let cluster = Cluster::start(&simulation, 1, "").await;
         cluster.tier(&[1]).await;
-        cluster.alter("t", &[("max.message.bytes", "0")]).await;
-        assert_eq!(export(&cluster).await["topics"][0]["configs"]["max.message.bytes"], "0");
+        let read_only = [
+            ("max.message.bytes", "0"),
+            ("cleanup.policy", "delete"),
+            ("remote.log.copy.disable", "true"),
+            ("local.retention.ms", "-2"),
+            ("local.retention.bytes", "-2"),
+        ];
+        cluster.alter("t", &read_only).await;
+        let backup = export(&cluster).await;
+        assert_eq!(backup["topics"][0]["configs"]["max.message.bytes"], "0");
+        write(&cluster, &backup);
+        check(&cluster, "import /backup", 0, "topics: 0 applied, 1 unchanged").await;
+        assert_eq!(cluster.verify().await.problem_count(), 0);
     });
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::{Admin, ClientError, ClusterView, IsolationLevel, LATEST_TIMESTAMP, ListedOffsets, resource_type};
 use klamm_config::keys::topic as keys;
-use klamm_remote::tools::{RestoredTopic, restored_topics};
+use klamm_remote::tools::{RestoredTopic, restored_topics, uploaded_topics};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use super::file::Backup;
@@ -106,9 +106,10 @@ impl Inventory {
         let wanted = self.topics.iter().filter(|(name, topic)| is_wanted(name, topic.id));
         let names: Vec<&str> = wanted.map(|(name, _)| name.as_str()).collect();
         let described = read_overrides(admin, resource_type::TOPIC, &names).await?;
+        let unfinished = find_unfinished_restores(admin, &self.topics, &described).await;
         for (name, overrides) in described {
             if let Some(topic) = self.topics.get_mut(&name) {
-                if is_being_restored(&overrides) {
+                if unfinished.contains(&topic.id) {
                     topic.origin = Origin::Restoring;
                 }
                 topic.overrides = overrides;
@@ -250,12 +251,32 @@ pub(super) fn is_internal(topic: &str) -> bool {
     topic_filter::is_internal(topic) || [klamm_remote_metadata::TOPIC, "__cluster_metadata"].contains(&topic)
 }
 
+/// Returns the IDs of those `described` topics whose restore is, or may be, unfinished.
+pub(super) async fn find_unfinished_restores(
+    admin: &Admin,
+    topics: &Topics,
+    described: &BTreeMap<String, VisibleOverrides>,
+) -> BTreeSet<Uuid> {
+    let mut ids = BTreeSet::new();
+    for (name, overrides) in described {
+        if has_restore_overrides(overrides) {
+            ids.extend(topics.get(name).map(|topic| topic.id));
+        }
+    }
+    // An operator may set the same overrides to make a topic read-only.
+    if !ids.is_empty() {
+        let uploaded = Box::pin(uploaded_topics(&admin.client)).await.unwrap_or_default();
+        ids.retain(|id| !uploaded.contains(id));
+    }
+    ids
+}
+
 /// Returns whether a topic has the overrides with which `klamm remote restore` rejects producers until it has finished.
-pub(super) fn is_being_restored(overrides: &VisibleOverrides) -> bool {
-    // An operator may also set `max.message.bytes=0`, to make a topic read-only.
+fn has_restore_overrides(overrides: &VisibleOverrides) -> bool {
     let local_retention = [keys::LOCAL_RETENTION_MS.name(), keys::LOCAL_RETENTION_BYTES.name()];
     is_tiered(overrides)
         && has_override(overrides, keys::MAX_MESSAGE_BYTES.name(), "0")
+        && has_override(overrides, keys::CLEANUP_POLICY.name(), "delete")
         && local_retention.iter().any(|key| has_override(overrides, key, "-2"))
 }
 
@@ -269,7 +290,10 @@ fn has_override(overrides: &VisibleOverrides, key: &str, value: &str) -> bool {
 
 /// Returns the reason for which a topic in the state [`Origin::Restoring`] is neither exported nor changed.
 pub(super) fn unfinished_restore(topic: &str) -> String {
-    format!("the restore of topic {topic} is unfinished; finish klamm remote restore first")
+    format!(
+        "the restore of topic {topic} is unfinished; finish klamm remote restore first (if you made it \
+         read-only yourself, set max.message.bytes=1)"
+    )
 }
 
 /// Topics that are not internal, but that the brokers of a new cluster may already have created.

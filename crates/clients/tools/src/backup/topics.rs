@@ -16,7 +16,7 @@ use klamm_types::ErrorCode;
 use super::configs::{self, ConfigComparison};
 use super::file::{Backup, TopicEntry};
 use super::import::Importer;
-use super::inventory::{self, ExistingTopic, Origin, ends_at, is_being_restored, unfinished_restore};
+use super::inventory::{self, ExistingTopic, Origin, ends_at, find_unfinished_restores, unfinished_restore};
 use super::journal::Journal;
 use super::section::Section::Topics;
 use crate::config_overrides::read_overrides;
@@ -33,11 +33,13 @@ pub(super) async fn export(
     let exported = existing.iter().filter(|(_, topic)| !topic.is_internal);
     let names: Vec<&str> = exported.map(|(name, _)| name.as_str()).collect();
     // A topic that was deleted in the meantime has no overrides, and is therefore left out.
-    for (name, mut overrides) in read_overrides(admin, resource_type::TOPIC, &names).await? {
+    let described = read_overrides(admin, resource_type::TOPIC, &names).await?;
+    let unfinished = find_unfinished_restores(admin, existing, &described).await;
+    for (name, mut overrides) in described {
         let Some(topic) = existing.get(&name) else {
             continue;
         };
-        if is_being_restored(&overrides) {
+        if unfinished.contains(&topic.id) {
             return ClientError::check(ErrorCode::INVALID_CONFIG.0, Some(&unfinished_restore(&name)));
         }
         overrides.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));

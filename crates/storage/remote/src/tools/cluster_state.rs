@@ -16,7 +16,7 @@ use klamm_types::{ErrorCode, TopicName, Uuid};
 
 use super::history::History;
 use super::journal::{self, Attempt, RestoreRecord};
-use super::restore::{PRODUCER_BARRIER, TEMPORARY_CONFIGS, TIERING};
+use super::restore::{NO_COMPACTION, PRODUCER_BARRIER, TEMPORARY_CONFIGS, TIERING};
 use crate::error::{Result, TieringError};
 use crate::storage::SegmentStorage;
 
@@ -73,7 +73,7 @@ impl ClusterState {
                 partitions: topic.partitions,
                 is_tiered: has(&TIERING),
                 rejects_producers: has(&PRODUCER_BARRIER),
-                has_temporary_configs: has(&TIERING) && TEMPORARY_CONFIGS.iter().all(has),
+                has_temporary_configs: has(&TIERING) && has(&NO_COMPACTION) && TEMPORARY_CONFIGS.iter().all(has),
             };
             self.topics.insert(topic.topic_id, described);
         }
@@ -97,12 +97,14 @@ impl ClusterState {
 
     pub(super) fn copy(&self, id: Uuid) -> Option<TopicCopy> {
         let (topic, record) = (self.topics.get(&id)?, self.records.get(&id));
-        let is_copy = record.is_some() || topic.has_temporary_configs || self.history.restored_topics.contains_key(&id);
+        // An operator may set the same overrides to make a topic read-only, but no broker uploads during a restore.
+        let is_blocked = topic.has_temporary_configs && !self.history.uploaded_topics.contains(&id);
+        let is_copy = record.is_some() || is_blocked || self.history.restored_topics.contains_key(&id);
         is_copy.then(|| TopicCopy {
             name: topic.name.clone(),
             id,
             source: self.attempt(id).map(|attempt| attempt.intent.source_id),
-            is_finished: !topic.has_temporary_configs && record.is_none_or(|record| record.is_done),
+            is_finished: !is_blocked && record.is_none_or(|record| record.is_done),
         })
     }
 
@@ -155,7 +157,7 @@ async fn read_overrides(
 ) -> Result<BTreeMap<String, Vec<DescribeConfigsResourceResult>>> {
     let keys: Vec<String> = TEMPORARY_CONFIGS
         .iter()
-        .chain([&TIERING])
+        .chain([&TIERING, &NO_COMPACTION])
         .map(|(key, _)| (*key).to_owned())
         .collect();
     let mut overrides = BTreeMap::new();

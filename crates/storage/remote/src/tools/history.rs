@@ -21,6 +21,8 @@ pub(super) struct History {
     /// The partitions and start offsets of the segments that a restore has recorded.
     pub(super) restored: BTreeSet<(TopicIdPartition, Offset)>,
     pub(super) restored_topics: BTreeMap<Uuid, RestoredTopic>,
+    /// The topics of which a broker has uploaded a segment.
+    pub(super) uploaded_topics: BTreeSet<Uuid>,
     /// The segments whose deletion has finished.
     pub(super) deleted: BTreeSet<Uuid>,
     /// Whether the topic has lost its first records or has records that cannot be decoded.
@@ -92,6 +94,8 @@ impl History {
                     .entry(segment.id.partition.topic_id)
                     .or_default()
                     .add(segment);
+            } else {
+                self.uploaded_topics.insert(segment.id.partition.topic_id);
             }
         }
         let deleted = match &record {

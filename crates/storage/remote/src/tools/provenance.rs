@@ -3,7 +3,7 @@
 //! A restore records its segments with the broker ID -1. The first half of such a segment's ID is the first half of the source's
 //! topic ID, and the second half is random.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::Client;
 use klamm_remote_metadata::RemoteSegment;
@@ -38,6 +38,13 @@ pub async fn restored_topics(client: &Client) -> Result<BTreeMap<Uuid, RestoredT
     let mut history = History::default();
     history.catch_up(client).await?;
     Ok(history.restored_topics)
+}
+
+/// Returns the topics of which a broker has uploaded a segment, which none does during a restore. Reads the whole metadata topic.
+pub async fn uploaded_topics(client: &Client) -> Result<BTreeSet<Uuid>> {
+    let mut history = History::default();
+    history.catch_up(client).await?;
+    Ok(history.uploaded_topics)
 }
 
 /// Returns the ID for a segment that is copied from the topic `source`.

@@ -366,6 +366,7 @@ const RENAME_ADVICE: &str = "Restore under another name with --topic-id and --re
 const RESTART_ADVICE: &str = "To start over, delete that partial copy, which does not affect its source.";
 pub(super) const PRODUCER_BARRIER: (&str, &str) = (keys::MAX_MESSAGE_BYTES.name(), "0");
 pub(super) const TIERING: (&str, &str) = (keys::REMOTE_STORAGE_ENABLE.name(), "true");
+pub(super) const NO_COMPACTION: (&str, &str) = (keys::CLEANUP_POLICY.name(), "delete");
 /// The overrides that the last step removes. Without uploads, the local retention must equal the total retention, whatever the
 /// brokers' default is.
 pub(super) const TEMPORARY_CONFIGS: [(&str, &str); 3] = [
@@ -377,7 +378,7 @@ pub(super) const TEMPORARY_CONFIGS: [(&str, &str); 3] = [
 const INITIAL_CONFIGS: [(&str, &str); 5] = [
     TIERING,
     (keys::REMOTE_LOG_COPY_DISABLE.name(), "true"),
-    (keys::CLEANUP_POLICY.name(), "delete"),
+    NO_COMPACTION,
     (keys::RETENTION_MS.name(), "-1"),
     (keys::RETENTION_BYTES.name(), "-1"),
 ];
