@@ -1,6 +1,6 @@
 //! `klamm remote restore`: starts the restores of all selected topics, and then finishes them. One failure does not stop the others.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
@@ -70,6 +70,11 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
     let source = open_source(session, command).await?;
     let mut stored = tools::list_topics(&source).await?;
     let mut restorer = Restorer::new(&session.client, [&source, &session.storage]).await?;
+    if command.execute
+        && let Some(url) = restorer.cluster_url().await?
+    {
+        check_target(session, &url)?;
+    }
     restorer.add_former_sources(&mut stored);
     if stored.is_empty() {
         let url = source.settings().describe();
@@ -108,6 +113,28 @@ pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::
     }
     if pending_count > 0 {
         session.print(&format!("Add --execute to restore {}.", plural(pending_count, "topic")));
+    }
+    Ok(())
+}
+
+/// Fails if the copies would go to another bucket than the brokers' `url`, such as the original's in a drill.
+fn check_target(session: &Session, url: &str) -> anyhow::Result<()> {
+    let (target, disk) = (session.storage.settings().describe(), &session.client.io().disk);
+    let is_other = match url.strip_prefix("file://").zip(target.strip_prefix("file://")) {
+        // A machine without the brokers' path may have mounted their directory elsewhere.
+        Some((used, given)) => {
+            let (used, given) = (disk.canonical(Path::new(used)), disk.canonical(Path::new(given))?);
+            used.is_ok_and(|used| used != given)
+        }
+        None => StorageSettings::new(&session.config, Some(url))
+            .ok()
+            .is_none_or(|used| used.describe() != target),
+    };
+    if is_other {
+        bail!(
+            "The brokers use {url}, so they could not read copies in {target}. Pass this cluster's properties file or \
+             --url, and name the source with --from."
+        );
     }
     Ok(())
 }

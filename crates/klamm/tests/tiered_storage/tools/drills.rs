@@ -111,3 +111,16 @@ fn a_source_has_its_own_settings_and_excludes_overlapping_prefixes() {
         assert_eq!(other.keys(), keys);
     });
 }
+
+#[test]
+fn a_drill_with_the_settings_of_the_original_writes_nothing() {
+    sim::run(5, |simulation| async move {
+        lose_topic(&simulation, "original", "").await;
+        let mut drill = Cluster::start(&simulation, 1, "klamm.remote.storage.url=s3://bucket/drill").await;
+        let (keys, own_settings) = (drill.bucket.keys(), std::mem::take(&mut drill.extra));
+        fails(&drill, "restore --execute", "The brokers use s3://bucket/drill").await;
+        assert_eq!(drill.bucket.keys(), keys);
+        drill.extra = own_settings;
+        succeeds(&drill, "restore --from s3://bucket/prefix --execute", "Restored as t").await;
+    });
+}

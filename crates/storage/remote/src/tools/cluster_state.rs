@@ -25,6 +25,8 @@ pub struct ClusterState {
     pub(super) topics: BTreeMap<Uuid, ClusterTopic>,
     /// The offset in the cluster metadata log up to which `topics` is current.
     pub(super) metadata_offset: i64,
+    /// The broker that has reported `topics`.
+    pub(super) broker_id: i32,
     /// The restores of all clusters that use the prefix, by target topic ID.
     pub(super) records: BTreeMap<Uuid, RestoreRecord>,
     pub(super) history: History,
@@ -78,6 +80,7 @@ impl ClusterState {
             self.topics.insert(topic.topic_id, described);
         }
         self.metadata_offset = view.broker().metadata_offset;
+        self.broker_id = view.broker().id;
         self.history.catch_up(client).await
     }
 
