@@ -11,7 +11,7 @@ use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::simulated_cluster::{Cluster, LATEST, sleep_seconds, until};
+use super::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds, until};
 
 /// Appends the first broker to a command line as its bootstrap server.
 fn arguments(cluster: &Cluster, line: &str) -> Vec<String> {
@@ -46,7 +46,11 @@ fn write(cluster: &Cluster, backup: &Value) {
 }
 
 async fn restore(cluster: &Cluster) {
-    let words = arguments(cluster, "restore --url s3://bucket/prefix --execute");
+    restore_with(cluster, "--execute").await;
+}
+
+async fn restore_with(cluster: &Cluster, options: &str) {
+    let words = arguments(cluster, &format!("restore --url s3://bucket/prefix {options}"));
     Box::pin(klamm::execute_remote_command(
         cluster.client.io(),
         &words,
@@ -204,16 +208,7 @@ fn an_import_does_not_skip_backdated_records_that_reuse_offsets() {
 
         // The topic keeps its ID, and the new records even have the timestamps of the lost ones.
         cluster.admin.delete_group("g").await.unwrap();
-        cluster.stop(1).await;
-        let (disk, data) = (cluster.hosts[1].io().disk.clone(), Path::new("/data"));
-        disk.remove_dir_all(&data.join("t-0")).unwrap();
-        for entry in disk.list(data).unwrap() {
-            if entry.name.ends_with("checkpoint") {
-                disk.remove_file(&data.join(&entry.name)).unwrap();
-            }
-        }
-        cluster.start_node(1).await.unwrap();
-        sleep_seconds(5).await;
+        lose_partition(&mut cluster).await;
         produce_at(&cluster, &[10, 20, 30, 5, 6]).await;
         check(&cluster, "import /backup", 1, "cannot verify that t-0").await;
         for field in ["fingerprints", "topic_ids"] {
@@ -223,6 +218,59 @@ fn an_import_does_not_skip_backdated_records_that_reuse_offsets() {
         }
         assert_eq!(export(&cluster).await["offsets"], json!([]));
     });
+}
+
+#[test]
+fn an_import_does_not_skip_the_records_of_another_restored_lineage() {
+    for is_former_restored in [true, false] {
+        sim::run(5, |simulation| async move {
+            let mut lost = Cluster::start(&simulation, 1, "").await;
+            lost.create("t", &[1], &[("retention.ms", "-1")]).await;
+            let (exported, mut backup) = (Vec::from_iter(100..160_i64), Value::Null);
+            for is_former in [true, false] {
+                if is_former == is_former_restored {
+                    lost.alter("t", &TIERED).await;
+                    produce_at(&lost, &[7; 40]).await;
+                } else {
+                    // As the former lineage, these records never reach the bucket.
+                    produce_at(&lost, &exported).await;
+                    commit(&lost, "g", 10).await;
+                    backup = export(&lost).await;
+                }
+                sleep_seconds(10).await;
+                if is_former {
+                    lose_partition(&mut lost).await;
+                }
+            }
+            lost.kill(1).await;
+            lost.kill(0).await;
+            let cluster = Cluster::start_named(&simulation, "second", 1, "").await;
+            let lineage = if is_former_restored { 2 } else { 1 };
+            restore_with(&cluster, &format!("--lineage {lineage} --execute")).await;
+            write(&cluster, &backup);
+            check(&cluster, "import /backup --only offsets", 1, "cannot verify that t-0").await;
+            check(
+                &cluster,
+                "import /backup --only offsets --assume-same-records",
+                0,
+                "offsets: 1 applied",
+            )
+            .await;
+        });
+    }
+}
+
+async fn lose_partition(cluster: &mut Cluster) {
+    cluster.stop(1).await;
+    let (disk, data) = (cluster.hosts[1].io().disk.clone(), Path::new("/data"));
+    disk.remove_dir_all(&data.join("t-0")).unwrap();
+    for entry in disk.list(data).unwrap() {
+        if entry.name.ends_with("checkpoint") {
+            disk.remove_file(&data.join(&entry.name)).unwrap();
+        }
+    }
+    cluster.start_node(1).await.unwrap();
+    sleep_seconds(5).await;
 }
 
 async fn produce_at(cluster: &Cluster, timestamps: &[i64]) {

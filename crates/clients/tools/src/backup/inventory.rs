@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::{Admin, ClientError, ClusterView, IsolationLevel, LATEST_TIMESTAMP, ListedOffsets, resource_type};
 use klamm_config::keys::topic as keys;
-use klamm_remote::tools::{RestoredTopic, restored_topics, uploaded_topics};
+use klamm_remote::tools::{RestoredTopic, SourceLog, restored_topics, uploaded_topics};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use super::file::Backup;
@@ -47,7 +47,10 @@ pub(super) enum Origin {
     /// The topic has another ID and other records.
     Recreated,
     /// `klamm remote restore` has copied the original's records, up to these offsets.
-    Restored { ends: BTreeMap<i32, i64> },
+    Restored {
+        ends: BTreeMap<i32, i64>,
+        sources: BTreeMap<i32, SourceLog>,
+    },
     /// `klamm remote restore` has not finished, so the topic's offsets and configs are temporary.
     Restoring,
 }
@@ -139,6 +142,7 @@ impl Inventory {
                     && ends_at(admin, name, topic.partitions, &copy.ends).await?;
                 topic.origin = Origin::Restored {
                     ends: copy.ends.clone(),
+                    sources: copy.sources.clone(),
                 };
             }
         }

@@ -125,16 +125,28 @@ impl<'a> OffsetTranslator<'a> {
     /// Returns the offset up to which the partition has the exported log, or `None` if there is no evidence of that.
     fn verified_end(&self, partition: &TopicPartition, origin: &Origin, start: i64) -> Result<Option<i64>, String> {
         let fingerprint = self.fingerprints.get(partition);
-        if let Origin::Restored { ends } = origin
+        if let Origin::Restored { ends, sources } = origin
             && self.backup.topic_id(partition.topic.as_str()).is_some()
         {
             let end = ends.get(&partition.partition.0).copied().unwrap_or(0);
-            // The fingerprint's record is often too recent for the bucket. Otherwise it reveals a copy of another lineage.
-            let is_same = match fingerprint.filter(|fingerprint| (start..end).contains(&fingerprint.offset)) {
-                Some(fingerprint) => fingerprint.has_position_of(&find_listed(&self.at_fingerprints, partition)?),
-                None => true,
+            let Some(source) = sources.get(&partition.partition.0) else {
+                return Ok(None);
             };
-            return Ok(is_same.then_some(end));
+            if let Some(fingerprint) = fingerprint.filter(|fingerprint| (start..end).contains(&fingerprint.offset)) {
+                let is_same = fingerprint.has_position_of(&find_listed(&self.at_fingerprints, partition)?);
+                // Lineages may diverge directly after the fingerprint.
+                let shared_end = if source.has_other_lineages {
+                    fingerprint.offset + 1
+                } else {
+                    end
+                };
+                return Ok(is_same.then_some(shared_end));
+            }
+            // The fingerprint's record is often too recent for the bucket. Within one log, its epoch is then at least the copy's.
+            let is_replaced = fingerprint.is_some_and(|fingerprint| {
+                fingerprint.offset >= end && (0..source.last_epoch).contains(&fingerprint.leader_epoch)
+            });
+            return Ok((!is_replaced && !source.has_other_lineages).then_some(end));
         }
         let Some(fingerprint) = fingerprint else {
             return Ok(None);
@@ -171,7 +183,7 @@ fn find_listed(listed: &ListedOffsets, partition: &TopicPartition) -> Result<Lis
 fn offset_limit(origin: &Origin, partition: i32, log: LogOffsets, offset: i64) -> (i64, &'static str) {
     let older_end = log.first_newer.unwrap_or(log.end);
     match origin {
-        Origin::Restored { ends } => match ends.get(&partition).copied().unwrap_or(0) {
+        Origin::Restored { ends, .. } => match ends.get(&partition).copied().unwrap_or(0) {
             end if end < log.start => (log.start, START),
             end if end <= older_end => (end, RESTORED_END),
             _ => (older_end, OLDER_END),
@@ -208,6 +220,7 @@ mod tests {
         };
         let restored = |partition| Origin::Restored {
             ends: [(partition, 45)].into(),
+            sources: BTreeMap::new(),
         };
         check(restored(0), Some(100), 50, (45, RESTORED_END));
         check(restored(0), None, 500, (45, RESTORED_END));

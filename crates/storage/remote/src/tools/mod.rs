@@ -17,7 +17,7 @@ mod verify;
 pub use cluster_state::{ClusterState, TopicCopy};
 pub use gc::{DeletionReason, Orphan, OrphanFilter, delete_orphans, find_orphans};
 pub use lineages::StoredLineage;
-pub use provenance::{RestoredTopic, restored_topics, uploaded_topics};
+pub use provenance::{RestoredTopic, SourceLog, restored_topics, uploaded_topics};
 pub use restore::{RestoreOptions, RestoreStatus, RestoredPartition, Restorer};
 pub use restore_plan::{LineageChoice, PartitionPlan, StoredTopic, TopicPlan, list_topics};
 pub use verify::{Problem, Verdict, Verification, verify};

@@ -1,7 +1,8 @@
 //! Determines from `__remote_log_metadata` alone which topics are restored copies, for tools without access to the bucket.
 //!
 //! A restore records its segments with the broker ID -1. The first half of such a segment's ID is the first half of the source's
-//! topic ID, and the second half is random.
+//! topic ID, and the second half is random. The record that starts the segment has a [`SourceLog`] as its custom metadata, which
+//! the finishing record in the same batch replaces in every broker's catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,32 @@ use crate::error::Result;
 pub struct RestoredTopic {
     /// The offset after the restored records of each partition that has any.
     pub ends: BTreeMap<i32, i64>,
+    pub sources: BTreeMap<i32, SourceLog>,
     last_segment: Uuid,
+}
+
+/// The version of a partition's log that a restore has copied. The copy itself has neither its leader epochs nor its alternatives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SourceLog {
+    /// The leader epoch that the last copied offset had, or -1 if no segment was readable.
+    pub last_epoch: i32,
+    pub has_other_lineages: bool,
+}
+
+impl SourceLog {
+    pub(super) fn encode(self) -> Vec<u8> {
+        let mut bytes = vec![u8::from(self.has_other_lineages)];
+        bytes.extend(self.last_epoch.to_be_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (flag, epoch) = bytes.split_first()?;
+        Some(Self {
+            last_epoch: i32::from_be_bytes(epoch.try_into().ok()?),
+            has_other_lineages: *flag != 0,
+        })
+    }
 }
 
 impl RestoredTopic {
@@ -30,6 +56,10 @@ impl RestoredTopic {
         let end = self.ends.entry(segment.id.partition.partition.0).or_default();
         *end = segment.next_offset().0.max(*end);
         self.last_segment = segment.id.id;
+        if let Some(source) = segment.custom_metadata.as_deref().and_then(SourceLog::decode) {
+            let known = self.sources.entry(segment.id.partition.partition.0).or_insert(source);
+            known.last_epoch = known.last_epoch.max(source.last_epoch);
+        }
     }
 }
 

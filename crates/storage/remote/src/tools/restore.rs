@@ -255,6 +255,7 @@ impl<'a> Restorer<'a> {
                     partition,
                 },
                 skips_corrupt: options.skips_corrupt,
+                has_other_lineages: planned.lineage_count > 1,
             };
             let existing = self.state.history.catalog.partition(copy.partition);
             copies.push(async move { copy.run(&planned.parts, existing).await });

@@ -17,7 +17,7 @@ use klamm_types::{LeaderEpoch, NodeId, Offset, Timestamp, TopicIdPartition};
 use super::history;
 use super::journal::{Attempt, Part};
 use super::lost_offsets::{TransactionOutcomes, empty_batch, end_transactions};
-use super::provenance::copy_id;
+use super::provenance::{SourceLog, copy_id};
 use super::restore::RestoredPartition;
 use super::restore_plan::{SKIP_ADVICE, StoredTopic};
 use crate::error::{Result, TieringError};
@@ -31,6 +31,7 @@ pub(super) struct PartitionCopy<'a> {
     pub(super) attempt: &'a Attempt,
     pub(super) partition: TopicIdPartition,
     pub(super) skips_corrupt: bool,
+    pub(super) has_other_lineages: bool,
 }
 
 /// The end of the segments that are copied.
@@ -93,7 +94,11 @@ impl PartitionCopy<'_> {
         before: Option<&Progress>,
     ) -> Result<(Progress, Offset)> {
         let opened = self.open(part, before.is_none()).await;
-        let start_offset = opened.as_ref().map_or(part.offsets.start, |(_, start)| *start);
+        let start_offset = opened.as_ref().map_or(part.offsets.start, |(_, start, _)| *start);
+        let source = SourceLog {
+            last_epoch: opened.as_ref().map_or(-1, |(.., epoch)| epoch.0),
+            has_other_lineages: self.has_other_lineages,
+        };
         let id = SegmentId {
             topic: self.attempt.intent.target_name.clone(),
             partition: self.partition,
@@ -108,7 +113,7 @@ impl PartitionCopy<'_> {
         };
         let written = async {
             let copied = match opened {
-                Ok((reader, _)) => copy.copy_batches(&reader, part.offsets.end).await,
+                Ok((reader, ..)) => copy.copy_batches(&reader, part.offsets.end).await,
                 Err(error) => Err(error),
             };
             if matches!(copied, Err(TieringError::Corrupt { .. })) {
@@ -128,7 +133,7 @@ impl PartitionCopy<'_> {
                 return Err(invalid(&copy.id, copied_end, reason));
             }
             copy.offsets.end = next_start.unwrap_or(copy.offsets.end);
-            Ok((self.record(&mut copy, before).await?, copied_end))
+            Ok((self.record(&mut copy, before, source).await?, copied_end))
         };
         let written = written.await;
         if written.is_err() {
@@ -152,9 +157,10 @@ impl PartitionCopy<'_> {
         Ok((upload, Arc::new(upload.describe(self.source).await?)))
     }
 
-    /// Opens the source of `part`, and returns the offset at which the copy starts.
-    async fn open(&self, part: &Part, is_first: bool) -> Result<(BlockReader, Offset)> {
+    /// Opens the source of `part`, and returns the offset at which the copy starts and the leader epoch in which it ends.
+    async fn open(&self, part: &Part, is_first: bool) -> Result<(BlockReader, Offset, LeaderEpoch)> {
         let ((upload, segment), mut start_offset) = (self.describe(part).await?, part.offsets.start);
+        let last_epoch = segment.epoch_at(part.offsets.end - 1).unwrap_or(LeaderEpoch(-1));
         let reader = upload.open(self.source, segment).await?;
         if is_first && start_offset > upload.start_offset {
             // The log may start inside a batch.
@@ -163,7 +169,7 @@ impl PartitionCopy<'_> {
             let first = first.and_then(|(bytes, _)| Some(Batch::parse(&bytes).ok()??.base_offset()));
             start_offset = start_offset.min(first.unwrap_or(start_offset));
         }
-        Ok((reader, start_offset))
+        Ok((reader, start_offset, last_epoch))
     }
 
     /// Continues the copy of a corrupt segment as far as other uploads of its lineage have the same records.
@@ -251,7 +257,12 @@ impl PartitionCopy<'_> {
     }
 
     /// Finishes the objects of `copy`, and adds it to the remote log metadata.
-    async fn record(&self, copy: &mut NewSegment<'_>, before: Option<&Progress>) -> Result<Progress> {
+    async fn record(
+        &self,
+        copy: &mut NewSegment<'_>,
+        before: Option<&Progress>,
+        source: SourceLog,
+    ) -> Result<Progress> {
         let start_offset = copy.offsets.start;
         let log_start_offset = before.map_or(start_offset, |before| before.log_start_offset);
         let (indexes, now) = (copy.indexer.finish(log_start_offset), self.client.io().clock.wall());
@@ -273,7 +284,11 @@ impl PartitionCopy<'_> {
             state: SegmentState::CopyStarted,
             is_txn_index_empty: indexes.transactions.is_empty(),
         };
-        let (started, producers) = (RemoteRecord::Segment(segment.clone()), indexes.producers.clone());
+        let started = RemoteRecord::Segment(RemoteSegment {
+            custom_metadata: Some(source.encode()),
+            ..segment.clone()
+        });
+        let producers = indexes.producers.clone();
         segment.custom_metadata = copy.writer.finish(&segment, indexes).await?;
         let finished = RemoteRecord::update(&segment, SegmentState::CopyFinished, NodeId::NONE, now);
         history::append(self.client, &[started, finished]).await?;
