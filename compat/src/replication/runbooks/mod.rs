@@ -67,6 +67,7 @@ fn lost_cluster(site: &mut Site<'_>) -> Result<()> {
     site.replace_cluster("replacement")?;
     site.cluster.nodes.iter_mut().try_for_each(Member::kill)?;
     start_with_kill(&mut site.cluster.nodes)?;
+    site.operator.set("REPLICAS", 3);
     for line in commands(PAGE, "Lost cluster")? {
         site.operator.run_with_kills(&line)?;
     }

@@ -110,10 +110,11 @@ impl Operator {
     }
 }
 
-const VARIABLES: [(&str, &str); 5] = [
+const VARIABLES: [(&str, &str); 6] = [
     ("BROKERS", "localhost:9092"),
     ("CONFIG", "config/server.properties"),
     ("CLUSTER_ID", "5L6g3nShT-eMCtK--X86sw"),
     ("TOPIC", "orders"),
     ("LINEAGE", "1"),
+    ("REPLICAS", "1"),
 ];
