@@ -94,6 +94,17 @@ impl<'a> Restorer<'a> {
         &self.state
     }
 
+    /// Returns a broker's `klamm.remote.storage.url`, or `None` if the settings of a plugin name its bucket.
+    pub async fn cluster_url(&self) -> Result<Option<String>> {
+        let (admin, broker) = (Admin::new(self.client.clone()), self.state.broker_id.to_string());
+        let configs = admin.describe_configs(resource_type::BROKER, &broker, false).await?;
+        let key = klamm_config::keys::KLAMM_REMOTE_STORAGE_URL.name();
+        Ok(configs
+            .into_iter()
+            .find(|config| config.name == key)
+            .and_then(|config| config.value))
+    }
+
     /// Adds the topics that the cluster's restores have read from the source bucket and that the bucket no longer has.
     pub fn add_former_sources(&self, topics: &mut Vec<StoredTopic>) {
         let url = self.source.settings().describe();
@@ -244,6 +255,7 @@ impl<'a> Restorer<'a> {
                     partition,
                 },
                 skips_corrupt: options.skips_corrupt,
+                has_other_lineages: planned.lineage_count > 1,
             };
             let existing = self.state.history.catalog.partition(copy.partition);
             copies.push(async move { copy.run(&planned.parts, existing).await });
@@ -366,6 +378,7 @@ const RENAME_ADVICE: &str = "Restore under another name with --topic-id and --re
 const RESTART_ADVICE: &str = "To start over, delete that partial copy, which does not affect its source.";
 pub(super) const PRODUCER_BARRIER: (&str, &str) = (keys::MAX_MESSAGE_BYTES.name(), "0");
 pub(super) const TIERING: (&str, &str) = (keys::REMOTE_STORAGE_ENABLE.name(), "true");
+pub(super) const NO_COMPACTION: (&str, &str) = (keys::CLEANUP_POLICY.name(), "delete");
 /// The overrides that the last step removes. Without uploads, the local retention must equal the total retention, whatever the
 /// brokers' default is.
 pub(super) const TEMPORARY_CONFIGS: [(&str, &str); 3] = [
@@ -377,7 +390,7 @@ pub(super) const TEMPORARY_CONFIGS: [(&str, &str); 3] = [
 const INITIAL_CONFIGS: [(&str, &str); 5] = [
     TIERING,
     (keys::REMOTE_LOG_COPY_DISABLE.name(), "true"),
-    (keys::CLEANUP_POLICY.name(), "delete"),
+    NO_COMPACTION,
     (keys::RETENTION_MS.name(), "-1"),
     (keys::RETENTION_BYTES.name(), "-1"),
 ];
