@@ -105,6 +105,7 @@ pub async fn find_orphans(
     let mut logs = Verification::default();
     check_logs(
         client,
+        storage,
         &mut evidence.state,
         &|id| filter.foreign_topics.contains(&id),
         &mut logs,
