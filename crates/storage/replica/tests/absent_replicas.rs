@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_io::sim::{self, Fault, NetBehavior, SimHost, Simulation};
+use klamm_io::sim::{self, DiskOp, Fault, FaultKind, NetBehavior, SimHost, Simulation};
 use klamm_io::{Disk, time};
 use klamm_log::AppendOrigin;
 use klamm_records::control::EndTransactionMarker;
@@ -176,6 +176,24 @@ fn a_follower_is_reconciled_while_the_leader_keeps_compacting() {
         cluster.restart(2, host).await;
         write_filler(&cluster, 20).await;
         assert!(!is_marked(&cluster.brokers[&2].host));
+        assert_eq!(table(&cluster, 2), EXPECTED);
+    });
+}
+
+#[test]
+fn a_full_disk_delays_a_reconciliation_but_keeps_the_directory_online() {
+    sim::run(5, |simulation| async move {
+        let (mut cluster, host) = miss_tombstone_and_markers(&simulation).await;
+        cluster.restart(2, host).await;
+        cluster.brokers[&2].host.disk.inject(Fault {
+            path_contains: ".cleaned".to_owned(),
+            times: u64::MAX,
+            ..Fault::once(DiskOp::Write, FaultKind::NoSpace)
+        });
+        time::sleep(Duration::from_secs(5)).await;
+        assert!(is_marked(&cluster.brokers[&2].host));
+        cluster.brokers[&2].host.disk.clear_faults();
+        elect_returned_follower(&mut cluster).await;
         assert_eq!(table(&cluster, 2), EXPECTED);
     });
 }

@@ -92,6 +92,8 @@ impl Reconciler {
             Ok(()) | Err(AttemptError::Outdated) => return,
             Err(AttemptError::Busy) => return time::sleep(RETRY_BACKOFF).await,
             Err(AttemptError::Leader(reason)) => reason,
+            // Only the replacement of a segment could not be written, so the log is unchanged.
+            Err(AttemptError::Log(error)) if error.is_shortage() => error.to_string(),
             Err(AttemptError::Log(error)) => {
                 fetchers.failures.log_failed(partition, &error);
                 error.to_string()
