@@ -260,6 +260,29 @@ fn an_import_does_not_skip_the_records_of_another_restored_lineage() {
     }
 }
 
+#[test]
+fn an_import_does_not_skip_restored_records_if_the_exported_lineage_was_never_uploaded() {
+    sim::run(6, |simulation| async move {
+        let mut lost = Cluster::start(&simulation, 1, "").await;
+        lost.create("t", &[1], &[("retention.ms", "-1")]).await;
+        lost.alter("t", &TIERED).await;
+        produce_at(&lost, &[7; 40]).await;
+        sleep_seconds(10).await;
+        lose_partition(&mut lost).await;
+        lost.set_outage(true);
+        produce_at(&lost, &Vec::from_iter(100..160)).await;
+        commit(&lost, "g", 10).await;
+        let backup = export(&lost).await;
+        lost.kill(1).await;
+        lost.kill(0).await;
+        lost.set_outage(false);
+        let cluster = Cluster::start_named(&simulation, "second", 1, "").await;
+        restore(&cluster).await;
+        write(&cluster, &backup);
+        check(&cluster, "import /backup --only offsets", 1, "cannot verify that t-0").await;
+    });
+}
+
 async fn lose_partition(cluster: &mut Cluster) {
     cluster.stop(1).await;
     let (disk, data) = (cluster.hosts[1].io().disk.clone(), Path::new("/data"));

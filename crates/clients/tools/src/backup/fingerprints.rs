@@ -22,6 +22,9 @@ pub(super) struct Fingerprint {
     pub(super) offset: i64,
     pub(super) timestamp: i64,
     pub(super) leader_epoch: i32,
+    /// The offset up to which this log was in the bucket. The record itself is often too recent for a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) uploaded_end: Option<i64>,
 }
 
 impl Fingerprint {
@@ -39,6 +42,13 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
         pending.extend(consumed.map(|(index, _)| TopicPartition::new(&entry.topic, *index)));
     }
     let (now, mut unavailable) = (admin.client.io().clock.wall().0, 0_usize);
+    let uploads = list_offsets(admin, &pending, LATEST_TIERED_TIMESTAMP)
+        .await
+        .unwrap_or_default();
+    let uploaded_end = |partition: &TopicPartition| {
+        let last = uploads.get(partition)?.as_ref().ok()?.offset;
+        (last >= 0).then(|| last.saturating_add(1))
+    };
     // The first lookup finds no record in a busy partition, whose newest one is above the high watermark.
     for timestamp in [MAX_TIMESTAMP, now, (now - REPLICATION_LAG_MS).max(0)] {
         let listed = list_offsets(admin, &pending, timestamp).await.unwrap_or_default();
@@ -51,6 +61,7 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
                     offset: found.offset,
                     timestamp: found.timestamp,
                     leader_epoch: found.leader_epoch,
+                    uploaded_end: uploaded_end(partition),
                 }),
                 Some(Err(_)) | None => unavailable += 1,
             }
@@ -69,5 +80,7 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
 
 /// The ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
+/// The ListOffsets timestamp that selects the last record in remote storage (KIP-1005).
+const LATEST_TIERED_TIMESTAMP: i64 = -5;
 /// The age at which a record is usually below the high watermark.
 const REPLICATION_LAG_MS: i64 = 5000;

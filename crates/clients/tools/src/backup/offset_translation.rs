@@ -3,7 +3,7 @@
 //! A group must not skip a record that it has not read. It can have read only records that the exported topic had at the
 //! time of the export, so an offset is lowered to the end of those records. It is never raised above an existing record.
 //! Timestamps can only lower an offset, because producers may backdate records. Skipping any record also requires a
-//! [`Fingerprint`], a restore from the exported topic, or the operator's statement.
+//! [`Fingerprint`] or the operator's statement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -124,7 +124,9 @@ impl<'a> OffsetTranslator<'a> {
 
     /// Returns the offset up to which the partition has the exported log, or `None` if there is no evidence of that.
     fn verified_end(&self, partition: &TopicPartition, origin: &Origin, start: i64) -> Result<Option<i64>, String> {
-        let fingerprint = self.fingerprints.get(partition);
+        let Some(fingerprint) = self.fingerprints.get(partition) else {
+            return Ok(None);
+        };
         if let Origin::Restored { ends, sources } = origin
             && self.backup.topic_id(partition.topic.as_str()).is_some()
         {
@@ -132,25 +134,18 @@ impl<'a> OffsetTranslator<'a> {
             let Some(source) = sources.get(&partition.partition.0) else {
                 return Ok(None);
             };
-            if let Some(fingerprint) = fingerprint.filter(|fingerprint| (start..end).contains(&fingerprint.offset)) {
+            // If the bucket had only one lineage, it is the one that the exported log had uploaded to.
+            let uploaded_end = fingerprint
+                .uploaded_end
+                .filter(|end| *end > start && !source.has_other_lineages);
+            if (start..end).contains(&fingerprint.offset) {
                 let is_same = fingerprint.has_position_of(&find_listed(&self.at_fingerprints, partition)?);
-                // Lineages may diverge directly after the fingerprint.
-                let shared_end = if source.has_other_lineages {
-                    fingerprint.offset + 1
-                } else {
-                    end
-                };
-                return Ok(is_same.then_some(shared_end));
+                return Ok(is_same.then_some(uploaded_end.unwrap_or(0).max(fingerprint.offset + 1)));
             }
-            // The fingerprint's record is often too recent for the bucket. Within one log, its epoch is then at least the copy's.
-            let is_replaced = fingerprint.is_some_and(|fingerprint| {
-                fingerprint.offset >= end && (0..source.last_epoch).contains(&fingerprint.leader_epoch)
-            });
-            return Ok((!is_replaced && !source.has_other_lineages).then_some(end));
+            // Within one log, a later record has at least the epoch of an earlier one.
+            let is_replaced = fingerprint.offset >= end && (0..source.last_epoch).contains(&fingerprint.leader_epoch);
+            return Ok(uploaded_end.filter(|_| !is_replaced));
         }
-        let Some(fingerprint) = fingerprint else {
-            return Ok(None);
-        };
         let found = find_listed(&self.at_fingerprints, partition)?;
         let is_same =
             found.offset >= 0 && fingerprint.has_position_of(&found) && fingerprint.leader_epoch == found.leader_epoch;
