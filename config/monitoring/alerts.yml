@@ -133,7 +133,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The network threads of {{ $labels.instance }} are idle for only {{ $value | humanizePercentage }} of the time."
-          action: Check the node's CPU and disk. Raise num.network.threads if it has idle cores, or move partitions to other brokers.
+          action: Check the node's CPU and disk. Add cores, restore lowered thread settings, or move partitions to other brokers.
       - alert: FileDescriptorsRunOut
         expr: process_open_fds / process_max_fds > 0.9 and on (job, instance) klamm_build_info
         for: 5m

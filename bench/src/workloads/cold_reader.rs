@@ -74,6 +74,8 @@ pub(super) fn measure_catch_up(bench: &Bench, journal: &mut Journal, implementat
 impl ColdNode {
     fn new(bench: &Bench, implementation: Implementation, directory: &str) -> Result<Self> {
         let mut node = Node::format(implementation, directory, &[("num.network.threads", "1")])?;
+        // Klamm has a single network thread only on one core.
+        node.set_variable("KLAMM_CPU_COUNT", "1");
         node.start_with_topic(LIVE_TOPIC, 1)?;
         let bytes = bench.plan.cold_bytes.to_string();
         let write = ["-m", "produce", "-t", COLD_TOPIC, "-p", "1", "-bytes", &bytes];

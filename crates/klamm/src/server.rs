@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use klamm_config::config_providers::Resolved;
-use klamm_config::{ConfigErrors, DEFAULT_CLUSTER_ID, Environment, NodeConfig, non_default_settings};
+use klamm_config::{ConfigErrors, DEFAULT_CLUSTER_ID, Environment, NodeConfig, ThreadCounts, non_default_settings};
 use klamm_io::{Io, ProcessEnvironment, RealDisk, ServiceState, block_on, raise_open_files_limit};
 use klamm_lifecycle::{LocalSource, read_node_properties, resolve_node_properties};
 use klamm_quorum::{FormatError, FormatOptions, FormatStep, format_with_progress};
@@ -78,7 +78,6 @@ pub(crate) fn log_warnings(warnings: &[String]) {
 
 /// Runs a node until a signal or a fatal error. Calls `on_started` once the node is serving.
 pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> anyhow::Result<()> {
-    let disk_threads = usize::try_from(config.get(klamm_config::keys::NUM_RECOVERY_THREADS_PER_DATA_DIR)).unwrap_or(1);
     // Connections and open logs share the file descriptor limit.
     if let Err(e) = raise_open_files_limit() {
         tracing::warn!(error = %e, "cannot raise the file descriptor limit");
@@ -87,10 +86,9 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
     if let Err(e) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(error = %e, "cannot disable transparent huge pages");
     }
-    // The writeback of each log directory can occupy one thread.
-    let writeback_threads = if config.is_broker() { config.log_dirs().len() } else { 0 };
-    let io = Io::real(disk_threads.max(DISK_THREADS_MIN) + writeback_threads)?;
+    let io = Io::real(ThreadCounts::disk(&config))?;
     log_warnings(config.warnings());
+    tracing::info!(cores = io.cpu_count, "sizing the thread pools");
     if let Some(bytes) = io.memory_limit {
         tracing::info!(bytes, "sizing the default buffers for the cgroup's memory limit");
     }
@@ -229,5 +227,3 @@ const EARLY_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 /// The number of SIGXFSZ on Linux.
 const FILE_SIZE_EXCEEDED: SignalKind = SignalKind::from_raw(25);
-/// The minimum number of disk threads, chosen so that uncached reads and syncs do not wait for each other.
-const DISK_THREADS_MIN: usize = 4;

@@ -30,6 +30,7 @@ mod simulated_storage;
 mod start_and_stop;
 mod stored_formats;
 mod strimzi;
+mod threads;
 mod tiered_storage;
 mod tls;
 mod tool_configuration;

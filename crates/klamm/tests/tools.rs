@@ -332,59 +332,6 @@ fn lag_is_reported_in_records_and_seconds() {
     node.stop();
 }
 
-fn await_threads(process: u32, prefix: &str, count: usize) {
-    let name = |task: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(task.unwrap().path().join("comm"));
-    for _ in 0..POLLS_MAX {
-        let tasks = std::fs::read_dir(format!("/proc/{process}/task")).unwrap();
-        // Skip a thread whose name cannot be read because the thread has just exited.
-        let names = tasks.filter_map(|task| name(task).ok());
-        if names.filter(|name| name.starts_with(prefix)).count() == count {
-            return;
-        }
-        std::thread::yield_now();
-    }
-    panic!("timed out waiting for {count} threads named {prefix}");
-}
-
-/// The maximum number of polls while waiting for a configuration change. The limit is high because a poll takes
-/// microseconds, whereas a configuration change takes milliseconds.
-const POLLS_MAX: usize = 1_000_000;
-
-/// A long decision must not block the quorum's task, which runs on the main thread.
-#[test]
-fn the_controller_has_its_own_thread() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start_dev(&dir.path().join("data"), reserve_port_pair());
-    await_threads(node.process.id(), "klamm-control-", 1);
-    node.stop();
-}
-
-#[test]
-fn network_threads_follow_the_configuration() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = reserve_port_pair();
-    let node = start_dev(&dir.path().join("data"), port);
-    assert!(node.startup_log.contains("Kafka Server started"));
-    let (server, process) = (format!("127.0.0.1:{port}"), node.process.id());
-    await_threads(process, "klamm-net-", 3);
-    for count in [6, 3, 1] {
-        let config = format!("num.network.threads={count}");
-        let broker = ["--entity-type", "brokers", "--entity-default"];
-        let alter = [
-            "configs",
-            "--bootstrap-server",
-            &server,
-            "--alter",
-            "--add-config",
-            &config,
-        ];
-        lines(&[&alter[..], &broker].concat());
-        await_threads(process, "klamm-net-", count);
-    }
-    lines(&["topics", "--bootstrap-server", &server, "--list"]);
-    node.stop();
-}
-
 #[test]
 fn help_works_as_a_subcommand() {
     let check = |words: &[&str], expected: &str| {

@@ -260,13 +260,11 @@ impl BrokerConfigs {
                 || (name == keys::METRIC_REPORTERS.name() && is_reporter_changed)
                 || name == keys::NUM_RECOVERY_THREADS_PER_DATA_DIR.name();
             let base = listener_base_name(name).unwrap_or(name);
-            let has_no_effect =
-                NO_EFFECT_KEYS.contains(&base) || base != name && base == keys::NUM_NETWORK_THREADS.name();
             if is_file_only {
                 warnings.push(format!(
                     "Dynamic config {name} has no effect; set it in the properties file"
                 ));
-            } else if has_no_effect {
+            } else if NO_EFFECT_KEYS.contains(&base) {
                 warnings.push(format!("Dynamic config {name} has no effect in Klamm"));
             }
         }

@@ -128,7 +128,7 @@ fn immutable_settings<'a>(config: &'a NodeConfig, listener: &str) -> BTreeMap<&'
         .collect()
 }
 
-fn listener_prefix(listener: &str) -> String {
+pub(crate) fn listener_prefix(listener: &str) -> String {
     format!("listener.name.{}.", listener.to_lowercase())
 }
 

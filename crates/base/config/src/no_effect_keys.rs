@@ -24,7 +24,6 @@ pub const NO_EFFECT_KEYS: &[&str] = &[
     "metrics.num.samples",
     "metrics.recording.level",
     "metrics.sample.window.ms",
-    "num.io.threads",
     "producer.purgatory.purge.interval.requests",
     "queued.max.requests",
     "remote.log.index.file.cache.total.size.bytes",

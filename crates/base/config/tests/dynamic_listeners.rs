@@ -124,9 +124,8 @@ fn an_override_without_effect_produces_a_warning() {
     for stored in [
         "super.users=User:a",
         "allow.everyone.if.no.acl.found=true",
-        "num.io.threads=9",
+        "background.threads=9",
         "num.recovery.threads.per.data.dir=3",
-        "listener.name.old.num.network.threads=4",
         "listener.name.controller.ssl.client.auth=required",
         "listeners=PLAINTEXT://:9092,CONTROLLER://:9099,OLD://:9094",
         "some.plugin=1",

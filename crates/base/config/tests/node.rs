@@ -38,10 +38,7 @@ fn the_shipped_controller_and_broker_files_are_valid() {
 fn the_shipped_server_file_configures_a_combined_node() {
     let properties = Properties::parse(SERVER_PROPERTIES).unwrap();
     let config = NodeConfig::from_properties(&properties, &[("num.io.threads".into(), "2".into())]).unwrap();
-    assert_eq!(
-        config.warnings(),
-        ["These configurations have no effect on Klamm: num.io.threads"]
-    );
+    assert!(config.warnings().is_empty(), "{:?}", config.warnings());
     assert!(config.is_broker() && config.is_controller());
     assert_eq!((config.node_id().0, config.get(keys::BROKER_ID)), (1, 1));
     assert_eq!(config.get(keys::NUM_IO_THREADS), 2);
@@ -207,7 +204,7 @@ fn unknown_and_jvm_keys_are_retained_with_a_warning() {
             "The configuration 'my.key' was supplied but isn't a known config.",
             "The configuration 'ssl.provider' applies only to a JVM and has no effect.",
             "The configuration 'listener.name.a.max.conections' was supplied but isn't a known config.",
-            "These configurations have no effect on Klamm: num.io.threads, background.threads",
+            "These configurations have no effect on Klamm: background.threads",
         ]
     );
     assert_eq!(config.properties().get("my.key"), Some("1"));

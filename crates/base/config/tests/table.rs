@@ -144,11 +144,7 @@ fn keys_without_effect_are_listed() {
             let key = tls_key.unwrap_or(name);
             let is_referenced = words.contains(&*constant_of(key)) || sources.contains(&format!("\"{key}\""));
             // The code refers to these thread counts only to validate a dynamic change.
-            let only_validated = [
-                "background.threads",
-                "num.io.threads",
-                "remote.log.manager.follower.thread.pool.size",
-            ];
+            let only_validated = ["background.threads", "remote.log.manager.follower.thread.pool.size"];
             let is_used = is_referenced && !only_validated.contains(name);
             assert_eq!(
                 !is_used,

@@ -24,6 +24,8 @@ pub struct Io {
     pub environment: ProcessEnvironment,
     /// The memory limit of the process's cgroup at startup, in bytes. `None` if there is no limit.
     pub memory_limit: Option<u64>,
+    /// The number of cores for which the node sizes its threads. It is at least 1, and a constant in a simulation.
+    pub cpu_count: usize,
 }
 
 impl Io {
@@ -41,6 +43,7 @@ impl Io {
             tasks: Tasks::new(),
             disk_threads,
             metrics,
+            cpu_count: crate::real::cpu_count::detect(&environment)?,
             environment,
             memory_limit: crate::real::cgroup::memory_limit(),
         })

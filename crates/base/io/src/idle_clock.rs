@@ -26,6 +26,9 @@ pub(crate) struct IdleClock {
     /// The lowest bit is set while the thread is idle. The other bits hold, in nanoseconds, the busy time so far while the
     /// thread is idle, and the idle time so far while it is busy. Both are constant until the next transition.
     state: AtomicU64,
+    /// The time of the last transition in nanoseconds, and the bits of the `f64` load at that time.
+    changed_at: AtomicU64,
+    load: AtomicU64,
     window: RateWindow<1>,
 }
 
@@ -34,6 +37,8 @@ impl IdleClock {
         Self {
             started_at: now(),
             state: AtomicU64::new(0),
+            changed_at: AtomicU64::new(0),
+            load: AtomicU64::new(0),
             window: RateWindow::new(Monotonic(0)),
         }
     }
@@ -47,9 +52,23 @@ impl IdleClock {
         self.read_at(self.elapsed())
     }
 
+    /// Returns a moving average of the thread's busy share, from 0 to 1. It is approximate during a transition.
+    pub(crate) fn load(&self) -> f64 {
+        self.load_at(self.elapsed())
+    }
+
+    fn load_at(&self, elapsed: Monotonic) -> f64 {
+        let is_busy = self.state.load(Ordering::Relaxed) & 1 == 0;
+        let previous = f64::from_bits(self.load.load(Ordering::Relaxed));
+        let unchanged_ns = elapsed.0.saturating_sub(self.changed_at.load(Ordering::Relaxed));
+        previous + (f64::from(u8::from(is_busy)) - previous) * (unchanged_ns as f64 / LOAD_WINDOW_NS).min(1.0)
+    }
+
     fn set_idle_at(&self, is_idle: bool, elapsed: Monotonic) {
         let state = self.state.load(Ordering::Relaxed);
         if state & 1 != u64::from(is_idle) {
+            self.load.store(self.load_at(elapsed).to_bits(), Ordering::Relaxed);
+            self.changed_at.store(elapsed.0, Ordering::Relaxed);
             let complement = elapsed.0.saturating_sub(state >> 1);
             self.state
                 .store((complement << 1) | u64::from(is_idle), Ordering::Relaxed);
@@ -75,9 +94,21 @@ impl IdleClock {
     }
 }
 
+/// A thread that is busy or idle for this long has a load of 1 or 0.
+const LOAD_WINDOW_NS: f64 = 500e6;
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_load_rises_while_the_thread_works_and_decays_while_it_waits() {
+        let clock = IdleClock::new();
+        let at = |ms: u64| Monotonic(ms * 1_000_000);
+        assert_eq!([0, 250, 900].map(|ms| clock.load_at(at(ms))), [0.0, 0.5, 1.0]);
+        clock.set_idle_at(true, at(1000));
+        assert_eq!([1000, 1250, 1900].map(|ms| clock.load_at(at(ms))), [1.0, 0.5, 0.0]);
+    }
 
     #[test]
     fn idle_time_includes_the_current_wait_and_stands_still_while_the_thread_works() {

@@ -1,17 +1,17 @@
 //! The network threads. Each has its own runtime, so that a connection never moves between threads.
 //!
-//! Each thread's tasks form a child scope of the scope of all connections, so that one thread can be removed while the
-//! others continue. A busy thread sleeps briefly between socket polls (see docs/decisions/0008). Dropping the value
-//! stops the threads and every task that still runs on them, so shut the tasks down first.
+//! Each thread's tasks form a child scope of the pool's scope. A busy thread sleeps briefly between socket polls (see
+//! docs/decisions/0008). A thread runs as long as its pool, because a request may start a task that outlives its connection.
+//! Dropping the pool stops the threads and every task that still runs on them, so shut the tasks down first.
 
 use std::future::Future;
 use std::io;
-use std::num::NonZero;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
@@ -20,6 +20,8 @@ use crate::metrics::{Counter, Metrics};
 use crate::real::exhaustion::{LogExhaustion, log_spawn_failure};
 use crate::real::syscalls::set_time_slice;
 use crate::tasks::{TaskHandle, TaskKind, TaskOutput, Tasks};
+use crate::thread_handle::ThreadHandle;
+use crate::thread_selector::{ThreadLoad, ThreadSelector};
 use crate::turns;
 
 #[derive(Debug)]
@@ -29,7 +31,8 @@ pub struct NetworkThreads {
     tasks: Tasks,
     /// If set, no threads are started and all tasks run on this runtime.
     inline: Option<Handle>,
-    cpu_count: usize,
+    /// Never locked while `threads` is locked.
+    selector: Mutex<ThreadSelector>,
     /// Counts the sleeps between socket polls, across all threads.
     pauses: Counter,
     /// The running threads. There is always at least one.
@@ -52,6 +55,8 @@ struct ThreadRuntime(Option<Runtime>);
 struct OsThread {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<thread::JoinHandle<()>>,
+    /// Disconnects when the thread has dropped its tasks.
+    exited: Mutex<mpsc::Receiver<()>>,
     idle: Arc<IdleClock>,
 }
 
@@ -73,16 +78,11 @@ impl NetworkThreads {
         metrics: &Metrics,
         inline: Option<Handle>,
     ) -> io::Result<Self> {
-        let cpu_count = match inline {
-            // Ignore the CPU count in a simulation, because the result must not depend on the machine.
-            Some(_) => usize::MAX,
-            None => thread::available_parallelism().map_or(usize::MAX, NonZero::get),
-        };
         let threads = Self {
             name,
             tasks,
             inline,
-            cpu_count,
+            selector: Mutex::default(),
             pauses: metrics.counter(&turns::PAUSES, Vec::new()),
             threads: RwLock::default(),
         };
@@ -96,19 +96,35 @@ impl NetworkThreads {
         self.threads.read().len()
     }
 
-    /// Returns the number of threads to distribute connections over. The number is capped at the CPU count: network threads
-    /// never block, so additional threads would only compete for the CPUs.
+    /// Returns the number of threads that [`Self::least_loaded`] chooses from.
     pub fn usable_count(&self) -> usize {
-        self.len().min(self.cpu_count)
+        self.selector.lock().count()
     }
 
-    /// Returns the idle time of each thread that receives connections, by thread index. Empty in a simulation.
+    /// Returns the idle time of each thread, by thread index. Empty in a simulation.
     pub fn idle_times(&self) -> Vec<IdleTime> {
         let threads = self.threads.read();
-        let usable = threads.iter().take(self.cpu_count);
-        usable
+        threads
+            .iter()
             .filter_map(|thread| Some(thread.os_thread.as_ref()?.idle.read()))
             .collect()
+    }
+
+    /// Returns thread `index`, modulo the thread count.
+    pub fn thread(&self, index: usize) -> ThreadHandle {
+        let threads = self.threads.read();
+        let thread = &threads[index % threads.len()];
+        ThreadHandle {
+            tasks: thread.tasks.clone(),
+            runtime: thread.handle.clone(),
+            is_inline: thread.os_thread.is_none(),
+        }
+    }
+
+    /// Chooses the thread for a new task, by the number of tasks and the recent busy time of each thread.
+    pub fn least_loaded(&self) -> ThreadHandle {
+        let index = self.selector.lock().select(|index| self.threads.read()[index].load());
+        self.thread(index)
     }
 
     /// Spawns the future that `task` returns on thread `index`, modulo the thread count. `task` receives the thread's scope.
@@ -117,29 +133,27 @@ impl NetworkThreads {
         F: Future + Send + 'static,
         F::Output: TaskOutput,
     {
-        // Hold the lock until the task is registered in its scope, so that the thread cannot be removed concurrently.
-        let threads = self.threads.read();
-        let thread = &threads[index % threads.len()];
-        thread.tasks.spawn_on(&thread.handle, kind, task(thread.tasks.clone()))
+        self.thread(index).spawn(kind, task)
     }
 
-    /// Changes the number of threads to `count`, by starting new threads or by stopping the last threads along with their
-    /// tasks. Existing connections are not rebalanced.
-    pub async fn resize(&self, count: usize) -> io::Result<()> {
-        let count = count.max(1);
-        self.grow(count)?;
-        let removed = {
-            let mut threads = self.threads.write();
-            let retained = count.min(threads.len());
-            threads.split_off(retained)
-        };
-        for thread in removed {
-            thread.tasks.shutdown(REMOVAL_TIMEOUT).await;
+    /// Changes the number of threads that receive new tasks to `count`, at least one. Surplus threads keep their tasks.
+    pub fn resize(&self, count: usize) -> io::Result<()> {
+        self.start_threads(count)?;
+        self.selector.lock().resize(count.max(1));
+        Ok(())
+    }
+
+    /// Like [`Self::resize`], but never reduces the number.
+    pub fn grow(&self, count: usize) -> io::Result<()> {
+        self.start_threads(count)?;
+        let mut selector = self.selector.lock();
+        if selector.count() < count {
+            selector.resize(count);
         }
         Ok(())
     }
 
-    fn grow(&self, count: usize) -> io::Result<()> {
+    fn start_threads(&self, count: usize) -> io::Result<()> {
         let mut threads = self.threads.write();
         while threads.len() < count {
             let tasks = self.tasks.child("network-thread");
@@ -158,6 +172,13 @@ impl NetworkThreads {
 }
 
 impl NetworkThread {
+    fn load(&self) -> ThreadLoad {
+        ThreadLoad {
+            tasks: self.tasks.count(),
+            busy_ratio: self.os_thread.as_ref().map_or(0.0, |thread| thread.idle.load()),
+        }
+    }
+
     fn start(name: String, tasks: Tasks, pauses: Counter) -> io::Result<Self> {
         let idle = Arc::new(IdleClock::new());
         let (runtime, handle) = ThreadRuntime::new(&idle)?;
@@ -167,11 +188,14 @@ impl NetworkThread {
             TaskKind::NetworkTurns,
             turns::run_turn_driver(pauses, idle.clone()),
         );
+        let (exit, exited) = mpsc::channel::<()>();
         let thread = thread::Builder::new().name(name);
         let thread = log_spawn_failure(thread.spawn(move || {
             // If setting the time slice is unsupported or not permitted, the thread keeps the default time slice.
             let _ = set_time_slice(TIME_SLICE);
             runtime.run_until(stopped);
+            drop(runtime);
+            drop(exit);
         }))?;
         Ok(Self {
             tasks,
@@ -179,6 +203,7 @@ impl NetworkThread {
             os_thread: Some(OsThread {
                 stop: Some(stop),
                 thread: Some(thread),
+                exited: Mutex::new(exited),
                 idle,
             }),
         })
@@ -233,15 +258,17 @@ impl Drop for OsThread {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
             // Skip the join if this network thread dropped the last handle, because a thread cannot join itself.
-            if thread.thread().id() != thread::current().id() {
+            if thread.thread().id() != thread::current().id()
+                && self.exited.get_mut().recv_timeout(EXIT_TIMEOUT) != Err(RecvTimeoutError::Timeout)
+            {
                 let _ = thread.join();
             }
         }
     }
 }
 
-/// The time that the tasks of a removed thread get to finish their work.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum wait for a thread to exit. A thread that is blocked on a hung disk must not keep the node from stopping.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The scheduler time slice of a network thread, which is the shortest that Linux allows. A request often arrives while
 /// another thread, such as a local client, has the CPU. The short slice lets the network thread preempt that thread, and is
@@ -250,8 +277,6 @@ const TIME_SLICE: Duration = Duration::from_micros(100);
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
-
     use super::*;
     use crate::real::thread::now;
     use crate::{ArrivalTracker, end_of_turn, record_replication, time};
@@ -301,6 +326,55 @@ mod tests {
             assert!(start.elapsed() < Duration::from_secs(60), "the idle time does not grow");
             thread::sleep(Duration::from_millis(1));
         }
+    }
+
+    #[test]
+    fn no_task_is_lost_while_other_threads_resize_the_pool() {
+        let (threads, _tasks, _metrics) = one_thread();
+        let (sender, receiver) = mpsc::channel::<usize>();
+        thread::scope(|scope| {
+            for count in 1..=4 {
+                let (threads, sender) = (&threads, sender.clone());
+                scope.spawn(move || {
+                    for round in 0..500 {
+                        threads.resize(count).unwrap();
+                        threads.grow(round % 7).unwrap();
+                        let sender = sender.clone();
+                        threads
+                            .least_loaded()
+                            .spawn(TaskKind::Workload, |_| async move { sender.send(round) });
+                    }
+                });
+            }
+        });
+        drop(sender);
+        assert_eq!((receiver.iter().count(), threads.len()), (2000, 6));
+    }
+
+    #[tokio::test]
+    async fn entered_tasks_run_on_the_thread_after_it_resumes() {
+        let (threads, tasks, _metrics) = one_thread();
+        let (sender, receiver) = mpsc::channel();
+        let suspended = threads.thread(0).suspend();
+        let report = async move { sender.send(thread::current().name().map(str::to_owned)) };
+        threads.thread(0).enter(|| tasks.spawn(TaskKind::Workload, report));
+        assert!(receiver.recv_timeout(Duration::from_millis(20)).is_err());
+        drop(suspended);
+        assert_eq!(receiver.recv().unwrap().as_deref(), Some("test-0"));
+    }
+
+    #[tokio::test]
+    async fn work_on_another_thread_is_cancelled_with_its_caller() {
+        let (threads, _tasks, _metrics) = one_thread();
+        let handle = threads.thread(0);
+        let (sender, receiver) = oneshot::channel::<()>();
+        let work = Box::pin(async move {
+            std::future::pending::<()>().await;
+            drop(sender);
+        });
+        let running = handle.run::<()>(TaskKind::Workload, work);
+        assert!(time::timeout(Duration::from_millis(5), running).await.is_err());
+        assert!(receiver.await.is_err());
     }
 
     /// A runtime is dropped unused when its thread cannot be spawned.

@@ -230,48 +230,22 @@ fn connections_are_served_by_the_threads_they_are_handed_to() {
 }
 
 #[test]
-fn resizing_starts_and_stops_threads_with_their_tasks() {
+fn a_surplus_thread_keeps_its_tasks_and_receives_no_new_ones() {
     let io = Io::real(1).unwrap();
     block_on(async {
         let threads = io
             .network_threads("klamm-net", 1, io.tasks.child("connections"))
             .unwrap();
-        threads.resize(3).await.unwrap();
-        let (sender, mut events) = tokio::sync::mpsc::channel(6);
-        let serve = |index| {
-            let sender = sender.clone();
-            threads.spawn(index, TaskKind::Connection, move |tasks| async move {
-                let name = || std::thread::current().name().unwrap_or_default().to_owned();
-                sender.send(format!("{} started", name())).await?;
-                tasks.cancelled().await;
-                sender.send(format!("{} stopped", name())).await
-            })
-        };
-        let served: Vec<_> = (0..3).map(serve).collect();
-        let mut started = Vec::new();
+        threads.resize(3).unwrap();
+        let served = threads.spawn(2, TaskKind::Connection, |tasks| async move { tasks.cancelled().await });
+        threads.resize(0).unwrap();
+        assert_eq!((threads.len(), threads.usable_count()), (3, 1));
         for _ in 0..3 {
-            started.push(events.recv().await.unwrap());
+            let name = Box::pin(async { std::thread::current().name().unwrap_or_default().to_owned() });
+            let name = threads.least_loaded().run::<String>(TaskKind::Workload, name).await;
+            assert_eq!(name.as_deref(), Some("klamm-net-0"));
         }
-        started.sort_unstable();
-        assert_eq!(
-            started,
-            ["klamm-net-0 started", "klamm-net-1 started", "klamm-net-2 started"]
-        );
-        threads.resize(2).await.unwrap();
-        assert_eq!(events.recv().await.unwrap(), "klamm-net-2 stopped");
-        assert!(events.try_recv().is_err(), "the other threads must keep running");
-        assert_eq!(
-            (threads.len(), served.iter().filter(|task| task.is_finished()).count()),
-            (2, 1)
-        );
-        // Only two threads remain, so thread index 2 wraps around to thread 0.
-        let _ = serve(2);
-        assert_eq!(events.recv().await.unwrap(), "klamm-net-0 started");
-        threads.resize(0).await.unwrap();
-        assert_eq!(
-            (threads.len(), events.recv().await.unwrap().as_str()),
-            (1, "klamm-net-1 stopped")
-        );
+        assert!(!served.is_finished());
         assert_eq!(io.tasks.shutdown(Duration::from_secs(5)).await, 0);
     })
     .unwrap();

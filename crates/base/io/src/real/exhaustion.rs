@@ -70,7 +70,7 @@ impl Resource {
             Self::SystemFileDescriptors => "too many open files in the system: raise fs.file-max",
             Self::Threads => {
                 "cannot start a thread: raise the process limit (ulimit -u, TasksMax in systemd, or pids.max of the \
-                 container) or lower num.network.threads"
+                 container) or set a lower KLAMM_CPU_COUNT"
             }
             Self::Memory => {
                 "out of memory: raise the memory limit (ulimit -v, or memory.max of the container), or raise \

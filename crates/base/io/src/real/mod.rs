@@ -3,6 +3,7 @@
 pub(crate) mod allocator;
 pub(crate) mod cgroup;
 mod clock;
+pub(crate) mod cpu_count;
 mod disk;
 pub(crate) mod exhaustion;
 mod page_cache;

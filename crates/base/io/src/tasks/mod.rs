@@ -206,6 +206,11 @@ impl Tasks {
         self.0.failure.pause.end();
     }
 
+    /// Returns the number of running tasks in this scope, excluding its descendants.
+    pub(crate) fn count(&self) -> usize {
+        self.0.state.lock().running.len()
+    }
+
     /// Returns the number of running tasks of each kind in this scope and its descendants.
     pub fn running(&self) -> BTreeMap<TaskKind, usize> {
         let mut counts = BTreeMap::new();
@@ -296,10 +301,17 @@ impl Scope {
 
     async fn shutdown(self: Arc<Self>, deadline: Duration) -> usize {
         let mut aborted = 0;
-        for child in self.children().into_iter().rev() {
-            aborted += Box::pin(child.shutdown(deadline)).await;
+        let children = self.children();
+        for child in children.iter().rev() {
+            aborted += Box::pin(child.clone().shutdown(deadline)).await;
         }
         self.cancel();
+        // Also wait for the scopes that were created in the meantime, such as that of a new thread.
+        let mut added = self.children();
+        added.retain(|child| !children.iter().any(|known| Arc::ptr_eq(known, child)));
+        for child in added {
+            aborted += Box::pin(child.shutdown(deadline)).await;
+        }
         if time::timeout(deadline, self.wait_until_empty()).await.is_ok() {
             return aborted;
         }

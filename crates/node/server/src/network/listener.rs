@@ -1,5 +1,4 @@
-//! One listening socket: accepts connections within the quotas and assigns them round-robin to the network threads, using
-//! at most as many threads as there are CPUs.
+//! One listening socket: accepts connections within the quotas and assigns them to the network threads by load.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,19 +69,18 @@ impl Acceptor {
     }
 
     async fn accept(self) {
-        let (mut index, mut failures) = (0, 0);
+        let mut failures = 0;
         loop {
             match self.listener.accept().await {
                 Ok(accepted) => {
                     let ip = accepted.peer_addr().ip();
                     match self.quotas.admit(&self.name, ip).await {
-                        Ok(permit) => self.track(self.assign(accepted, permit, index)),
+                        Ok(permit) => self.track(self.assign(accepted, permit)),
                         Err(AdmissionError::RateExceeded { wait, .. }) => self.close_after(accepted, wait),
                         Err(rejection) => {
                             tracing::info!(listener = &*self.name, "rejected connection: {rejection}")
                         }
                     }
-                    index += 1;
                 }
                 Err(e) => {
                     if u64::is_multiple_of(failures, FAILURES_PER_LOG_LINE) {
@@ -107,7 +105,7 @@ impl Acceptor {
         });
     }
 
-    fn assign(&self, accepted: AcceptedConnection, permit: ConnectionPermit, index: usize) -> TaskHandle {
+    fn assign(&self, accepted: AcceptedConnection, permit: ConnectionPermit) -> TaskHandle {
         let client = self.apis.new_client(self.name.clone(), accepted.peer_addr());
         let (apis, limits) = (self.apis.clone(), self.limits.clone());
         let (metrics, failure_log) = (self.metrics.clone(), self.failure_log.clone());
@@ -168,8 +166,7 @@ impl Acceptor {
                 }
             }
         };
-        self.threads
-            .spawn(index % self.threads.usable_count(), TaskKind::Connection, serve)
+        self.threads.least_loaded().spawn(TaskKind::Connection, serve)
     }
 }
 

@@ -4,6 +4,7 @@ mod connection;
 mod frame_buffer;
 mod listener;
 mod listener_metrics;
+mod listener_threads;
 mod request_phases;
 mod socket_server;
 mod thread_metrics;

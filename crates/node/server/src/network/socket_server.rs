@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use klamm_config::{Endpoint, NodeConfig, keys};
 use klamm_io::metrics::Gauge;
-use klamm_io::{Io, ListenOptions, NetworkThreads, ReservedAddress, Tasks};
+use klamm_io::{Io, ListenOptions, ReservedAddress, Tasks};
 use klamm_metadata::ClientQuotas;
 use tokio::sync::Semaphore;
 
 use super::connection::ConnectionLimits;
 use super::listener::{Acceptor, OpenListener, THROTTLED_MAX};
 use super::listener_metrics::ListenerMetrics;
+use super::listener_threads::ListenerThreads;
 use super::request_phases::RequestPhases;
-use super::thread_metrics::ThreadMetrics;
 use crate::authentication::{FailureLog, SaslListener, TokenCredentials};
 use crate::config::NodeSecurity;
 use crate::dispatch::Apis;
@@ -33,8 +33,7 @@ pub struct BoundListener {
 /// The state shared by all listeners of a node.
 #[derive(Clone, Debug)]
 pub struct SocketServer {
-    threads: Arc<NetworkThreads>,
-    _thread_metrics: Arc<ThreadMetrics>,
+    threads: Arc<ListenerThreads>,
     broker_quotas: ConnectionQuotas,
     controller_quotas: ConnectionQuotas,
     /// Limits for broker and client connections.
@@ -122,7 +121,6 @@ fn receive_buffer_bytes(config: &NodeConfig) -> Option<u32> {
 impl SocketServer {
     /// Starts the network threads. All connections close when `tasks` is cancelled.
     pub async fn start(io: &Io, config: &NodeConfig, security: NodeSecurity, tasks: Tasks) -> io::Result<Self> {
-        let threads = usize::try_from(config.get(keys::NUM_NETWORK_THREADS)).unwrap_or(1);
         let listeners = config.listeners();
         let broker: Vec<&str> = listeners.bound_for_brokers().map(|e| e.listener.as_str()).collect();
         let controller: Vec<&str> = listeners.bound_for_controllers().map(|e| e.listener.as_str()).collect();
@@ -137,10 +135,8 @@ impl SocketServer {
         };
         let default_bytes_max = io.memory_limit.map(|limit| limit / MEMORY_LIMIT_DIVISOR);
         let request_bytes_max = config.buffer_bytes(keys::QUEUED_MAX_REQUEST_BYTES, default_bytes_max);
-        let threads = Arc::new(io.network_threads("klamm-net", threads, tasks.clone())?);
         let server = Self {
-            _thread_metrics: ThreadMetrics::register(&io.metrics, threads.clone()),
-            threads,
+            threads: Arc::new(ListenerThreads::start(io, config, &tasks)?),
             broker_quotas: ConnectionQuotas::new(io, config, &broker, broker_max),
             controller_quotas: ConnectionQuotas::new(io, config, &controller, controller_max),
             limits: ConnectionLimits {
@@ -173,17 +169,7 @@ impl SocketServer {
 
     /// Applies the configs that can change at runtime.
     pub async fn set_config(&self, config: &NodeConfig) {
-        let threads = usize::try_from(config.get(keys::NUM_NETWORK_THREADS)).unwrap_or(1);
-        let before = self.threads.len();
-        if threads != before {
-            tracing::info!(
-                target: "kafka.network.SocketServer",
-                "Resizing network thread pool size from {before} to {threads}"
-            );
-            if let Err(error) = self.threads.resize(threads).await {
-                tracing::error!(%error, "cannot start network threads");
-            }
-        }
+        self.threads.set_config(config);
         self.security.reload_stores(config).await;
         self.broker_quotas.set_config(config).await;
         self.report_connections_max();
@@ -211,6 +197,7 @@ impl SocketServer {
         };
         quotas.add_listener(config, &name);
         let acceptor = Acceptor {
+            threads: self.threads.for_requests(&apis),
             tls,
             sasl,
             metrics: ListenerMetrics::new(&self.io.metrics, &name, self.request_phases.clone()),
@@ -224,7 +211,6 @@ impl SocketServer {
                 ..self.limits
             },
             quotas: quotas.clone(),
-            threads: self.threads.clone(),
             tasks: self.tasks.clone(),
             throttled: Arc::new(Semaphore::new(THROTTLED_MAX)),
             connections: Arc::default(),

@@ -1,0 +1,65 @@
+//! The thread pools that serve a node's listeners.
+//!
+//! The controller listeners of a combined node have their own pool, because a broker's network thread can be saturated by
+//! clients or blocked on a partition, while Raft requests and heartbeats must still get a response.
+
+use std::io;
+use std::sync::Arc;
+
+use klamm_config::{NodeConfig, ThreadCounts};
+use klamm_io::{Io, NetworkThreads, Tasks};
+
+use super::thread_metrics::ThreadMetrics;
+use crate::dispatch::Apis;
+
+#[derive(Debug)]
+pub(super) struct ListenerThreads {
+    io: Io,
+    network: Arc<NetworkThreads>,
+    /// `None` unless the node has both roles.
+    controller: Option<Arc<NetworkThreads>>,
+    _metrics: Arc<ThreadMetrics>,
+}
+
+impl ListenerThreads {
+    pub(super) fn start(io: &Io, config: &NodeConfig, tasks: &Tasks) -> io::Result<Self> {
+        let counts = ThreadCounts::new(config, io.cpu_count);
+        let start = |name: &'static str, count: usize| io.network_threads(name, count, tasks.clone()).map(Arc::new);
+        // The controller's threads start first, so that they stop last.
+        let is_combined = config.is_broker() && config.is_controller();
+        let controller = is_combined
+            .then(|| start("klamm-kraft", counts.controller_network))
+            .transpose()?;
+        let network = start("klamm-net", counts.network)?;
+        Ok(Self {
+            io: io.clone(),
+            _metrics: ThreadMetrics::register(&io.metrics, network.clone()),
+            network,
+            controller,
+        })
+    }
+
+    /// Returns the threads for the connections of a listener that serves `apis`.
+    pub(super) fn for_requests(&self, apis: &Apis) -> Arc<NetworkThreads> {
+        match (apis, &self.controller) {
+            (Apis::Controller(_), Some(controller)) => controller.clone(),
+            _ => self.network.clone(),
+        }
+    }
+
+    /// Applies changed thread settings. Established connections stay on their threads.
+    pub(super) fn set_config(&self, config: &NodeConfig) {
+        let counts = ThreadCounts::new(config, self.io.cpu_count);
+        resize("network", &self.network, counts.network);
+    }
+}
+
+fn resize(name: &str, threads: &NetworkThreads, count: usize) {
+    let before = threads.usable_count();
+    if count != before {
+        tracing::info!(target: "kafka.network.SocketServer", "Resizing {name} thread pool size from {before} to {count}");
+        if let Err(error) = threads.resize(count) {
+            tracing::error!(%error, "cannot start {name} threads");
+        }
+    }
+}
