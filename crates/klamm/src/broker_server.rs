@@ -265,10 +265,9 @@ fn start_replication(
     replicas: &Arc<ReplicaManager>,
     incarnation: Uuid,
 ) -> Result<Arc<NetworkThreads>, StartError> {
-    let SharedServer { io, config, .. } = shared;
-    let tasks = io.tasks.child("replication");
-    let count = usize::try_from(config.get(keys::NUM_REPLICA_FETCHERS)).unwrap_or(1);
-    let threads = Arc::new(io.network_threads("klamm-fetch", count, tasks.clone())?);
+    let tasks = shared.io.tasks.child("replication");
+    // The pool grows with the number of fetchers.
+    let threads = Arc::new(shared.io.network_threads("klamm-fetch", 1, tasks.clone())?);
     replicas.start_fetching(&threads, incarnation, shared.inter_broker_security());
     let channel = membership::controller_channel(shared, "alter-partition", membership::FORWARDING_RETRY_TIMEOUT);
     start_alter_partition_sender(replicas.clone(), shared.metadata.clone(), channel, &tasks);

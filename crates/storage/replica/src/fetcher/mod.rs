@@ -1,5 +1,6 @@
-//! Follower replication, as in Kafka's `ReplicaFetcherThread`. Each leader has up to `num.replica.fetchers` tasks that
-//! fetch its partitions, and as many catch-up tasks for throttled replicas that lag (decision 23).
+//! Follower replication, as in Kafka's `ReplicaFetcherThread`. Each leader has several tasks that fetch its partitions,
+//! and up to `num.replica.fetchers` catch-up tasks for throttled replicas that lag (decision 23). There is one thread per task,
+//! up to the number of cores.
 //!
 //! A task is notified when a partition starts following its leader, changes leader epoch, or stops following. It exits
 //! when it has no partitions.
@@ -98,7 +99,10 @@ impl Fetchers {
         let id = self.fetcher_of(partition, leader, kind);
         if let Some(inbox) = self.fetcher_table.assign(id, partition) {
             let fetchers = self.clone();
-            threads.spawn(id.number, TaskKind::ReplicaFetcher, |scope| {
+            if let Err(error) = threads.grow(self.count().min(self.context.io.cpu_count)) {
+                tracing::warn!(%error, "cannot start a replica fetcher thread; the fetcher shares an existing thread");
+            }
+            threads.least_loaded().spawn(TaskKind::ReplicaFetcher, |scope| {
                 Fetcher::new(fetchers, id, inbox).run(scope)
             });
         }
@@ -136,11 +140,16 @@ impl Fetchers {
     /// Returns the fetcher responsible for the partition under the current `num.replica.fetchers`.
     fn fetcher_of(&self, partition: &Partition, leader: NodeId, kind: FetcherKind) -> FetcherId {
         let count = usize::try_from(self.context.config().get(keys::NUM_REPLICA_FETCHERS)).unwrap_or(1);
-        let index = partition.name().partition.0.unsigned_abs() as usize;
+        let index = partition.name().partition.0.unsigned_abs();
+        // The throttle, not the CPU, limits a catch-up fetcher.
+        let cpu_count = if kind == FetcherKind::Regular {
+            self.context.io.cpu_count
+        } else {
+            1
+        };
         FetcherId {
             leader,
-            // Include the topic ID, so that topics with few partitions are spread across the fetchers.
-            number: (usize::from(partition.topic_id().0[15]) + index) % count.max(1),
+            number: fetcher_number(partition.topic_id().0[15], index, count, cpu_count),
             kind,
         }
     }
@@ -162,4 +171,46 @@ impl Fetchers {
     }
 }
 
+/// Returns which of its leader's fetchers has partition `index` of a topic. `topic_byte` is a part of the topic ID, which
+/// spreads topics with few partitions. A large host has more fetchers than `configured`.
+fn fetcher_number(topic_byte: u8, index: u32, configured: usize, cpu_count: usize) -> usize {
+    let derived = (cpu_count / CORES_PER_FETCHER).min(DERIVED_FETCHERS_MAX);
+    if configured >= derived {
+        return (usize::from(topic_byte) + index as usize) % configured.max(1);
+    }
+    // Use Fibonacci hashing. One of four brokers may lead every fourth partition, which a remainder maps to one fetcher.
+    let slot = (u64::from(index.wrapping_mul(0x9E37_79B9)) * derived as u64) >> 32;
+    (usize::from(topic_byte) + slot as usize) % derived
+}
+
+const CORES_PER_FETCHER: usize = 4;
+/// Each fetcher needs a connection, a response buffer and one of the leader's fetch sessions.
+const DERIVED_FETCHERS_MAX: usize = 4;
 const FIRST_VERSION_WITH_EPOCHS: i16 = 15;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_partitions_of_one_leader_spread_over_fetchers_on_a_large_host() {
+        for (brokers, configured, cpu_count, expected) in [
+            (3, 1, 2, 1),
+            (3, 2, 2, 2),
+            (2, 1, 8, 2),
+            (3, 1, 16, 4),
+            (4, 1, 16, 4),
+            (3, 2, 64, 4),
+            (3, 8, 16, 8),
+        ] {
+            let numbers = (0..16).map(|led| fetcher_number(7, led * brokers, configured, cpu_count));
+            assert_eq!(
+                numbers.collect::<BTreeSet<_>>().len(),
+                expected,
+                "{brokers} {configured} {cpu_count}"
+            );
+        }
+    }
+}
