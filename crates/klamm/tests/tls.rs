@@ -7,6 +7,7 @@ use std::process::Output;
 
 use crate::cluster::ProcessCluster;
 use crate::process::klamm;
+use crate::threads::await_threads;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 struct CertificateAuthority {
@@ -42,9 +43,15 @@ impl CertificateAuthority {
     }
 }
 
+fn klamm_on_eight_cores() -> std::process::Command {
+    let mut command = klamm();
+    command.env("KLAMM_CPU_COUNT", "8");
+    command
+}
+
 /// Starts a cluster in which each node must present its own certificate to the others.
 fn start(dir: &Path, ca: &CertificateAuthority, count: u16) -> ProcessCluster {
-    ProcessCluster::start(dir, count, klamm, |id| {
+    ProcessCluster::start(dir, count, klamm_on_eight_cores, |id| {
         format!(
             "listener.security.protocol.map=CLIENTS:SSL,CONTROLLER:SSL\n\
              listener.name.controller.ssl.client.auth=required\nlistener.name.clients.ssl.client.auth=requested\n{}",
@@ -91,6 +98,8 @@ fn a_cluster_with_tls_everywhere_replicates_and_survives_a_node_failure() {
         lines(0..2000)
     );
     for node in cluster.nodes.into_running() {
+        await_threads(&node, "klamm-tls-", 3);
+        await_threads(&node, "klamm-ctls-", 2);
         node.stop_cleanly();
     }
 }

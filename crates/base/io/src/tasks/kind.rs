@@ -55,6 +55,8 @@ task_kinds! {
     Acceptor "acceptor" Abort StopNode;
     /// Reads the requests of one connection and sends the responses.
     Connection "connection" Wait Log;
+    /// Performs the TLS handshake of one connection.
+    TlsHandshake "tls-handshake" Abort Log;
     /// Runs the turn driver of a network thread. The driver ends each turn, which is one iteration of the thread's event
     /// loop.
     NetworkTurns "network-turns" Abort StopNode;

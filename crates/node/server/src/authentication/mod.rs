@@ -13,4 +13,4 @@ pub(crate) use delegation_tokens::TokenCredentials;
 pub(crate) use error::{AuthenticationError, HandshakeError, log_authentication_error};
 pub(crate) use sasl_listener::SaslListener;
 pub(crate) use sasl_session::{FrameKind, SaslSession, authenticate_sasl};
-pub(crate) use tls_handshake::{accept_tls, wait_for_first_byte};
+pub(crate) use tls_handshake::{TlsAcceptor, wait_for_first_byte};

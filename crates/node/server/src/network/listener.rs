@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{AcceptedConnection, Listener, NetworkThreads, TaskHandle, TaskKind, Tasks, time};
-use klamm_tls::ListenerTls;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::connection::{CloseReason, Connection, ConnectionLimits};
 use super::listener_metrics::ListenerMetrics;
-use crate::authentication::{FailureLog, SaslListener, accept_tls, authenticate_sasl, wait_for_first_byte};
+use crate::authentication::{FailureLog, SaslListener, TlsAcceptor, authenticate_sasl, wait_for_first_byte};
 use crate::dispatch::Apis;
 use crate::quota::{AdmissionError, ConnectionPermit, ConnectionQuotas};
 
@@ -28,7 +27,7 @@ pub(crate) struct Acceptor {
     /// Slots for throttled connections that are waiting to be closed.
     pub(crate) throttled: Arc<Semaphore>,
     /// The TLS configuration, or `None` for a listener without TLS. Likewise, `sasl` is `None` for a listener without SASL.
-    pub(crate) tls: Option<ListenerTls>,
+    pub(crate) tls: Option<TlsAcceptor>,
     pub(crate) sasl: Option<Arc<SaslListener>>,
     /// The tasks of the connections. Finished tasks are removed only when the vector is full.
     pub(crate) connections: Arc<Mutex<Vec<TaskHandle>>>,
@@ -120,7 +119,7 @@ impl Acceptor {
             if let Some(tls) = tls {
                 // Boxed to keep the connection's future small.
                 let handshake = match Box::pin(wait_for_first_byte(&mut stream, &tasks)).await {
-                    Ok(()) => Box::pin(accept_tls(stream, &tls, sasl.is_some(), &tasks)).await,
+                    Ok(()) => Box::pin(tls.accept(stream, sasl.is_some(), tasks.clone())).await,
                     Err(error) => Err(error),
                 };
                 match handshake {
@@ -200,8 +199,7 @@ mod tests {
     fn a_waiting_connection_uses_little_memory() {
         type ApisAndClient = (&'static Apis, &'static Client);
         type StreamAndTasks = (&'static mut Stream, &'static Tasks);
-        let handshake =
-            |(stream, tls, tasks): (Stream, &'static ListenerTls, &'static Tasks)| accept_tls(stream, tls, true, tasks);
+        let handshake = |(stream, tls, tasks): (Stream, TlsAcceptor, Tasks)| tls.accept(stream, true, tasks);
         let authentication = |((stream, tasks), listener, (apis, client)): (
             StreamAndTasks,
             &'static Arc<SaslListener>,

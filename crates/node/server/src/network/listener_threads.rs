@@ -1,13 +1,15 @@
 //! The thread pools that serve a node's listeners.
 //!
 //! The controller listeners of a combined node have their own pool, because a broker's network thread can be saturated by
-//! clients or blocked on a partition, while Raft requests and heartbeats must still get a response.
+//! clients or blocked on a partition, while Raft requests and heartbeats must still get a response. TLS handshakes have
+//! separate pools, because the signature of one handshake takes as long as many requests.
 
 use std::io;
 use std::sync::Arc;
 
 use klamm_config::{NodeConfig, ThreadCounts};
 use klamm_io::{Io, NetworkThreads, Tasks};
+use parking_lot::Mutex;
 
 use super::thread_metrics::ThreadMetrics;
 use crate::dispatch::Apis;
@@ -15,9 +17,13 @@ use crate::dispatch::Apis;
 #[derive(Debug)]
 pub(super) struct ListenerThreads {
     io: Io,
+    tasks: Tasks,
     network: Arc<NetworkThreads>,
     /// `None` unless the node has both roles.
     controller: Option<Arc<NetworkThreads>>,
+    /// The handshake pool of each role starts with the role's first TLS listener.
+    broker_handshakes: Mutex<Option<Arc<NetworkThreads>>>,
+    controller_handshakes: Mutex<Option<Arc<NetworkThreads>>>,
     _metrics: Arc<ThreadMetrics>,
 }
 
@@ -33,6 +39,9 @@ impl ListenerThreads {
         let network = start("klamm-net", counts.network)?;
         Ok(Self {
             io: io.clone(),
+            tasks: tasks.clone(),
+            broker_handshakes: Mutex::default(),
+            controller_handshakes: Mutex::default(),
             _metrics: ThreadMetrics::register(&io.metrics, network.clone()),
             network,
             controller,
@@ -47,10 +56,32 @@ impl ListenerThreads {
         }
     }
 
+    /// Returns the threads for the TLS handshakes of a listener that serves `apis`.
+    pub(super) fn for_handshakes(&self, apis: &Apis, config: &NodeConfig) -> io::Result<Arc<NetworkThreads>> {
+        let counts = ThreadCounts::new(config, self.io.cpu_count);
+        let (mut pool, name, count) = match apis {
+            Apis::Broker(_) => (self.broker_handshakes.lock(), "klamm-tls", counts.tls_handshake),
+            Apis::Controller(_) => (
+                self.controller_handshakes.lock(),
+                "klamm-ctls",
+                counts.controller_network,
+            ),
+        };
+        if let Some(threads) = &*pool {
+            return Ok(threads.clone());
+        }
+        let threads = Arc::new(self.io.network_threads(name, count, self.tasks.clone())?);
+        *pool = Some(threads.clone());
+        Ok(threads)
+    }
+
     /// Applies changed thread settings. Established connections stay on their threads.
     pub(super) fn set_config(&self, config: &NodeConfig) {
         let counts = ThreadCounts::new(config, self.io.cpu_count);
         resize("network", &self.network, counts.network);
+        if let Some(threads) = &*self.broker_handshakes.lock() {
+            resize("TLS handshake", threads, counts.tls_handshake);
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use super::listener::{Acceptor, OpenListener, THROTTLED_MAX};
 use super::listener_metrics::ListenerMetrics;
 use super::listener_threads::ListenerThreads;
 use super::request_phases::RequestPhases;
-use crate::authentication::{FailureLog, SaslListener, TokenCredentials};
+use crate::authentication::{FailureLog, SaslListener, TlsAcceptor, TokenCredentials};
 use crate::config::NodeSecurity;
 use crate::dispatch::Apis;
 use crate::metrics::connections_max;
@@ -189,6 +189,12 @@ impl SocketServer {
             let message = format!("the {} settings of listener {name} are not loaded", protocol.name());
             return Err(BindError::new(&endpoint, io::Error::other(message)));
         }
+        let tls = tls.map(|tls| {
+            self.threads
+                .for_handshakes(&apis, config)
+                .map(|threads| TlsAcceptor { tls, threads })
+        });
+        let tls = tls.transpose().map_err(|source| BindError::new(&endpoint, source))?;
         let listener = reserved.listen().map_err(|source| BindError::new(&endpoint, source))?;
         let (quotas, memory, extra_bytes) = match apis {
             Apis::Broker(_) => (&self.broker_quotas, &self.limits.memory, 0),
