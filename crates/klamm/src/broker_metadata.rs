@@ -1,12 +1,12 @@
 //! Applies metadata changes on a broker in two stages, like Kafka's `BrokerMetadataPublisher`: first to the
 //! configuration and the group coordinators, then to the sockets and the replicas. Each stage preserves the order of
-//! the changes.
+//! the changes. The second stage locks partitions, so it runs on the broker's background thread.
 
 use std::sync::Arc;
 
 use klamm_config::NodeConfig;
 use klamm_coordinator_runtime::CoordinatorShards;
-use klamm_io::{Io, TaskKind, Tasks, watch};
+use klamm_io::{Io, TaskKind, Tasks, ThreadHandle, watch};
 use klamm_lifecycle::{BrokerSession, DirectoryAssignments};
 use klamm_quorum::MetadataUpdate;
 use klamm_replica::ReplicaManager;
@@ -15,6 +15,7 @@ use klamm_types::Offset;
 use tokio::sync::mpsc;
 
 use crate::broker_listeners::BrokerListeners;
+use crate::broker_threads::BrokerThreads;
 use crate::membership;
 use crate::shared_server::SharedServer;
 
@@ -35,7 +36,12 @@ struct StagedUpdate {
 }
 
 impl MetadataSubscribers {
-    pub(crate) fn new(shared: &SharedServer, session: &BrokerSession, listeners: BrokerListeners) -> Self {
+    pub(crate) fn new(
+        shared: &SharedServer,
+        session: &BrokerSession,
+        listeners: BrokerListeners,
+        threads: &BrokerThreads,
+    ) -> Self {
         let SharedServer { io, config, .. } = shared;
         let retry = membership::FORWARDING_RETRY_TIMEOUT;
         let channel = membership::controller_channel(shared, "directory-assignments", retry);
@@ -43,7 +49,7 @@ impl MetadataSubscribers {
             configs: shared.configs.clone(),
             sockets: shared.sockets.clone(),
             listeners,
-            coordinators: CoordinatorShards::start(io, config, session),
+            coordinators: CoordinatorShards::start(io, config, session, &threads.coordinators),
             assignments: DirectoryAssignments::start(io, config.node_id(), shared.metadata.clone(), channel),
         }
     }
@@ -55,6 +61,7 @@ impl MetadataSubscribers {
         replicas: &Arc<ReplicaManager>,
         updates: mpsc::Receiver<MetadataUpdate>,
         tasks: &Tasks,
+        background: &ThreadHandle,
     ) -> watch::Receiver<Offset> {
         let (applied_sender, applied) = watch::channel(Offset::UNKNOWN);
         let (staged_sender, staged) = mpsc::channel(STAGED_UPDATES_MAX);
@@ -63,7 +70,7 @@ impl MetadataSubscribers {
         let first_stage = update_configs_and_coordinators(configs, coordinators, updates, staged_sender, tasks.clone());
         tasks.spawn(TaskKind::MetadataPublisher, first_stage);
         let second_stage = update_sockets_and_replicas(replicas.clone(), self, staged, applied_sender, tasks.clone());
-        tasks.spawn(TaskKind::MetadataPublisher, second_stage);
+        background.enter(|| tasks.spawn(TaskKind::MetadataPublisher, second_stage));
         applied
     }
 }
@@ -157,7 +164,7 @@ mod tests {
             let config = Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap());
             let configs = DynamicConfigs::new(config.clone());
             let session = BrokerSession::new(std::time::Duration::from_secs(9));
-            let coordinators = CoordinatorShards::start(&io, &config, &session);
+            let coordinators = CoordinatorShards::start(&io, &config, &session, &[]);
             let (updates_sender, updates) = mpsc::channel(4);
             // The channel holds only one update, which simulates a replica stage that is stuck at the first update.
             let (staged_sender, mut staged) = mpsc::channel(1);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
 use klamm_coordinator_runtime::Coordinators;
-use klamm_io::{Io, NetworkThreads, SocketAddr, TaskKind, time, watch};
+use klamm_io::{Io, NetworkThreads, SocketAddr, TaskKind, ThreadHandle, time, watch};
 use klamm_lifecycle::{BrokerLifecycle, BrokerSession, start_alter_partition_sender, wait_for_first_image};
 use klamm_quorum::{MetadataPublisher, MetadataUpdate, QuorumStatus};
 use klamm_remote::{RemoteLogManager, SegmentStorage};
@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 use crate::agent_server::AgentServer;
 use crate::broker_listeners::{self, BrokerListeners};
 use crate::broker_metadata::MetadataSubscribers;
+use crate::broker_threads::BrokerThreads;
 use crate::directories::{self, LockedDirectory};
 use crate::load_bar;
 use crate::logging;
@@ -45,6 +46,7 @@ pub(crate) struct BrokerServer {
     _fetcher_threads: Arc<NetworkThreads>,
     /// `None` if tiered storage is disabled.
     _remote_logs: Option<RemoteLogManager>,
+    pub(crate) threads: BrokerThreads,
 }
 
 /// A broker's subscriptions to metadata updates.
@@ -73,31 +75,25 @@ impl BrokerServer {
         storage: Option<SegmentStorage>,
         agent: Option<&AgentServer>,
     ) -> Result<Self, StartError> {
-        let static_config = &shared.config;
-        let shared = &with_dynamic_configs(shared).await?;
+        let (static_config, shared) = (&shared.config, &with_dynamic_configs(shared).await?);
         let sockets = broker_listeners::apply_dynamic_configs(shared, static_config, sockets).await?;
         let addresses = broker_listeners::addresses(&sockets)?;
         let listeners = BrokerListeners::start(shared, sockets);
         let SharedServer { io, config, quorum, .. } = shared;
         let session = BrokerSession::new(config.duration(keys::BROKER_SESSION_TIMEOUT_MS)).with_quorum(quorum.watch());
-        let subscribers = MetadataSubscribers::new(shared, &session, listeners.clone());
+        let threads = BrokerThreads::start(io, config)?;
+        let (background, suspended) = (&threads.background, threads.background.suspend());
+        let subscribers = MetadataSubscribers::new(shared, &session, listeners.clone(), &threads);
         let replicas = open_replicas(io, config, directories)?;
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
-        let (metadata, security) = (&shared.metadata, shared.inter_broker_security());
-        let coordinators = subscribers.coordinators.clone();
-        let coordinators = Coordinators::start(io, config, metadata, &replicas, coordinators, security);
-        let share_partitions = SharePartitions::new(io, metadata.clone(), replicas.clone(), &coordinators);
-        let incarnation = Incarnation {
-            id: io.random.uuid(),
-            previous_epoch: replicas.previous_broker_epoch(),
-            session,
-        };
-        let fetcher_threads = start_replication(shared, &replicas, incarnation.id)?;
-        let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers);
+        let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
+        let incarnation = Incarnation::new(io, &replicas, session);
+        let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
+        let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
         let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates.lifecycle);
         load_bar::show(&io.tasks, replicas.watch_loading(), lifecycle.watch());
         agent.inspect(|agent| agent.observe(&lifecycle, &replicas));
-        let broker = Broker::new(BrokerParts {
+        let parts = BrokerParts {
             io: io.clone(),
             config: config.clone(),
             cluster_id: shared.cluster_id.clone(),
@@ -113,13 +109,15 @@ impl BrokerServer {
             security: shared.security.clone(),
             authorization: shared.authorization.clone(),
             audit: shared.audit.clone(),
-        });
-        catch_up(&lifecycle, &replicas, applied).await?;
+        };
+        let broker = background.enter(|| Broker::new(parts));
+        drop(suspended);
+        catch_up(&lifecycle, replicas.clone(), applied, background).await?;
         listeners.open(Apis::Broker(broker.clone())).await?;
         if !lifecycle.unfence().await {
             return Err(StartError::Stopped);
         }
-        remote_logs.iter().for_each(RemoteLogManager::start);
+        background.enter(|| remote_logs.iter().for_each(RemoteLogManager::start));
         Ok(Self {
             config: config.clone(),
             replicas,
@@ -129,6 +127,7 @@ impl BrokerServer {
             handlers: Arc::downgrade(&broker),
             _fetcher_threads: fetcher_threads,
             _remote_logs: remote_logs,
+            threads,
         })
     }
 
@@ -218,8 +217,9 @@ async fn wait_for_quorum_loss(mut quorum: watch::Receiver<QuorumStatus>) {
 /// notified of replicas that have lost records.
 async fn catch_up(
     lifecycle: &BrokerLifecycle,
-    replicas: &Arc<ReplicaManager>,
+    replicas: Arc<ReplicaManager>,
     mut applied: watch::Receiver<Offset>,
+    background: &ThreadHandle,
 ) -> Result<(), StartError> {
     if !lifecycle.wait_until_caught_up().await {
         return Err(StartError::Stopped);
@@ -227,10 +227,13 @@ async fn catch_up(
     let registered_at = lifecycle.status().epoch.map_or(Offset::ZERO, |epoch| Offset(epoch.0));
     let reached = applied.wait_for(|offset| *offset >= registered_at).await;
     reached.map_err(|_| StartError::Stopped)?;
-    replicas.free_disk_space().await;
-    replicas.remove_strays().await;
-    replicas.wait_until_lost_replicas_reported().await;
-    Ok(())
+    let prepare = Box::pin(async move {
+        replicas.free_disk_space().await;
+        replicas.remove_strays().await;
+        replicas.wait_until_lost_replicas_reported().await;
+    });
+    let prepared = background.run::<()>(TaskKind::LogRecovery, prepare).await;
+    prepared.ok_or(StartError::Stopped)
 }
 
 fn open_replicas(
@@ -259,6 +262,21 @@ fn open_replicas(
     ))
 }
 
+fn start_coordinators(
+    shared: &SharedServer,
+    replicas: &Arc<ReplicaManager>,
+    subscribers: &MetadataSubscribers,
+    threads: &BrokerThreads,
+) -> (Coordinators, SharePartitions) {
+    let (io, metadata) = (&shared.io, &shared.metadata);
+    let (shards, security) = (subscribers.coordinators.clone(), shared.inter_broker_security());
+    threads.markers.enter(|| {
+        let coordinators = Coordinators::start(io, &shared.config, metadata, replicas, shards, security);
+        let share_partitions = SharePartitions::new(io, metadata.clone(), replicas.clone(), &coordinators);
+        (coordinators, share_partitions)
+    })
+}
+
 /// Starts the replica fetchers and the task that sends ISR changes to the controller.
 fn start_replication(
     shared: &SharedServer,
@@ -282,15 +300,16 @@ fn start_applying_metadata(
     replicas: &Arc<ReplicaManager>,
     updates: mpsc::Receiver<MetadataUpdate>,
     subscribers: MetadataSubscribers,
+    background: &ThreadHandle,
 ) -> watch::Receiver<Offset> {
     let tasks = io.tasks.child("replicas");
-    let applied = subscribers.start(io, replicas, updates, &tasks);
+    let applied = subscribers.start(io, replicas, updates, &tasks, background);
     let metadata_dir = PathBuf::from(config.metadata_log_dir());
     tasks.spawn(
         TaskKind::LogDirFailure,
         watch_directories(replicas.clone(), metadata_dir),
     );
-    replicas.start_housekeeping(&tasks, config);
+    background.enter(|| replicas.start_housekeeping(&tasks, config));
     applied
 }
 

@@ -6,6 +6,7 @@ mod agent_server;
 mod broker_listeners;
 mod broker_metadata;
 mod broker_server;
+mod broker_threads;
 mod check;
 pub mod command;
 mod completions;

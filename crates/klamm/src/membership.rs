@@ -25,6 +25,16 @@ pub(crate) struct Incarnation {
     pub(crate) session: BrokerSession,
 }
 
+impl Incarnation {
+    pub(crate) fn new(io: &Io, replicas: &ReplicaManager, session: BrokerSession) -> Self {
+        Self {
+            id: io.random.uuid(),
+            previous_epoch: replicas.previous_broker_epoch(),
+            session,
+        }
+    }
+}
+
 /// Creates a dedicated channel to the active controller. `retry_timeout` is the total time for a request, including
 /// retries.
 pub(crate) fn controller_channel(

@@ -207,7 +207,8 @@ impl Node {
 fn start_balancing(shared: &SharedServer, broker: Option<&BrokerServer>) {
     shared.start_balancer();
     if let Some(broker) = broker {
-        shared.start_metrics_reporter(broker.replicas());
+        let start = || shared.start_metrics_reporter(broker.replicas());
+        broker.threads.background.enter(start);
     }
 }
 

@@ -50,6 +50,9 @@ fn thread_pools_follow_the_cores() {
             ("klamm-net-", [2, 16]),
             ("klamm-kraft-", [1, 4]),
             ("klamm-control-", [1, 1]),
+            ("klamm-broker-", [1, 1]),
+            ("klamm-coord-", [0, 8]),
+            ("klamm-markers-", [0, 1]),
         ] {
             await_threads(&node, prefix, counts[column]);
         }

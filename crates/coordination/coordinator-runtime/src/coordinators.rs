@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use klamm_client::{ClientSecurity, ConnectionConfig};
 use klamm_config::{NodeConfig, keys};
-use klamm_io::Io;
+use klamm_io::{Io, ThreadHandle};
 use klamm_lifecycle::{BrokerChannels, BrokerSession};
 use klamm_metadata::MetadataDelta;
 use klamm_quorum::{MetadataCache, PublishedImage};
@@ -49,11 +49,11 @@ pub struct CoordinatorShards {
 }
 
 impl CoordinatorShards {
-    /// Starts the coordinators with the node's configuration. They lead no partitions yet.
-    pub fn start(io: &Io, config: &Arc<NodeConfig>, session: &BrokerSession) -> Self {
-        let (transactions, markers) = TransactionCoordinators::start_for_transactions(io, config, session);
-        let (share_groups, prunings) = ShareCoordinators::start_for_share_groups(io, config, session);
-        let (groups, state_changes) = GroupCoordinators::start_for_groups(io, config, session);
+    /// Starts the coordinators on `threads`, or on the caller's thread if there are none. They lead no partitions yet.
+    pub fn start(io: &Io, config: &Arc<NodeConfig>, session: &BrokerSession, threads: &[ThreadHandle]) -> Self {
+        let (transactions, markers) = TransactionCoordinators::start_for_transactions(io, config, session, threads);
+        let (share_groups, prunings) = ShareCoordinators::start_for_share_groups(io, config, session, threads);
+        let (groups, state_changes) = GroupCoordinators::start_for_groups(io, config, session, threads);
         Self {
             config: Arc::new(ArcSwap::new(config.clone())),
             topics: CoordinatorTopics::default(),

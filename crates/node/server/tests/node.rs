@@ -164,7 +164,7 @@ impl Node {
         let configs = DynamicConfigs::new(config.clone());
         let (security, sockets) = start_sockets(&io, &config).await;
         let session = BrokerSession::new(Duration::from_secs(9));
-        let shards = CoordinatorShards::start(&io, &config, &session);
+        let shards = CoordinatorShards::start(&io, &config, &session, &[]);
         let coordinators = Coordinators::start(&io, &config, &metadata, &replicas, shards.clone(), Default::default());
         let share_partitions = SharePartitions::new(&io, metadata.clone(), replicas.clone(), &coordinators);
         apply_metadata_updates(&io, replica_updates, &replicas, &configs, &sockets, shards);

@@ -7,7 +7,7 @@ use klamm_coordinator::{
     GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupEvent, GroupRecord, GroupRequest, GroupResponse,
     GroupSend, Logger, MetadataChange, RequestContext, Severity, ShareStateChange, Token,
 };
-use klamm_io::Io;
+use klamm_io::{Io, ThreadHandle};
 use klamm_lifecycle::BrokerSession;
 use klamm_metadata::{MetadataDelta, MetadataVersion};
 use klamm_protocol::{DecodeError, EncodeError, Encoder};
@@ -45,11 +45,13 @@ impl GroupCoordinators {
         io: &Io,
         config: &Arc<NodeConfig>,
         session: &BrokerSession,
+        threads: &[ThreadHandle],
     ) -> (Self, Arc<StateChangeOutbox>) {
         let outbox = Arc::new(StateChangeOutbox::default());
         let shards = ShardsConfig {
             node_id: config.node_id(),
             session: session.clone(),
+            threads: threads.to_vec(),
             workers: usize::try_from(config.get(keys::GROUP_COORDINATOR_THREADS)).unwrap_or(1),
             compression: compression_for_codec(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)),
             commit_timeout: config.duration(keys::OFFSETS_COMMIT_TIMEOUT_MS),

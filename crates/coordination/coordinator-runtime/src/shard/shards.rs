@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::{Io, TaskKind, end_of_turn};
+use klamm_io::{Io, TaskKind, ThreadHandle, end_of_turn};
 use klamm_lifecycle::BrokerSession;
 use klamm_records::{Compression, CompressionType};
 use klamm_replica::{Partition, Wake};
@@ -24,8 +24,10 @@ pub struct ShardsConfig {
     /// This broker's id, for log messages.
     pub node_id: NodeId,
     pub session: BrokerSession,
-    /// The number of worker tasks over which the partitions are distributed.
+    /// The minimum number of worker tasks over which the partitions are distributed.
     pub workers: usize,
+    /// The threads of the workers. Each gets at least one worker. If there are none, the workers run on the caller's thread.
+    pub threads: Vec<ThreadHandle>,
     /// The compression of appended batches.
     pub compression: Compression,
     /// How long a call waits for its records to be committed.
@@ -85,7 +87,8 @@ impl<M: ShardMachine> Shards<M> {
         let metrics = ShardMetrics::new(&io.metrics, M::NAME);
         let machine: Arc<dyn Fn() -> M + Send + Sync> = Arc::new(machine);
         let scope = io.tasks.child(M::NAME);
-        let workers = (0..config.workers.max(1)).map(|_| {
+        let mut threads = config.threads.iter().cycle();
+        let workers = (0..config.workers.max(config.threads.len()).max(1)).map(|_| {
             let (worker, handle) = Worker::new(ShardSetParts {
                 title: format!("[{} id={}]", M::TITLE, config.node_id),
                 io: io.clone(),
@@ -102,7 +105,11 @@ impl<M: ShardMachine> Shards<M> {
                 },
                 load_bytes_max: config.load_bytes_max,
             });
-            scope.spawn(TaskKind::CoordinatorShard, worker.run());
+            let spawn = || scope.spawn(TaskKind::CoordinatorShard, worker.run());
+            match threads.next() {
+                Some(thread) => thread.enter(spawn),
+                None => spawn(),
+            };
             handle
         });
         let workers: Arc<[_]> = workers.collect();

@@ -122,7 +122,7 @@ impl<M: ShardMachine> Worker<M> {
         loop {
             let (deadline, is_idle) = shared.prepare_to_sleep();
             if !is_idle {
-                // Yield, because calls may arrive faster than they are handled and the node's heartbeats share this thread.
+                // Yield, because calls may arrive faster than they are handled and other workers share this thread.
                 time::yield_now().await;
             }
             tokio::select! {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use klamm_config::{NodeConfig, keys};
-use klamm_io::Io;
+use klamm_io::{Io, ThreadHandle};
 use klamm_lifecycle::BrokerSession;
 use klamm_metadata::MetadataDelta;
 use klamm_protocol::{DecodeError, EncodeError, Encoder};
@@ -32,11 +32,13 @@ impl ShareCoordinators {
         io: &Io,
         config: &NodeConfig,
         session: &BrokerSession,
+        threads: &[ThreadHandle],
     ) -> (Self, Arc<PruneOutbox>) {
         let outbox = Arc::new(PruneOutbox::default());
         let shards = ShardsConfig {
             node_id: config.node_id(),
             session: session.clone(),
+            threads: threads.to_vec(),
             workers: usize::try_from(config.get(keys::SHARE_COORDINATOR_THREADS)).unwrap_or(1),
             compression: compression_for_codec(config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC)),
             commit_timeout: config.duration(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use klamm_config::{NodeConfig, keys};
-use klamm_io::Io;
+use klamm_io::{Io, ThreadHandle};
 use klamm_lifecycle::BrokerSession;
 use klamm_metadata::{FeaturesImage, MetadataDelta, TRANSACTION_VERSION};
 use klamm_protocol::{DecodeError, EncodeError, Encoder};
@@ -28,11 +28,17 @@ pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 impl TransactionCoordinators {
     /// Starts the coordinators with the node's configuration. They lead no partitions yet. Their transaction markers go
     /// to the returned outbox.
-    pub fn start_for_transactions(io: &Io, config: &NodeConfig, session: &BrokerSession) -> (Self, Arc<MarkerOutbox>) {
+    pub fn start_for_transactions(
+        io: &Io,
+        config: &NodeConfig,
+        session: &BrokerSession,
+        threads: &[ThreadHandle],
+    ) -> (Self, Arc<MarkerOutbox>) {
         let outbox = MarkerOutbox::new(io);
         let shards = ShardsConfig {
             node_id: config.node_id(),
             session: session.clone(),
+            threads: threads.to_vec(),
             workers: WORKERS,
             // Kafka also writes `__transaction_state` without compression.
             compression: Compression::None,
@@ -151,6 +157,6 @@ fn internal_request(call: TransactionCall) -> TransactionRequest {
     }
 }
 
-/// The number of worker tasks over which the partitions are distributed.
+/// The minimum number of worker tasks over which the partitions are distributed.
 const WORKERS: usize = 2;
 const LOGGER: &str = "kafka.coordinator.transaction.TransactionCoordinator";

@@ -53,6 +53,7 @@ impl<M: ShardMachine> Broker<M> {
         let config = ShardsConfig {
             node_id: NodeId(LOCAL),
             session: BrokerSession::new(Duration::from_secs(9)),
+            threads: Vec::new(),
             workers: 1,
             compression: Compression::None,
             commit_timeout: Duration::from_secs(5),

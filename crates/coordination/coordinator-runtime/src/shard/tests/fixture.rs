@@ -230,6 +230,7 @@ fn start(host: &SimHost, outbox: Arc<RecordingOutbox>, session: BrokerSession) -
     let config = ShardsConfig {
         node_id: NODE,
         session,
+        threads: Vec::new(),
         workers: 2,
         compression: Compression::None,
         commit_timeout: Duration::from_secs(5),
