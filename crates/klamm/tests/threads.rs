@@ -65,6 +65,7 @@ fn thread_pools_follow_the_cores() {
 fn network_threads_follow_the_dynamic_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let (mut node, address) = start(dir.path(), "16");
+    await_threads(&node, "klamm-net-", 16);
     for (setting, change) in [
         ("num.io.threads=4", "from 16 to 7"),
         ("num.network.threads=6", "from 7 to 10"),
