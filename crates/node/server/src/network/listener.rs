@@ -1,17 +1,15 @@
-//! One listening socket: accepts connections within the quotas and assigns them round-robin to the network threads, using
-//! at most as many threads as there are CPUs.
+//! One listening socket: accepts connections within the quotas and assigns them to the network threads by load.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{AcceptedConnection, Listener, NetworkThreads, TaskHandle, TaskKind, Tasks, time};
-use klamm_tls::ListenerTls;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::connection::{CloseReason, Connection, ConnectionLimits};
 use super::listener_metrics::ListenerMetrics;
-use crate::authentication::{FailureLog, SaslListener, accept_tls, authenticate_sasl, wait_for_first_byte};
+use crate::authentication::{FailureLog, SaslListener, TlsAcceptor, authenticate_sasl, wait_for_first_byte};
 use crate::dispatch::Apis;
 use crate::quota::{AdmissionError, ConnectionPermit, ConnectionQuotas};
 
@@ -29,7 +27,7 @@ pub(crate) struct Acceptor {
     /// Slots for throttled connections that are waiting to be closed.
     pub(crate) throttled: Arc<Semaphore>,
     /// The TLS configuration, or `None` for a listener without TLS. Likewise, `sasl` is `None` for a listener without SASL.
-    pub(crate) tls: Option<ListenerTls>,
+    pub(crate) tls: Option<TlsAcceptor>,
     pub(crate) sasl: Option<Arc<SaslListener>>,
     /// The tasks of the connections. Finished tasks are removed only when the vector is full.
     pub(crate) connections: Arc<Mutex<Vec<TaskHandle>>>,
@@ -70,19 +68,18 @@ impl Acceptor {
     }
 
     async fn accept(self) {
-        let (mut index, mut failures) = (0, 0);
+        let mut failures = 0;
         loop {
             match self.listener.accept().await {
                 Ok(accepted) => {
                     let ip = accepted.peer_addr().ip();
                     match self.quotas.admit(&self.name, ip).await {
-                        Ok(permit) => self.track(self.assign(accepted, permit, index)),
+                        Ok(permit) => self.track(self.assign(accepted, permit)),
                         Err(AdmissionError::RateExceeded { wait, .. }) => self.close_after(accepted, wait),
                         Err(rejection) => {
                             tracing::info!(listener = &*self.name, "rejected connection: {rejection}")
                         }
                     }
-                    index += 1;
                 }
                 Err(e) => {
                     if u64::is_multiple_of(failures, FAILURES_PER_LOG_LINE) {
@@ -107,7 +104,7 @@ impl Acceptor {
         });
     }
 
-    fn assign(&self, accepted: AcceptedConnection, permit: ConnectionPermit, index: usize) -> TaskHandle {
+    fn assign(&self, accepted: AcceptedConnection, permit: ConnectionPermit) -> TaskHandle {
         let client = self.apis.new_client(self.name.clone(), accepted.peer_addr());
         let (apis, limits) = (self.apis.clone(), self.limits.clone());
         let (metrics, failure_log) = (self.metrics.clone(), self.failure_log.clone());
@@ -122,7 +119,7 @@ impl Acceptor {
             if let Some(tls) = tls {
                 // Boxed to keep the connection's future small.
                 let handshake = match Box::pin(wait_for_first_byte(&mut stream, &tasks)).await {
-                    Ok(()) => Box::pin(accept_tls(stream, &tls, sasl.is_some(), &tasks)).await,
+                    Ok(()) => Box::pin(tls.accept(stream, sasl.is_some(), tasks.clone())).await,
                     Err(error) => Err(error),
                 };
                 match handshake {
@@ -168,8 +165,7 @@ impl Acceptor {
                 }
             }
         };
-        self.threads
-            .spawn(index % self.threads.usable_count(), TaskKind::Connection, serve)
+        self.threads.least_loaded().spawn(TaskKind::Connection, serve)
     }
 }
 
@@ -203,8 +199,7 @@ mod tests {
     fn a_waiting_connection_uses_little_memory() {
         type ApisAndClient = (&'static Apis, &'static Client);
         type StreamAndTasks = (&'static mut Stream, &'static Tasks);
-        let handshake =
-            |(stream, tls, tasks): (Stream, &'static ListenerTls, &'static Tasks)| accept_tls(stream, tls, true, tasks);
+        let handshake = |(stream, tls, tasks): (Stream, TlsAcceptor, Tasks)| tls.accept(stream, true, tasks);
         let authentication = |((stream, tasks), listener, (apis, client)): (
             StreamAndTasks,
             &'static Arc<SaslListener>,
