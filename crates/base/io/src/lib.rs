@@ -21,6 +21,7 @@ mod random;
 mod rate_window;
 mod real;
 mod samples;
+pub mod sharding;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod steady_clock;

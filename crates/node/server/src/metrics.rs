@@ -5,7 +5,6 @@
 
 mod authorizations;
 mod commit_latency;
-mod striped;
 mod topic_isr;
 mod topic_requests;
 
@@ -26,14 +25,14 @@ use self::topic_requests::TopicRequestCounts;
 use crate::config::DynamicConfigs;
 
 pub(crate) use authorizations::AuthorizationCounts;
-pub(crate) use striped::Striped;
+pub(crate) use klamm_io::sharding::Striped;
 
 /// Request and error counts per API, across all listeners.
 pub(crate) struct RequestCounts {
     /// The counters, indexed by API key.
     counters: Vec<Counter>,
     /// The counters of the errors that have occurred.
-    errors: Mutex<BTreeMap<(ApiKey, ErrorCode), Counter>>,
+    errors: Striped<Mutex<BTreeMap<(ApiKey, ErrorCode), Counter>>>,
     registry: Metrics,
 }
 
@@ -62,7 +61,7 @@ impl RequestCounts {
             keys.map(|key| by_key(key).map_or_else(|| Metrics::default().counter(&REQUESTS, Vec::new()), counter));
         Self {
             counters: counters.collect(),
-            errors: Mutex::default(),
+            errors: Striped::default(),
             registry: metrics.clone(),
         }
     }
@@ -81,6 +80,7 @@ impl RequestCounts {
             self.registry.counter(&ERRORS, labels)
         };
         self.errors
+            .local()
             .lock()
             .entry((api, error))
             .or_insert_with(register)
