@@ -1,15 +1,21 @@
-//! Counters, gauges and histograms: plain atomics registered under a static name and listed on demand.
+//! Counters, gauges and histograms: per-thread atomics registered under a static name and listed on demand.
 //!
 //! Each crate defines its [`Metric`]s as constants in its own `metrics.rs`, with the Kafka MBean name if there is one.
 //! A metric exists only while a handle to it is held, so deleting a partition removes its gauges. A value derived from
 //! existing state costs nothing until it is listed: the owner of that state implements [`Collect`].
 
+mod gauge;
+
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+
+use self::gauge::GaugeState;
+pub use self::gauge::{Gauge, GaugeGuard};
+use crate::sharding::Striped;
 
 /// The definition of a metric, without labels.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,13 +58,10 @@ type Key = (&'static str, Labels);
 pub type Labels = Vec<(&'static str, String)>;
 
 #[derive(Clone, Debug)]
-pub struct Counter(Arc<AtomicU64>);
+pub struct Counter(Arc<Striped<AtomicU64>>);
 
 #[derive(Clone, Debug)]
-pub struct Gauge(Arc<AtomicI64>);
-
-#[derive(Clone, Debug)]
-pub struct Histogram(Arc<Buckets>);
+pub struct Histogram(Arc<Striped<Buckets>>);
 
 #[derive(Debug)]
 struct Registration {
@@ -68,9 +71,9 @@ struct Registration {
 
 #[derive(Debug)]
 enum Value {
-    Counter(Weak<AtomicU64>),
-    Gauge(Weak<AtomicI64>),
-    Histogram(Weak<Buckets>),
+    Counter(Weak<Striped<AtomicU64>>),
+    Gauge(Weak<GaugeState>),
+    Histogram(Weak<Striped<Buckets>>),
 }
 
 /// A snapshot of one metric at the time it was listed.
@@ -272,43 +275,16 @@ impl Value {
 
 impl Counter {
     pub fn add(&self, count: u64) {
-        self.0.fetch_add(count, Ordering::Relaxed);
+        self.0.local().fetch_add(count, Ordering::Relaxed);
     }
 
     pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        wrapping_sum(self.0.iter())
     }
 }
 
-/// A guard that decrements its gauge when dropped.
-#[derive(Debug)]
-pub struct GaugeGuard(Gauge);
-
-impl Drop for GaugeGuard {
-    fn drop(&mut self) {
-        self.0.add(-1);
-    }
-}
-
-impl Gauge {
-    pub fn set(&self, value: i64) {
-        self.0.store(value, Ordering::Relaxed);
-    }
-
-    /// Increments the gauge until the returned guard is dropped.
-    pub fn increment_scoped(&self) -> GaugeGuard {
-        self.add(1);
-        GaugeGuard(self.clone())
-    }
-
-    /// Adds `change`, which may be negative.
-    pub fn add(&self, change: i64) {
-        self.0.fetch_add(change, Ordering::Relaxed);
-    }
-
-    pub fn get(&self) -> i64 {
-        self.0.load(Ordering::Relaxed)
-    }
+fn wrapping_sum<'a>(values: impl Iterator<Item = &'a AtomicU64>) -> u64 {
+    values.fold(0, |sum: u64, value| sum.wrapping_add(value.load(Ordering::Acquire)))
 }
 
 /// The buckets of a histogram. Each power of two has four buckets, so a quantile is overestimated by at most 25%.
@@ -329,22 +305,25 @@ impl Default for Buckets {
 
 impl Histogram {
     pub fn record(&self, value: u64) {
-        self.0.counts[bucket_index(value)].fetch_add(1, Ordering::Relaxed);
-        self.0.sum.fetch_add(value, Ordering::Relaxed);
+        let buckets = self.0.local();
+        buckets.counts[bucket_index(value)].fetch_add(1, Ordering::Relaxed);
+        buckets.sum.fetch_add(value, Ordering::Relaxed);
     }
 
     pub fn count(&self) -> u64 {
-        self.0.counts.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+        wrapping_sum(self.0.iter().flat_map(|buckets| &buckets.counts))
     }
 
     pub fn sum(&self) -> u64 {
-        self.0.sum.load(Ordering::Relaxed)
+        wrapping_sum(self.0.iter().map(|buckets| &buckets.sum))
     }
 
     /// Returns an upper bound for `quantile` (0 to 1) of the recorded values, or 0 if there are none.
     pub fn quantile(&self, quantile: f64) -> u64 {
-        let counts = self.0.counts.iter().map(|count| count.load(Ordering::Relaxed));
-        compute_quantile(counts, self.count(), quantile)
+        let stripes: Vec<&Buckets> = self.0.iter().collect();
+        let count = |bucket: usize| wrapping_sum(stripes.iter().map(|buckets| &buckets.counts[bucket]));
+        let counts: [u64; BUCKETS] = std::array::from_fn(count);
+        compute_quantile(counts.iter().copied(), counts.iter().sum(), quantile)
     }
 }
 
@@ -520,5 +499,22 @@ mod tests {
         assert_eq!(listed(&metrics), expected);
         drop(receiver);
         assert!(listed(&metrics).is_empty());
+    }
+
+    #[test]
+    fn counters_and_histograms_combine_all_threads() {
+        let (counter, histogram) = (Counter(Arc::default()), Histogram(Arc::default()));
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for value in 1..=100 {
+                        counter.add(value);
+                        histogram.record(value);
+                    }
+                });
+            }
+        });
+        assert_eq!((counter.get(), histogram.sum()), (20_200, 20_200));
+        assert_eq!((histogram.count(), histogram.quantile(0.5)), (400, 55));
     }
 }
