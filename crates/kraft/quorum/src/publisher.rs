@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use klamm_io::sharding::Striped;
 use klamm_io::{Clock, Io, TaskKind, Tasks, watch};
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataLoader};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
@@ -39,7 +40,7 @@ pub struct MetadataUpdate {
 
 /// Publishes metadata images. Subscribers must subscribe before it starts.
 pub struct MetadataPublisher {
-    current: Arc<ArcSwap<PublishedImage>>,
+    current: Arc<ArcSwap<CurrentImage>>,
     /// The last offset of the most recently published image.
     published: watch::Sender<Offset>,
     subscribers: Vec<mpsc::Sender<MetadataUpdate>>,
@@ -49,8 +50,25 @@ pub struct MetadataPublisher {
 /// The newest image of this node's metadata. Clones share it.
 #[derive(Clone, Debug)]
 pub struct MetadataCache {
-    current: Arc<ArcSwap<PublishedImage>>,
+    current: Arc<ArcSwap<CurrentImage>>,
     published: watch::Receiver<Offset>,
+}
+
+/// The newest image, with a shallow copy for each thread that has loaded it. The copies have separate reference counts, so
+/// that request threads do not write to the same cache line.
+#[derive(Debug)]
+struct CurrentImage {
+    original: Arc<PublishedImage>,
+    copies: Striped<Arc<PublishedImage>>,
+}
+
+impl CurrentImage {
+    fn new(original: Arc<PublishedImage>) -> Arc<Self> {
+        Arc::new(Self {
+            original,
+            copies: Striped::default(),
+        })
+    }
 }
 
 impl Default for PublishedImage {
@@ -70,23 +88,26 @@ impl MetadataCache {
     pub fn from_image(published: PublishedImage) -> Self {
         let last_offset = published.last_offset;
         Self {
-            current: Arc::new(ArcSwap::from_pointee(published)),
+            current: Arc::new(ArcSwap::new(CurrentImage::new(Arc::new(published)))),
             published: watch::Sender::new(last_offset).subscribe(),
         }
     }
 
+    /// Returns the latest image. Compare images by offset, because their address differs between threads.
     pub fn load(&self) -> Arc<PublishedImage> {
-        self.current.load_full()
+        let current = self.current.load();
+        let copy = || Arc::new(PublishedImage::clone(&current.original));
+        current.copies.local_or_init(copy).clone()
     }
 
     /// Returns the last offset of the latest image. Cheaper than loading the image.
     pub fn last_offset(&self) -> Offset {
-        self.current.load().last_offset
+        self.current.load().original.last_offset
     }
 
     /// Returns whether the latest image has client quotas.
     pub fn has_client_quotas(&self) -> bool {
-        !self.current.load().image.client_quotas.is_empty()
+        !self.current.load().original.image.client_quotas.is_empty()
     }
 
     /// Waits until the latest image contains everything below `end`, or the publisher exits.
@@ -98,14 +119,14 @@ impl MetadataCache {
     pub async fn wait_until(&self, predicate: impl Fn(&PublishedImage) -> bool) {
         let mut published = self.published.clone();
         // An error means that the publisher has exited.
-        let _ = published.wait_for(|_| predicate(&self.current.load())).await;
+        let _ = published.wait_for(|_| predicate(&self.current.load().original)).await;
     }
 }
 
 impl MetadataPublisher {
     pub fn new() -> Self {
         Self {
-            current: Arc::new(ArcSwap::from_pointee(PublishedImage::default())),
+            current: Arc::new(ArcSwap::new(CurrentImage::new(Arc::default()))),
             published: watch::Sender::new(Offset::UNKNOWN),
             subscribers: Vec::new(),
             change_log: None,
@@ -214,7 +235,7 @@ impl MetadataPublisher {
     }
 
     async fn publish(&self, update: MetadataUpdate) {
-        self.current.store(update.published.clone());
+        self.current.store(CurrentImage::new(update.published.clone()));
         self.published.send_replace(update.published.last_offset);
         for subscriber in &self.subscribers {
             // Ignore subscribers that have exited.
@@ -295,5 +316,34 @@ mod tests {
             assert_eq!(poll(publisher.publish(update)), Poll::Ready(()));
             assert_eq!(poll(has_features.as_mut()), expected, "up to {last_offset}");
         }
+    }
+
+    #[test]
+    fn no_thread_loads_an_outdated_copy() {
+        let publisher = MetadataPublisher::new();
+        let cache = publisher.cache();
+        let first = Arc::downgrade(&cache.load());
+        std::thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| {
+                    for _ in 0..2000 {
+                        let known = cache.last_offset();
+                        assert!(cache.load().last_offset >= known);
+                    }
+                });
+            }
+            for last_offset in (0..500).map(Offset) {
+                let update = MetadataUpdate {
+                    delta: Arc::new(MetadataDelta::new(MetadataImage::default())),
+                    published: Arc::new(PublishedImage {
+                        last_offset,
+                        ..PublishedImage::default()
+                    }),
+                };
+                assert_eq!(poll(publisher.publish(update)), Poll::Ready(()));
+                assert_eq!(cache.load().last_offset, last_offset);
+            }
+        });
+        assert!(first.upgrade().is_none(), "copies are freed with their image");
     }
 }
