@@ -87,7 +87,7 @@ impl Apis {
         match self {
             Self::Broker(broker) if broker.quotas.has_quotas() => {
                 let (_, header) = decode_request_header(&mut Decoder::new(frame)).ok()?;
-                Some(Box::new(Stopwatch::new(broker.io.clock.clone(), header.client_id)))
+                Some(Box::new(broker.quotas.start_stopwatch(header.client_id)))
             }
             Self::Broker(_) | Self::Controller(_) => None,
         }

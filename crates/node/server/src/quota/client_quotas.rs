@@ -1,21 +1,24 @@
 //! Client quota usage and throttle times: Kafka's `ClientQuotaManager`s (KIP-13, KIP-124, KIP-219).
 //!
 //! If the cluster has no quotas, a request costs one metadata check. Clients without a quota are not tracked.
+//! Each quota entity has its own lock, so clients contend only if they share a quota.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use klamm_config::keys::quota;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::metrics::{Collect, Sample};
+use klamm_io::sharding::{CachePadded, ShardedMap, Striped};
 use klamm_io::{Clock, Io, Monotonic, Samples};
 use klamm_metadata::{ClientQuotas, QuotaId, QuotaLimits};
 use klamm_quorum::MetadataCache;
 use parking_lot::Mutex;
 
 use super::quota_meter::{Bursts, QuotaMeter};
-use super::request_time::Stopwatch;
+use super::request_time::{LocalClock, Stopwatch};
 use super::static_quota::StaticQuota;
 use crate::metrics;
 use crate::request::{Call, Client};
@@ -35,29 +38,31 @@ pub(crate) enum QuotaKind {
 #[derive(Debug)]
 pub(crate) struct ClientQuotaManager {
     clock: Arc<dyn Clock>,
+    local_clocks: Striped<LocalClock>,
     metadata: MetadataCache,
     /// Strimzi's quotas, which replace the quotas in the metadata.
     static_quota: Option<Arc<StaticQuota>>,
     bursts: Bursts,
     /// Maximum throttle time for the request quota: one window, as in Kafka.
     request_throttle_max: Duration,
-    state: Mutex<State>,
+    limits: ArcSwap<Limits>,
+    /// The entities of each quota kind, indexed by [`QuotaKind`].
+    holders: [Holders; CONFIG_NAMES.len()],
+    /// The [`Monotonic`] time at which idle entities were last removed.
+    swept_at: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct Limits {
     /// The quotas from which the limits were derived.
-    applied: ClientQuotas,
-    /// The state of each quota kind, indexed by [`QuotaKind`].
-    kinds: [KindState; CONFIG_NAMES.len()],
-    swept_at: Monotonic,
+    source: ClientQuotas,
+    /// The limits of each quota kind, indexed by [`QuotaKind`].
+    kinds: [QuotaLimits; CONFIG_NAMES.len()],
 }
 
+/// The usage of each entity for one quota kind.
 #[derive(Debug, Default)]
-struct KindState {
-    limits: QuotaLimits,
-    holders: BTreeMap<QuotaId, Usage>,
-}
+struct Holders(ShardedMap<Arc<QuotaId>, Arc<Mutex<Usage>>>);
 
 #[derive(Debug)]
 struct Usage {
@@ -79,11 +84,14 @@ impl ClientQuotaManager {
         let window_seconds = config.get(keys::QUOTA_WINDOW_SIZE_SECONDS);
         let manager = Arc::new(Self {
             clock: io.clock.clone(),
+            local_clocks: Striped::default(),
             metadata,
             static_quota,
             bursts: Bursts::new(config.get(keys::QUOTA_WINDOW_NUM), window_seconds),
             request_throttle_max: Duration::from_secs(u64::try_from(window_seconds).unwrap_or(1)),
-            state: Mutex::default(),
+            limits: ArcSwap::from_pointee(Limits::default()),
+            holders: Default::default(),
+            swept_at: AtomicU64::new(0),
         });
         io.metrics.register(&manager);
         manager
@@ -140,6 +148,13 @@ impl ClientQuotaManager {
         self.with_usage(kind, client, client_id, charge).unwrap_or(0)
     }
 
+    pub(crate) fn start_stopwatch(&self, client_id: Option<&[u8]>) -> Stopwatch {
+        let clock = self
+            .local_clocks
+            .local_or_init(|| Arc::new(CachePadded(self.clock.clone())));
+        Stopwatch::new(clock.clone(), client_id)
+    }
+
     /// Records a request's processing time and returns the throttle time in milliseconds.
     pub(crate) fn charge_time(&self, client: &Client, stopwatch: &Stopwatch) -> i32 {
         self.charge_duration(client, stopwatch.client_id(), stopwatch.spent())
@@ -164,29 +179,48 @@ impl ClientQuotaManager {
         if !self.has_quotas() {
             return None;
         }
-        // Look up a static limit first, so that a request without a limit takes no lock.
-        let static_limit = match &self.static_quota {
-            Some(quota) => Some(quota.limit(kind, client.principal.name())?),
-            None => None,
+        let (user, now) = (client.principal.name(), self.clock.monotonic());
+        self.sweep(now);
+        let (holder, limit) = match &self.static_quota {
+            Some(quota) => (ALL_CLIENTS, quota.limit(kind, user)?),
+            None => self.find_limit(kind, user, &String::from_utf8_lossy(truncate_client_id(client_id)))?,
         };
-        let (published, now) = (self.metadata.load(), self.clock.monotonic());
-        let client_id = String::from_utf8_lossy(truncate_client_id(client_id));
-        let mut state = self.state.lock();
-        state.apply(&published.image.client_quotas);
-        state.sweep(now);
-        let kind_state = &mut state.kinds[kind as usize];
-        let (holder, limit) = match static_limit {
-            Some(limit) => (ALL_CLIENTS, limit),
-            None => kind_state.limits.lookup(client.principal.name(), &client_id)?,
-        };
-        if kind_state.holders.len() >= HOLDERS_MAX && !kind_state.holders.contains_key(&holder) {
-            kind_state.holders.pop_first();
-        }
-        let usage = kind_state.holders.entry(holder);
-        let usage = usage.or_insert_with(|| Usage::new(QuotaMeter::new(now, limit, self.bursts)));
+        let create = || Usage::new(now, limit, self.bursts);
+        let usage = self.holders[kind as usize].get_or_insert(holder, create);
+        let mut usage = usage.lock();
         usage.meter.set_rate(limit);
         usage.used_at = now;
-        Some(action(usage, now))
+        Some(action(&mut usage, now))
+    }
+
+    /// Returns the client's quota entity and its limit according to the latest metadata.
+    fn find_limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<(QuotaId, f64)> {
+        let (limits, published) = (self.limits.load(), self.metadata.load());
+        let quotas = &published.image.client_quotas;
+        if limits.source.ptr_eq(quotas) {
+            return limits.kinds[kind as usize].lookup(user, client_id);
+        }
+        let limits = Arc::new(Limits {
+            source: quotas.clone(),
+            kinds: CONFIG_NAMES.map(|key| QuotaLimits::new(quotas, key)),
+        });
+        // If this replaces the newer limits of another thread, the next request derives them again.
+        self.limits.store(limits.clone());
+        limits.kinds[kind as usize].lookup(user, client_id)
+    }
+
+    /// Removes idle clients, whose state is equivalent to that of a new client.
+    fn sweep(&self, now: Monotonic) {
+        if now.since(Monotonic(self.swept_at.load(Ordering::Relaxed))) < SWEEP_INTERVAL {
+            return;
+        }
+        self.swept_at.store(now.0, Ordering::Relaxed);
+        for holders in &self.holders {
+            holders
+                .0
+                .lock()
+                .retain(|usage| now.since(usage.lock().used_at) < IDLE_MAX);
+        }
     }
 }
 
@@ -196,36 +230,30 @@ pub(crate) fn truncate_client_id(client_id: Option<&[u8]>) -> &[u8] {
     client_id.get(..CLIENT_ID_BYTES_MAX).unwrap_or(client_id)
 }
 
-impl State {
-    fn apply(&mut self, quotas: &ClientQuotas) {
-        if self.applied.ptr_eq(quotas) {
-            return;
+impl Holders {
+    fn get_or_insert(&self, holder: QuotaId, create: impl FnOnce() -> Usage) -> Arc<Mutex<Usage>> {
+        if let Some(usage) = self.0.get(&holder) {
+            return usage;
         }
-        for (kind_state, key) in self.kinds.iter_mut().zip(CONFIG_NAMES) {
-            kind_state.limits = QuotaLimits::new(quotas, key);
+        let mut all = self.0.lock();
+        if let Some(usage) = all.get(&holder) {
+            return usage.clone();
         }
-        self.applied = quotas.clone();
-    }
-
-    /// Removes idle clients, whose state is equivalent to that of a new client.
-    fn sweep(&mut self, now: Monotonic) {
-        if now.since(self.swept_at) < SWEEP_INTERVAL {
-            return;
+        let evicted = all.keys().next().filter(|_| all.len() >= HOLDERS_MAX).cloned();
+        if let Some(evicted) = evicted {
+            all.remove(&evicted);
         }
-        self.swept_at = now;
-        for kind_state in &mut self.kinds {
-            kind_state
-                .holders
-                .retain(|_, usage| now.since(usage.used_at) < IDLE_MAX);
-        }
+        let usage = Arc::new(Mutex::new(create()));
+        all.insert(Arc::new(holder), usage.clone());
+        usage
     }
 }
 
 impl Usage {
-    fn new(meter: QuotaMeter) -> Self {
+    fn new(now: Monotonic, limit: f64, bursts: Bursts) -> Self {
         Self {
-            meter,
-            used_at: Monotonic::default(),
+            meter: QuotaMeter::new(now, limit, bursts),
+            used_at: now,
             recent: Samples::new(METRIC_WINDOWS, METRIC_WINDOW),
             throttle_times_ms: Samples::new(METRIC_WINDOWS, METRIC_WINDOW),
             throttle_count: Samples::new(METRIC_WINDOWS, METRIC_WINDOW),
@@ -268,11 +296,10 @@ impl Usage {
 impl Collect for ClientQuotaManager {
     fn collect(&self, samples: &mut Vec<Sample>) {
         let now = self.clock.monotonic();
-        let mut state = self.state.lock();
-        state.sweep(now);
-        for (kind, kind_state) in KINDS.into_iter().zip(&mut state.kinds) {
-            for (holder, usage) in kind_state.holders.iter_mut().take(METRIC_ENTITIES_MAX) {
-                let (rate, throttle_ms) = usage.recent_averages(now);
+        self.sweep(now);
+        for (kind, holders) in KINDS.into_iter().zip(&self.holders) {
+            for (holder, usage) in holders.0.lock().iter().take(METRIC_ENTITIES_MAX) {
+                let (rate, throttle_ms) = usage.lock().recent_averages(now);
                 samples.extend(quota_samples(kind, holder, rate, throttle_ms));
             }
         }
@@ -323,7 +350,7 @@ mod tests {
     fn capped_throttle_times_do_not_accumulate_debt() {
         let (bursts, throttle_max) = (Bursts::new(11, 1), Duration::from_secs(1));
         let at = |second: u64| Monotonic(second * 1_000_000_000);
-        let mut usage = Usage::new(QuotaMeter::new(at(0), 10.0, bursts));
+        let mut usage = Usage::new(at(0), 10.0, bursts);
         // Many clients, each throttled for at most a second, use ten times their quota for an hour.
         for second in 0..3600 {
             usage.charge(at(second), bursts, 100.0, throttle_max);
@@ -331,5 +358,28 @@ mod tests {
         assert_eq!(usage.charge(at(3600), bursts, 0.1, throttle_max), 1000);
         // One client remains, and it is within its quota.
         assert_eq!(usage.charge(at(3615), bursts, 0.1, throttle_max), 0);
+    }
+
+    #[test]
+    fn threads_share_the_usage_of_an_entity_and_the_entity_limit() {
+        let (holders, bursts, now) = (Holders::default(), Bursts::new(11, 1), Monotonic(0));
+        let usage = |user: usize| {
+            let holder = QuotaId {
+                user: user.to_string(),
+                client_id: String::new(),
+            };
+            holders.get_or_insert(holder, || Usage::new(now, 10.0, bursts))
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| (0..1000).for_each(|user| usage(user).lock().record(now, 30.0)));
+            }
+        });
+        // Each entity has used 120, which is two seconds more than its burst of 100.
+        for user in 0..1000 {
+            assert_eq!(usage(user).lock().charge(now, bursts, 0.0, Duration::MAX), 2000);
+        }
+        (0..=HOLDERS_MAX).for_each(|user| drop(usage(user)));
+        assert_eq!(holders.0.lock().len(), HOLDERS_MAX);
     }
 }

@@ -9,18 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::Clock;
+use klamm_io::sharding::CachePadded;
+
+/// A handle to the clock with its own reference count, for the requests of one thread.
+pub(crate) type LocalClock = Arc<CachePadded<Arc<dyn Clock>>>;
 
 /// Measures a request's processing time. It runs only while a thread works on the request.
 #[derive(Debug)]
 pub(crate) struct Stopwatch {
-    clock: Arc<dyn Clock>,
+    clock: LocalClock,
     /// A copy of the client ID, because the request's bytes may be released before the request completes.
     client_id: Option<Vec<u8>>,
     spent: Duration,
 }
 
 impl Stopwatch {
-    pub(crate) fn new(clock: Arc<dyn Clock>, client_id: Option<&[u8]>) -> Self {
+    pub(crate) fn new(clock: LocalClock, client_id: Option<&[u8]>) -> Self {
         Self {
             clock,
             client_id: client_id.map(<[u8]>::to_vec),
@@ -47,9 +51,9 @@ pub(crate) fn measure<R>(stopwatch: Option<&mut Stopwatch>, work: impl FnOnce() 
     let Some(stopwatch) = stopwatch else {
         return work();
     };
-    let started_at = stopwatch.clock.monotonic();
+    let started_at = stopwatch.clock.0.monotonic();
     let result = work();
-    stopwatch.spent += stopwatch.clock.monotonic().since(started_at);
+    stopwatch.spent += stopwatch.clock.0.monotonic().since(started_at);
     result
 }
 
@@ -87,7 +91,7 @@ mod tests {
     fn waiting_time_is_not_counted() {
         sim::run(1, |simulation| async move {
             let clock = simulation.host("node").io().clock;
-            let mut stopwatch = Stopwatch::new(clock, Some(b"c"));
+            let mut stopwatch = Stopwatch::new(Arc::new(CachePadded(clock)), Some(b"c"));
             measure_polls(Some(&mut stopwatch), time::sleep(Duration::from_secs(1))).await;
             assert_eq!(
                 (stopwatch.spent(), stopwatch.client_id()),
