@@ -1,18 +1,25 @@
 //! A broker's bounded fetch session cache, with Kafka's eviction rules.
+//!
+//! A fetch takes the lock of the whole cache only to open, resize or close a session. It may hold its session's lock at that
+//! time, so the holder of the cache's lock must not lock a session.
 
-use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-use hashbrown::HashMap;
+use arc_swap::ArcSwapOption;
 use klamm_io::Random;
+use klamm_io::sharding::{ShardedMap, ShardedMapGuard};
 use klamm_types::{ErrorCode, PartitionId, Timestamp};
 use parking_lot::Mutex;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::session::{FetchContext, FetchSession, PartitionRequest, ReportedState, SharedSession, TopicRef};
 
 /// The ID of a fetch session. The ID is never 0, because 0 means that there is no session.
 type Key = i32;
+type LockedSessions<'a> = ShardedMapGuard<'a, Key, Arc<Entry>>;
+/// Whether a session is a follower's, and its number of partitions. The session with the lowest priority is evicted first.
+type Priority = (bool, usize);
 
 #[derive(Debug)]
 pub(crate) struct FetchSessionCache {
@@ -20,16 +27,11 @@ pub(crate) struct FetchSessionCache {
     /// The number of replicas on this broker, which raises the partition limit.
     replicas_count: AtomicUsize,
     eviction_ms: i64,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    sessions: HashMap<Key, Entry, foldhash::fast::FixedState>,
-    /// The sessions, with the least recently used first.
-    by_last_use: BTreeSet<(Timestamp, Key)>,
-    partitions: usize,
-    evictions: u64,
+    /// The cached sessions. The following fields change only under the lock of this map.
+    sessions: ShardedMap<Key, Arc<Entry>>,
+    partitions: AtomicUsize,
+    evictions: AtomicU64,
+    rejection: ArcSwapOption<Rejection>,
 }
 
 #[derive(Debug)]
@@ -37,8 +39,18 @@ struct Entry {
     session: SharedSession,
     is_follower: bool,
     created: Timestamp,
-    last_used: Timestamp,
-    partitions_count: usize,
+    last_used_ms: AtomicI64,
+    partitions_count: AtomicUsize,
+}
+
+/// The result of an unsuccessful search for a slot, which is kept until a session is closed or resized. A consumer without a
+/// slot requests one in every fetch, and would otherwise lock and scan the cache each time.
+#[derive(Debug)]
+struct Rejection {
+    /// The period in which no further session can become evictable.
+    valid_ms: RangeInclusive<i64>,
+    /// The lowest priority of the evictable sessions, or `None` if there are none.
+    priority_min: Option<Priority>,
 }
 
 /// How full the cache is.
@@ -69,7 +81,10 @@ impl FetchSessionCache {
             slots_max,
             replicas_count: AtomicUsize::new(0),
             eviction_ms,
-            state: Mutex::default(),
+            sessions: ShardedMap::default(),
+            partitions: AtomicUsize::new(0),
+            evictions: AtomicU64::new(0),
+            rejection: ArcSwapOption::empty(),
         }
     }
 
@@ -89,22 +104,23 @@ impl FetchSessionCache {
     }
 
     pub(crate) fn usage(&self) -> CacheUsage {
-        let state = self.state.lock();
+        let sessions = self.sessions.lock();
         CacheUsage {
-            sessions: state.sessions.len(),
+            sessions: sessions.len(),
             sessions_max: self.slots_max,
-            partitions: state.partitions,
+            partitions: self.partitions.load(Ordering::Relaxed),
             partitions_max: self.partitions_max(),
-            evictions: state.evictions,
+            evictions: self.evictions.load(Ordering::Relaxed),
         }
     }
 
     /// Determines the fetch context of a request: sessionless, full or incremental. A returned error is the top-level error
     /// of the response.
     pub(crate) fn context(&self, now: Timestamp, request: &SessionRequest<'_>) -> Result<FetchContext, ErrorCode> {
-        let mut state = self.state.lock();
         if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
-            state.remove(request.id);
+            if request.id != 0 {
+                self.remove(&mut self.sessions.lock(), request.id);
+            }
             return Ok(match request.epoch {
                 FINAL_EPOCH => FetchContext::Sessionless,
                 _ => FetchContext::Full {
@@ -113,14 +129,13 @@ impl FetchSessionCache {
                 },
             });
         }
-        let entry = state
+        let entry = self
             .sessions
             .get(&request.id)
             .ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         let shared = entry.session.clone();
         if request.changed.iter().any(PartitionRequest::has_long_name) {
-            state.remove(request.id);
-            state.evictions += 1;
+            self.evict(&mut self.sessions.lock(), request.id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
         let mut session = shared.lock();
@@ -131,15 +146,12 @@ impl FetchSessionCache {
             request.forgotten,
         )?;
         if session.len() == 0 {
-            state.remove(request.id);
+            self.remove(&mut self.sessions.lock(), request.id);
             return Ok(FetchContext::Sessionless);
         }
-        state.touch(request.id, now, session.len());
-        if state.partitions > self.partitions_max() {
-            // Evict the session. The client then sends a full fetch, and may have to continue without a session.
-            state.remove(request.id);
-            state.evictions += 1;
-            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        entry.last_used_ms.store(now.0, Ordering::Relaxed);
+        if session.len() != entry.partitions_count.load(Ordering::Relaxed) {
+            self.resize(request.id, &entry, session.len())?;
         }
         let epoch = session.epoch();
         drop(session);
@@ -159,7 +171,6 @@ impl FetchSessionCache {
         uses_topic_ids: bool,
         results: Vec<(PartitionRequest, ReportedState)>,
     ) -> Key {
-        let mut state = self.state.lock();
         let partitions_count = results.len();
         if partitions_count == 0 || partitions_count > self.partitions_max() {
             return 0;
@@ -168,78 +179,125 @@ impl FetchSessionCache {
         if results.iter().any(|(request, _)| request.has_long_name()) {
             return 0;
         }
-        while state.sessions.len() >= self.slots_max || state.partitions + partitions_count > self.partitions_max() {
-            if !state.evict_one(now, is_follower, partitions_count, self.eviction_ms) {
+        let priority = (is_follower, partitions_count);
+        if self.is_known_to_reject(now, priority) {
+            return 0;
+        }
+        let mut sessions = self.sessions.lock();
+        while sessions.len() >= self.slots_max
+            || self.partitions.load(Ordering::Relaxed) + partitions_count > self.partitions_max()
+        {
+            let Some(id) = self.choose_eviction(&sessions, now, priority) else {
                 return 0;
-            }
+            };
+            self.evict(&mut sessions, id);
         }
         let id = loop {
             let id = (random.next_u64() & 0x7fff_ffff) as Key;
-            if id != 0 && !state.sessions.contains_key(&id) {
+            if id != 0 && !sessions.contains_key(&id) {
                 break id;
             }
         };
-        let session = Arc::new(Mutex::new(FetchSession::new(uses_topic_ids, results)));
-        state.sessions.insert(
-            id,
-            Entry {
-                session,
-                is_follower,
-                created: now,
-                last_used: now,
-                partitions_count,
-            },
-        );
-        state.by_last_use.insert((now, id));
-        state.partitions += partitions_count;
+        let entry = Entry {
+            session: Arc::new(Mutex::new(FetchSession::new(uses_topic_ids, results))),
+            is_follower,
+            created: now,
+            last_used_ms: AtomicI64::new(now.0),
+            partitions_count: AtomicUsize::new(partitions_count),
+        };
+        sessions.insert(id, Arc::new(entry));
+        self.partitions.fetch_add(partitions_count, Ordering::Relaxed);
         id
     }
-}
 
-impl State {
-    fn remove(&mut self, id: Key) {
-        if let Some(entry) = self.sessions.remove(&id) {
-            self.by_last_use.remove(&(entry.last_used, id));
-            self.partitions -= entry.partitions_count;
+    /// Records the new size of a session. Fails if the session has been evicted concurrently or no longer fits.
+    fn resize(&self, id: Key, entry: &Arc<Entry>, partitions_count: usize) -> Result<(), ErrorCode> {
+        let mut sessions = self.sessions.lock();
+        if sessions.get(&id).is_none_or(|cached| !Arc::ptr_eq(cached, entry)) {
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        }
+        let previous = entry.partitions_count.load(Ordering::Relaxed);
+        let total = self.partitions.load(Ordering::Relaxed) - previous + partitions_count;
+        if total > self.partitions_max() {
+            // The client then sends a full fetch, and may have to continue without a session.
+            self.evict(&mut sessions, id);
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        }
+        entry.partitions_count.store(partitions_count, Ordering::Relaxed);
+        self.partitions.store(total, Ordering::Relaxed);
+        self.clear_rejection();
+        Ok(())
+    }
+
+    fn evict(&self, sessions: &mut LockedSessions<'_>, id: Key) {
+        self.evictions
+            .fetch_add(u64::from(sessions.contains_key(&id)), Ordering::Relaxed);
+        self.remove(sessions, id);
+    }
+
+    fn remove(&self, sessions: &mut LockedSessions<'_>, id: Key) {
+        if let Some(entry) = sessions.remove(&id) {
+            let count = entry.partitions_count.load(Ordering::Relaxed);
+            self.partitions.fetch_sub(count, Ordering::Relaxed);
+            self.clear_rejection();
         }
     }
 
-    fn touch(&mut self, id: Key, now: Timestamp, partitions_count: usize) {
-        if let Some(entry) = self.sessions.get_mut(&id) {
-            self.by_last_use.remove(&(entry.last_used, id));
-            entry.last_used = now;
-            self.partitions = self.partitions - entry.partitions_count + partitions_count;
-            entry.partitions_count = partitions_count;
-            self.by_last_use.insert((now, id));
-        }
-    }
-
-    /// Tries to evict one session to make space for a new session, and returns whether it succeeded.
+    /// Returns the session to evict for a new session with the given priority, if there is one.
     ///
     /// The least recently used session is evicted if it has been idle for longer than `eviction_ms`. Otherwise, the
     /// candidates are the sessions older than `eviction_ms` and, if the new session is a follower's, all consumer sessions.
     /// The candidate with the lowest priority is evicted unless its priority is higher than the new session's. Follower
     /// sessions have a higher priority than consumer sessions. Among sessions of the same kind, a session with more
     /// partitions has the higher priority.
-    fn evict_one(&mut self, now: Timestamp, is_follower: bool, partitions_count: usize, eviction_ms: i64) -> bool {
-        let stale = self
-            .by_last_use
-            .first()
-            .filter(|(used, _)| now.ms_since(*used) > eviction_ms)
-            .map(|(_, id)| *id);
-        let evicted = stale.or_else(|| {
-            let old = |entry: &Entry| now.ms_since(entry.created) > eviction_ms;
-            let evictable = self
-                .sessions
-                .iter()
-                .filter(|(_, entry)| old(entry) || is_follower && !entry.is_follower);
-            let (priority, id) = evictable
-                .map(|(id, entry)| ((entry.is_follower, entry.partitions_count), *id))
-                .min()?;
-            ((is_follower, partitions_count) >= priority).then_some(id)
-        });
-        self.evictions += u64::from(evicted.is_some());
-        evicted.map(|id| self.remove(id)).is_some()
+    fn choose_eviction(&self, sessions: &LockedSessions<'_>, now: Timestamp, priority: Priority) -> Option<Key> {
+        let (is_follower, _) = priority;
+        let is_old = |time: Timestamp| now.ms_since(time) > self.eviction_ms;
+        let uses = sessions
+            .iter()
+            .map(|(id, entry)| (entry.last_used_ms.load(Ordering::Relaxed), *id));
+        let (last_used_ms, least_recent) = uses.min()?;
+        if is_old(Timestamp(last_used_ms)) {
+            return Some(least_recent);
+        }
+        let evictable = sessions
+            .iter()
+            .filter(|(_, entry)| is_old(entry.created) || is_follower && !entry.is_follower);
+        let candidate = evictable.map(|(id, entry)| (entry.priority(), *id)).min();
+        if let Some((lowest, id)) = candidate
+            && priority >= lowest
+        {
+            return Some(id);
+        }
+        if !is_follower && sessions.len() >= self.slots_max {
+            let young = sessions.values().filter(|entry| !is_old(entry.created));
+            let earliest_ms = young.map(|entry| entry.created.0).fold(last_used_ms, i64::min);
+            self.rejection.store(Some(Arc::new(Rejection {
+                valid_ms: now.0..=earliest_ms.saturating_add(self.eviction_ms),
+                priority_min: candidate.map(|(lowest, _)| lowest),
+            })));
+        }
+        None
+    }
+
+    fn is_known_to_reject(&self, now: Timestamp, priority: Priority) -> bool {
+        let (is_follower, _) = priority;
+        let applies = |rejection: &Rejection| {
+            rejection.valid_ms.contains(&now.0) && rejection.priority_min.is_none_or(|lowest| priority < lowest)
+        };
+        self.slots_max == 0 || !is_follower && self.rejection.load().as_deref().is_some_and(applies)
+    }
+
+    fn clear_rejection(&self) {
+        if self.rejection.load().is_some() {
+            self.rejection.store(None);
+        }
+    }
+}
+
+impl Entry {
+    fn priority(&self) -> Priority {
+        (self.is_follower, self.partitions_count.load(Ordering::Relaxed))
     }
 }
 
@@ -425,5 +483,48 @@ mod tests {
             cache.context(Timestamp(1600), &request(first, 1, &[])).err(),
             Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
         );
+    }
+
+    #[test]
+    fn steady_fetches_do_not_lock_a_full_cache() {
+        let cache = FetchSessionCache::new(1, 1000);
+        let id = opened(&cache, 0, 2);
+        assert_eq!(opened(&cache, 1, 2), 0);
+        let locked = cache.sessions.lock();
+        assert!(cache.context(Timestamp(900), &request(id, 1, &[partition(0)])).is_ok());
+        assert!(cache.context(Timestamp(900), &request(0, INITIAL_EPOCH, &[])).is_ok());
+        assert_eq!(opened(&cache, 1000, 9), 0);
+        drop(locked);
+        // The session is now old enough to be replaced by one that is at least as large.
+        assert_eq!(opened(&cache, 1001, 1), 0);
+        let second = opened(&cache, 1001, 2);
+        assert!(second != 0 && opened(&cache, 1001, 2) == 0);
+        assert!(
+            cache
+                .context(Timestamp(1001), &request(second, FINAL_EPOCH, &[]))
+                .is_ok()
+        );
+        assert!(opened(&cache, 1001, 1) != 0);
+    }
+
+    #[test]
+    fn concurrent_growth_and_eviction_keep_the_counts_exact() {
+        let cache = FetchSessionCache::new(2, 0);
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for now in 0..1000 {
+                        let id = opened(&cache, now, 1);
+                        let error = cache.context(Timestamp(now), &request(id, 1, &[partition(1)])).err();
+                        assert!(error.is_none_or(|error| error == ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+                        let usage = cache.usage();
+                        assert!(usage.sessions <= 2 && usage.partitions <= 2 * usage.sessions);
+                        assert!(cache.context(Timestamp(now), &request(id, FINAL_EPOCH, &[])).is_ok());
+                    }
+                });
+            }
+        });
+        assert_eq!((cache.usage().sessions, cache.usage().partitions), (0, 0));
+        assert!(opened(&cache, 999, 1) != 0);
     }
 }
