@@ -3,11 +3,12 @@
 //! A share partition is opened by its group's first fetch. It is closed when the group's last member leaves this broker
 //! or leadership moves.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use klamm_coordinator_runtime::{Coordinators, CurrentConfig, SharePersister};
+use klamm_io::sharding::ShardedMap;
 use klamm_io::{Io, Monotonic, TaskKind, Tasks, time};
 use klamm_log::FileRegion;
 use klamm_metadata::SHARE_VERSION;
@@ -38,9 +39,11 @@ pub(crate) struct Shared {
     metadata: MetadataCache,
     replicas: Arc<ReplicaManager>,
     pub(crate) persister: SharePersister,
-    partitions: Mutex<BTreeMap<SharePartitionKey, Arc<LeaderPartition>>>,
+    partitions: ShardedMap<SharePartitionKey, Arc<LeaderPartition>>,
     /// The image from which the group configurations were last applied.
     applied_image: Mutex<Arc<PublishedImage>>,
+    /// The metadata offset up to which changes are completely applied. Requests check it instead of taking the lock.
+    applied_offset: AtomicI64,
     pub(crate) metrics: ShareMetrics,
 }
 
@@ -110,10 +113,11 @@ impl SharePartitions {
             config,
             dead_letters,
             applied_image: Mutex::new(metadata.load()),
+            applied_offset: AtomicI64::new(i64::MIN),
             metadata,
             replicas,
             persister,
-            partitions: Mutex::default(),
+            partitions: ShardedMap::default(),
             metrics: ShareMetrics::new(&io.metrics),
         });
         io.metrics.register(&shared);
@@ -188,7 +192,7 @@ impl SharePartitions {
         slot: u32,
     ) -> Option<IdleSubscription> {
         let key = key(group, partition.topic_id, partition.partition);
-        let loaded = self.0.partitions.lock().get(&key).cloned()?;
+        let loaded = self.0.partitions.get(&key)?;
         let guards = [
             loaded.log.subscribe(ready, slot, Interest::OF_CONSUMER),
             loaded.idle_sessions.subscribe(ready, slot, Interest::OF_CONSUMER),
@@ -206,7 +210,7 @@ impl SharePartitions {
     ) -> Result<PendingAcknowledgement, SharePartitionError> {
         self.0.apply_config_changes();
         let key = key(group, partition.topic_id, partition.partition);
-        let loaded = self.0.partitions.lock().get(&key).cloned();
+        let loaded = self.0.partitions.get(&key);
         match loaded {
             Some(loaded) => {
                 let written = loaded.acknowledge(&*self.0.io.clock, member, batches)?;
@@ -222,7 +226,7 @@ impl SharePartitions {
         self.0.apply_config_changes();
         for partition in partitions {
             let key = key(group, partition.topic_id, partition.partition);
-            let loaded = self.0.partitions.lock().get(&key).cloned();
+            let loaded = self.0.partitions.get(&key);
             if let Some(loaded) = loaded {
                 loaded.release(member);
             }
@@ -250,13 +254,18 @@ impl SharePartitions {
         }
         let (group, now) = (&request.group, self.0.io.clock.monotonic());
         let key = key(group, log.topic_id(), log.name().partition);
-        let mut partitions = self.0.partitions.lock();
         // Check that the existing partition is still usable, because a closed partition is not removed from the map
         // immediately.
-        let is_same = |existing: &&Arc<LeaderPartition>| {
+        let is_same = |existing: &Arc<LeaderPartition>| {
             Arc::ptr_eq(&existing.log, log) && existing.resume(now, request.is_new_session, request.wait_max)
         };
-        if let Some(existing) = partitions.get(&key).filter(is_same) {
+        if let Some(existing) = self.0.partitions.get(&key).filter(is_same) {
+            return Ok(existing);
+        }
+        let mut partitions = self.0.partitions.lock();
+        if let Some(existing) = partitions.get(&key)
+            && is_same(existing)
+        {
             return Ok(existing.clone());
         }
         let metrics = GroupMetrics::new(&self.0.io.metrics, group);
@@ -340,22 +349,22 @@ impl Shared {
     /// Applies group configuration changes to the partitions. Call this method before any operation on records. The
     /// configuration lock is held throughout, so that no other request can observe a change that is only partly applied.
     pub(crate) fn apply_config_changes(&self) {
-        let latest = self.metadata.load();
-        let mut applied = self.applied_image.lock();
-        if applied.last_offset >= latest.last_offset {
+        if self.applied_offset.load(Ordering::Acquire) >= self.metadata.last_offset().0 {
             return;
         }
+        let mut applied = self.applied_image.lock();
+        let latest = self.metadata.load();
         let is_same = applied.image.configs.resources.ptr_eq(&latest.image.configs.resources)
             && applied.image.features.level(SHARE_VERSION) == latest.image.features.level(SHARE_VERSION);
         *applied = latest;
-        if is_same {
-            return;
-        }
-        for partition in self.all() {
-            if let Some(settings) = self.settings(&partition.key.group) {
-                partition.configure(settings);
+        if !is_same {
+            for partition in self.all() {
+                if let Some(settings) = self.settings(&partition.key.group) {
+                    partition.configure(settings);
+                }
             }
         }
+        self.applied_offset.store(applied.last_offset.0, Ordering::Release);
     }
 
     fn remove(&self, partition: &Arc<LeaderPartition>) {

@@ -9,7 +9,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Uuid};
 use crate::{ShareState, StateBatch};
 
 /// Identifies a share partition: one topic partition as consumed by one share group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SharePartitionKey {
     pub group: Arc<str>,
     pub topic_id: Uuid,
