@@ -2,17 +2,21 @@
 //! list them all. A session ends with the connection that opened it, which releases the member's acquired records.
 //!
 //! In a large session, a partition that has no records for a while becomes idle. Fetches read only the active partitions.
+//!
+//! A request in an existing session locks only that session. The lock order is connections, session map, session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use klamm_authorizer::Acls;
 use klamm_io::Monotonic;
+use klamm_io::sharding::ShardedMap;
 use klamm_replica::ReadyQueue;
 use klamm_share_partitions::IdleSubscription;
 use klamm_types::{ErrorCode, TopicIdPartition};
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::idle_share_partitions::IdlePartitions;
 use crate::request::ConnectionId;
@@ -27,20 +31,22 @@ pub(crate) struct ShareSessions {
     partitions_max: usize,
     /// The number of partitions above which a session can have idle partitions.
     small_session_max: usize,
-    state: Mutex<State>,
+    /// The sessions. Closing a session leaves `None` for the requests that have already looked it up.
+    sessions: ShardedMap<ShareMember, Arc<Mutex<Option<Session>>>>,
+    /// The number of partitions in all sessions.
+    partitions: AtomicUsize,
+    connections: Mutex<Connections>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    sessions: BTreeMap<ShareMember, Session>,
-    by_connection: BTreeSet<(ConnectionId, ShareMember)>,
-    partitions: usize,
+struct Connections {
+    members: BTreeSet<(ConnectionId, ShareMember)>,
     /// The number of sessions that ended because their connection closed.
     evictions: u64,
 }
 
 /// A member of a share group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ShareMember {
     pub(crate) group: Arc<str>,
     pub(crate) id: Arc<str>,
@@ -88,7 +94,9 @@ impl ShareSessions {
             sessions_max,
             partitions_max: sessions_max.saturating_mul(PARTITIONS_PER_SESSION),
             small_session_max: SMALL_SESSION_MAX,
-            state: Mutex::default(),
+            sessions: ShardedMap::default(),
+            partitions: AtomicUsize::new(0),
+            connections: Mutex::default(),
         }
     }
 
@@ -100,16 +108,15 @@ impl ShareSessions {
 
     /// Returns two (count, limit) pairs: the first for sessions, and the second for the partitions in all sessions.
     pub(crate) fn usage(&self) -> [(usize, usize); 2] {
-        let state = self.state.lock();
         [
-            (state.sessions.len(), self.sessions_max),
-            (state.partitions, self.partitions_max),
+            (self.sessions.lock().len(), self.sessions_max),
+            (self.partitions.load(Ordering::Relaxed), self.partitions_max),
         ]
     }
 
     /// Returns the number of sessions that ended without being closed by their members.
     pub(crate) fn evictions(&self) -> u64 {
-        self.state.lock().evictions
+        self.connections.lock().evictions
     }
 
     /// Opens a member's session, replacing any existing one. If this fails because the cache is full, the caller must close
@@ -130,17 +137,19 @@ impl ShareSessions {
             idle: None,
         };
         session.add(partitions, partitions.iter().copied().collect(), false);
-        let mut state = self.state.lock();
-        let previous = state.sessions.get(member).map(Session::len);
-        let is_full = state.sessions.len() - usize::from(previous.is_some()) >= self.sessions_max
-            || state.partitions - previous.unwrap_or(0) + session.partitions.len() > self.partitions_max;
-        if is_full {
+        let mut connections = self.connections.lock();
+        let mut sessions = self.sessions.lock();
+        let slot = sessions.get(member).cloned().unwrap_or_default();
+        let mut current = slot.lock();
+        let is_full = sessions.len() - usize::from(current.is_some()) >= self.sessions_max;
+        if is_full || !self.try_resize(current.as_ref().map_or(0, Session::len), session.len()) {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
-        state.remove(member);
-        state.partitions += session.partitions.len();
-        state.by_connection.insert((connection, member.clone()));
-        state.sessions.insert(member.clone(), session);
+        if let Some(previous) = current.replace(session) {
+            connections.members.remove(&(previous.connection, member.clone()));
+        }
+        connections.members.insert((connection, member.clone()));
+        sessions.insert(member.clone(), slot.clone());
         Ok(())
     }
 
@@ -159,27 +168,25 @@ impl ShareSessions {
         }
         let new = added.iter().filter(|partition| !forgotten.contains(partition));
         let mut new: BTreeSet<_> = new.copied().collect();
-        let mut state = self.state.lock();
-        let total = state.partitions;
-        let session = state.advance_epoch(member, epoch)?;
+        let slot = self.sessions.get(member);
+        let mut guard = slot.as_deref().and_then(lock_if_open);
+        let session = guard.as_deref_mut().ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+        session.advance_epoch(epoch)?;
         for partition in added.iter().chain(forgotten) {
             session.activate(*partition);
         }
-        let other_partitions = total - session.partitions.len();
         let mut retained = 0;
         for entry in &session.partitions {
             new.remove(&entry.partition);
             retained += usize::from(!forgotten.contains(&entry.partition));
         }
-        let total = other_partitions + retained + new.len();
-        if total > self.partitions_max {
+        if !self.try_resize(session.partitions.len(), retained + new.len()) {
             return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         }
         session.partitions.retain(|entry| !forgotten.contains(&entry.partition));
         let has_grown = !new.is_empty();
         session.add(added, new, true);
         let active = session.active().collect();
-        state.partitions = total;
         Ok((active, has_grown))
     }
 
@@ -191,12 +198,13 @@ impl ShareSessions {
         acls: &Acls,
         now: Monotonic,
     ) -> (Vec<TopicIdPartition>, Option<ReadyQueue>) {
-        let mut state = self.state.lock();
+        let slot = self.sessions.get(member);
+        let mut guard = slot.as_deref().and_then(lock_if_open);
         let Some(Session {
             partitions,
             idle: Some(idle),
             ..
-        }) = state.sessions.get_mut(member)
+        }) = guard.as_deref_mut()
         else {
             return (Vec::new(), None);
         };
@@ -216,13 +224,17 @@ impl ShareSessions {
         match epoch {
             INITIAL_EPOCH => Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
             FINAL_EPOCH => self.check(member),
-            epoch => self.state.lock().advance_epoch(member, epoch).map(drop),
+            epoch => {
+                let slot = self.sessions.get(member);
+                let guard = slot.as_deref().and_then(lock_if_open);
+                guard.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?.advance_epoch(epoch)
+            }
         }
     }
 
     /// Checks that the member has a session.
     pub(crate) fn check(&self, member: &ShareMember) -> Result<(), ErrorCode> {
-        if self.state.lock().sessions.contains_key(member) {
+        if self.sessions.get(member).is_some() {
             Ok(())
         } else {
             Err(ErrorCode::SHARE_SESSION_NOT_FOUND)
@@ -236,8 +248,9 @@ impl ShareSessions {
             .map(|(position, result)| (result.partition, position))
             .collect();
         let mut is_included = vec![true; results.len()];
-        let mut state = self.state.lock();
-        let Some(session) = state.sessions.get_mut(member) else {
+        let slot = self.sessions.get(member);
+        let mut guard = slot.as_deref().and_then(lock_if_open);
+        let Some(session) = guard.as_deref_mut() else {
             return is_included;
         };
         let served = session.partitions.extract_if(.., |entry| {
@@ -266,8 +279,9 @@ impl ShareSessions {
         now: Monotonic,
         subscribe: impl Fn(TopicIdPartition, &ReadyQueue, u32) -> Option<IdleSubscription>,
     ) {
-        let mut state = self.state.lock();
-        let session = state.sessions.get_mut(member);
+        let slot = self.sessions.get(member);
+        let mut guard = slot.as_deref().and_then(lock_if_open);
+        let session = guard.as_deref_mut();
         let Some(session) = session.filter(|session| session.len() > self.small_session_max) else {
             return;
         };
@@ -286,8 +300,8 @@ impl ShareSessions {
     /// Calls `close` if no member of the group has a share session on this broker. New sessions are blocked while `close`
     /// runs, because a new session would acquire records from share partitions that are about to discard their state.
     pub(crate) fn if_group_has_no_session(&self, group: &Arc<str>, close: impl FnOnce()) {
-        let state = self.state.lock();
-        let next = state.sessions.range(ShareMember::before_all(group)..).next();
+        let sessions = self.sessions.lock();
+        let next = sessions.range(ShareMember::before_all(group)..).next();
         if next.is_none_or(|(next, _)| next.group != *group) {
             close();
         }
@@ -295,20 +309,47 @@ impl ShareSessions {
 
     /// Ends the session of a member, if it has one.
     pub(crate) fn close(&self, member: &ShareMember) -> Option<ClosedSession> {
-        self.state.lock().remove(member)
+        self.remove(&mut self.connections.lock(), member)
     }
 
     /// Closes the sessions that a connection opened.
     pub(crate) fn disconnect(&self, connection: ConnectionId) -> Vec<ClosedSession> {
-        let mut state = self.state.lock();
+        let mut connections = self.connections.lock();
         let first = (connection, ShareMember::before_all(&"".into()));
-        let owned = state
-            .by_connection
+        let owned = connections
+            .members
             .range(first..)
             .take_while(|(owner, _)| *owner == connection);
         let members: Vec<_> = owned.map(|(_, member)| member.clone()).collect();
-        state.evictions += members.len() as u64;
-        members.iter().filter_map(|member| state.remove(member)).collect()
+        connections.evictions += members.len() as u64;
+        members
+            .iter()
+            .filter_map(|member| self.remove(&mut connections, member))
+            .collect()
+    }
+
+    fn remove(&self, connections: &mut Connections, member: &ShareMember) -> Option<ClosedSession> {
+        let slot = self.sessions.lock().remove(member)?;
+        let session = slot.lock().take()?;
+        self.partitions.fetch_sub(session.len(), Ordering::Relaxed);
+        connections.members.remove(&(session.connection, member.clone()));
+        Some(ClosedSession {
+            member: member.clone(),
+            partitions: session.all(),
+        })
+    }
+
+    /// Records a change in the partition count of a locked session. Returns `false` if it would exceed the limit.
+    fn try_resize(&self, before: usize, after: usize) -> bool {
+        let resize = |total: usize| {
+            let total = total - before + after;
+            (total <= self.partitions_max).then_some(total)
+        };
+        before == after
+            || self
+                .partitions
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, resize)
+                .is_ok()
     }
 }
 
@@ -322,31 +363,19 @@ impl ShareMember {
     }
 }
 
-impl State {
-    fn advance_epoch(&mut self, member: &ShareMember, epoch: i32) -> Result<&mut Session, ErrorCode> {
-        let session = self
-            .sessions
-            .get_mut(member)
-            .ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
-        if session.epoch != epoch {
-            return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
-        }
-        session.epoch = epoch.checked_add(1).unwrap_or(1);
-        Ok(session)
-    }
-
-    fn remove(&mut self, member: &ShareMember) -> Option<ClosedSession> {
-        let session = self.sessions.remove(member)?;
-        self.partitions -= session.len();
-        self.by_connection.remove(&(session.connection, member.clone()));
-        Some(ClosedSession {
-            member: member.clone(),
-            partitions: session.all(),
-        })
-    }
+fn lock_if_open(slot: &Mutex<Option<Session>>) -> Option<MappedMutexGuard<'_, Session>> {
+    MutexGuard::try_map(slot.lock(), Option::as_mut).ok()
 }
 
 impl Session {
+    fn advance_epoch(&mut self, epoch: i32) -> Result<(), ErrorCode> {
+        if self.epoch != epoch {
+            return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
+        }
+        self.epoch = epoch.checked_add(1).unwrap_or(1);
+        Ok(())
+    }
+
     /// Adds the `new` partitions, each once, in the order of `requested`.
     fn add(&mut self, requested: &[TopicIdPartition], mut new: BTreeSet<TopicIdPartition>, must_report: bool) {
         let new = requested.iter().copied().filter(|partition| new.remove(partition));
@@ -531,5 +560,26 @@ mod tests {
         sessions.report(&a, &[summary(0, true, false)], Monotonic::default());
         let all = sessions.update(&a, 2, &[], &BTreeSet::new()).unwrap();
         assert_eq!(all, (vec![partition(1), partition(0)], false));
+    }
+
+    #[test]
+    fn concurrent_requests_of_the_same_members_keep_the_counts_exact() {
+        let sessions = &ShareSessions::new(2);
+        std::thread::scope(|scope| {
+            for id in ["a", "a", "b", "c"] {
+                scope.spawn(move || {
+                    let (own, connection) = (member("g", id), ConnectionId::new());
+                    for _ in 0..1000 {
+                        // Either request fails if another thread has taken the slot or the session.
+                        let _ = sessions.open(&own, connection, &[partition(0)]);
+                        let _ = sessions.update(&own, 1, &[partition(1)], &BTreeSet::new());
+                        let [(count, _), (partitions, _)] = sessions.usage();
+                        assert!(count <= 2 && partitions <= 4);
+                        sessions.disconnect(connection);
+                    }
+                });
+            }
+        });
+        assert_eq!(sessions.usage().map(|(count, _)| count), [0, 0]);
     }
 }
