@@ -189,7 +189,8 @@ impl Apis {
 
     /// Creates the anonymous client of a new connection.
     pub(crate) fn new_client(&self, listener: Arc<str>, peer: SocketAddr) -> Client {
-        let mut client = Client::new(listener, peer, self.authorization());
+        // Copy the name, because requests clone their client and would otherwise all change one reference count.
+        let mut client = Client::new(Arc::from(&*listener), peer, self.authorization());
         if let Self::Broker(broker) = self {
             client.software = broker.telemetry.is_some().then(Arc::default);
             client.entry = broker.clients.as_ref().map(|clients| clients.register(&client));
