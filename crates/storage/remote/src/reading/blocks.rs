@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use klamm_remote_metadata::{Coverage, Lineage, RemoteSegment};
 use klamm_types::{Offset, Uuid};
-use parking_lot::Mutex;
 
 use super::cache::{Cache, Demand};
 use super::downloads::{Downloads, SharedCache, Wanted};
@@ -43,8 +42,8 @@ impl BlockCache {
     pub(super) fn new(downloads: Arc<Downloads>, capacity_bytes: usize) -> Self {
         Self {
             downloads,
-            readers: Arc::new(Mutex::new(Cache::new(usize::MAX))),
-            blocks: Arc::new(Mutex::new(Cache::new(capacity_bytes))),
+            readers: Arc::new(Cache::new(usize::MAX)),
+            blocks: Arc::new(Cache::new(capacity_bytes)),
         }
     }
 
@@ -75,18 +74,18 @@ impl BlockCache {
 
     /// Records that a consumer has read a block to its end.
     pub(super) fn mark_finished(&self, segment: &RemoteSegment, block: &Block) {
-        self.blocks.lock().mark_finished((segment.id.id, block.position));
+        self.blocks.mark_finished((segment.id.id, block.position));
     }
 
     /// Records that a consumer has read a part of a block.
     pub(super) fn mark_served(&self, segment: &RemoteSegment, block: &Block) {
-        self.blocks.lock().mark_served((segment.id.id, block.position));
+        self.blocks.mark_served((segment.id.id, block.position));
     }
 
     pub(super) fn expire(&self, lifetime: Duration) {
         let now = self.downloads.context.io.clock.monotonic();
-        self.readers.lock().expire(lifetime, now);
-        self.blocks.lock().expire(lifetime, now);
+        self.readers.expire(lifetime, now);
+        self.blocks.expire(lifetime, now);
         self.report_size();
     }
 
@@ -178,7 +177,7 @@ impl BlockCache {
     }
 
     fn report_size(&self) {
-        let bytes = self.blocks.lock().used_bytes();
+        let bytes = self.blocks.used_bytes();
         self.downloads.context.metrics.cache_bytes.set(bytes as i64);
     }
 }

@@ -4,19 +4,25 @@
 //! because evicting it could make readers evict each other's entries forever. Reading the entry does not extend that time,
 //! so slow consumers cannot keep the others waiting. Once an entry was served, it stays pinned only while its consumer
 //! keeps fetching, because many consumers seek, read one batch and leave.
+//!
+//! A lookup locks only its entry. A change of the cache's size locks the map first.
 
-use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use klamm_io::Monotonic;
+use klamm_io::sharding::ShardedMap;
+use parking_lot::Mutex;
 
 use crate::error::TieringError;
 
 #[derive(Debug)]
 pub(super) struct Cache<K, V> {
-    entries: BTreeMap<K, Entry<V>>,
+    entries: ShardedMap<K, Arc<Mutex<Entry<V>>>>,
     capacity_bytes: usize,
-    used_bytes: usize,
+    used_bytes: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -61,23 +67,24 @@ pub(super) enum Lookup<V> {
     Absent,
 }
 
-impl<K: Ord + Copy, V: Clone> Cache<K, V> {
+impl<K: Ord + Copy + Hash, V: Clone> Cache<K, V> {
     pub(super) fn new(capacity_bytes: usize) -> Self {
         Self {
-            entries: BTreeMap::new(),
+            entries: ShardedMap::default(),
             capacity_bytes,
-            used_bytes: 0,
+            used_bytes: AtomicUsize::new(0),
         }
     }
 
     pub(super) fn used_bytes(&self) -> usize {
-        self.used_bytes
+        self.used_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn get(&mut self, key: K, demand: Demand, now: Monotonic) -> Lookup<V> {
-        let Some(entry) = self.entries.get_mut(&key) else {
+    pub(super) fn get(&self, key: K, demand: Demand, now: Monotonic) -> Lookup<V> {
+        let Some(entry) = self.entries.get(&key) else {
             return Lookup::Absent;
         };
+        let mut entry = entry.lock();
         entry.used_at = now;
         if demand > entry.demand {
             (entry.demand, entry.pinned_at, entry.is_served) = (demand, now, false);
@@ -90,10 +97,11 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         }
     }
 
-    /// Reserves space for a download, evicting other entries if necessary. Returns `false` if there is not enough space.
+    /// Reserves space for a download, evicting other entries if necessary. Returns `false` if there is not enough space,
+    /// or if another thread has started the download.
     ///
     /// Read-ahead leaves half of the cache to the entries that consumers wait for. One such entry may exceed the capacity.
-    pub(super) fn reserve(&mut self, key: K, bytes: usize, demand: Demand, now: Monotonic) -> bool {
+    pub(super) fn reserve(&self, key: K, bytes: usize, demand: Demand, now: Monotonic) -> bool {
         let is_pinned = |entry: &Entry<V>| {
             // Read-ahead never evicts an entry that is in use.
             let since = if demand == Demand::Current {
@@ -105,9 +113,23 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             let is_recent = now.since(since) < PIN_TIME && !is_idle;
             matches!(entry.state, State::Loading) || (is_recent && entry.demand >= demand && entry.bytes > 0)
         };
-        let pinned = self.entries.values().filter(|entry| is_pinned(entry));
-        let (pinned_count, pinned_bytes) =
-            pinned.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.bytes));
+        let mut entries = self.entries.lock();
+        let is_retry_due = |entry: &Entry<V>| matches!(entry.state, State::Failed(_, retry_at) if now >= retry_at);
+        if entries.get(&key).is_some_and(|entry| !is_retry_due(&entry.lock())) {
+            return false;
+        }
+        // Classify each entry once, so that the capacity holds even if a lookup pins an entry concurrently. That lookup has its
+        // result already.
+        let (mut pinned_count, mut pinned_bytes, mut evictable) = (0_usize, 0_usize, Vec::new());
+        for (other, entry) in entries.iter() {
+            let entry = entry.lock();
+            if is_pinned(&entry) {
+                pinned_count += 1;
+                pinned_bytes += entry.bytes;
+            } else {
+                evictable.push((now.since(entry.used_at) < PIN_TIME, entry.demand, entry.used_at, *other));
+            }
+        }
         let fits = match demand {
             Demand::Current => pinned_count == 0 || pinned_bytes + bytes <= self.capacity_bytes,
             Demand::Ahead | Demand::Finished => pinned_bytes + bytes <= self.capacity_bytes / 2,
@@ -115,16 +137,18 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         if !fits || pinned_count >= ENTRIES_MAX {
             return false;
         }
-        let failures = self.remove(key).map_or(0, |entry| entry.failures);
-        while self.used_bytes + bytes > self.capacity_bytes || self.entries.len() >= ENTRIES_MAX {
-            let evictable = self.entries.iter().filter(|(_, entry)| !is_pinned(entry));
-            let rank = |entry: &Entry<V>| (now.since(entry.used_at) < PIN_TIME, entry.demand, entry.used_at);
-            let Some((&victim, _)) = evictable.min_by_key(|(_, entry)| rank(entry)) else {
+        // A failed download occupies no bytes.
+        let failures = entries.remove(&key).map_or(0, |entry| entry.lock().failures);
+        evictable.sort_unstable();
+        for (.., victim) in evictable {
+            if self.used_bytes() + bytes <= self.capacity_bytes && entries.len() < ENTRIES_MAX {
                 break;
-            };
-            self.remove(victim);
+            }
+            if let Some(entry) = entries.remove(&victim) {
+                self.resize(&mut entry.lock(), 0);
+            }
         }
-        self.used_bytes += bytes;
+        self.used_bytes.fetch_add(bytes, Ordering::Relaxed);
         let entry = Entry {
             state: State::Loading,
             bytes,
@@ -134,58 +158,69 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             is_served: false,
             failures,
         };
-        self.entries.insert(key, entry);
+        entries.insert(key, Arc::new(Mutex::new(entry)));
         true
     }
 
     /// Stores a downloaded value with its actual size.
-    pub(super) fn fill(&mut self, key: K, value: V, bytes: usize, now: Monotonic) {
-        if let Some(entry) = self.entries.get_mut(&key) {
-            self.used_bytes = self.used_bytes - entry.bytes + bytes;
-            (entry.state, entry.bytes, entry.used_at, entry.failures) = (State::Ready(value), bytes, now, 0);
+    pub(super) fn fill(&self, key: K, value: V, bytes: usize, now: Monotonic) {
+        let entries = self.entries.lock();
+        if let Some(entry) = entries.get(&key) {
+            let mut entry = entry.lock();
+            self.resize(&mut entry, bytes);
+            (entry.state, entry.used_at, entry.failures) = (State::Ready(value), now, 0);
             entry.pinned_at = now;
         }
     }
 
     /// Records a failed download. `retry_at` returns the time of the next attempt for the number of earlier failures.
-    pub(super) fn fail(&mut self, key: K, error: TieringError, retry_at: impl FnOnce(u32) -> Monotonic) {
-        if let Some(entry) = self.entries.get_mut(&key) {
-            self.used_bytes -= std::mem::take(&mut entry.bytes);
+    pub(super) fn fail(&self, key: K, error: TieringError, retry_at: impl FnOnce(u32) -> Monotonic) {
+        let entries = self.entries.lock();
+        if let Some(entry) = entries.get(&key) {
+            let mut entry = entry.lock();
+            self.resize(&mut entry, 0);
             entry.state = State::Failed(error, retry_at(entry.failures));
             entry.failures = entry.failures.saturating_add(1);
         }
     }
 
     /// Makes an entry the first to be evicted.
-    pub(super) fn mark_finished(&mut self, key: K) {
-        if let Some(entry) = self.entries.get_mut(&key) {
-            entry.demand = Demand::Finished;
+    pub(super) fn mark_finished(&self, key: K) {
+        if let Some(entry) = self.entries.get(&key) {
+            entry.lock().demand = Demand::Finished;
         }
     }
 
     /// Shortens the pin of an entry that has served the consumer for which it was downloaded.
-    pub(super) fn mark_served(&mut self, key: K) {
-        if let Some(entry) = self.entries.get_mut(&key) {
-            entry.is_served = true;
+    pub(super) fn mark_served(&self, key: K) {
+        if let Some(entry) = self.entries.get(&key) {
+            entry.lock().is_served = true;
         }
     }
 
-    pub(super) fn discard(&mut self, key: K) {
-        self.remove(key);
+    pub(super) fn discard(&self, key: K) {
+        let mut entries = self.entries.lock();
+        if let Some(entry) = entries.remove(&key) {
+            self.resize(&mut entry.lock(), 0);
+        }
     }
 
     /// Frees the memory of the entries that were not used for `lifetime`.
-    pub(super) fn expire(&mut self, lifetime: Duration, now: Monotonic) {
-        let is_expired =
-            |entry: &Entry<V>| !matches!(entry.state, State::Loading) && now.since(entry.used_at) >= lifetime;
-        let expired = self.entries.extract_if(.., |_, entry| is_expired(entry));
-        self.used_bytes -= expired.map(|(_, entry)| entry.bytes).sum::<usize>();
+    pub(super) fn expire(&self, lifetime: Duration, now: Monotonic) {
+        self.entries.lock().retain(|entry| {
+            let mut entry = entry.lock();
+            let is_expired = !matches!(entry.state, State::Loading) && now.since(entry.used_at) >= lifetime;
+            if is_expired {
+                self.resize(&mut entry, 0);
+            }
+            !is_expired
+        });
     }
 
-    fn remove(&mut self, key: K) -> Option<Entry<V>> {
-        self.entries
-            .remove(&key)
-            .inspect(|entry| self.used_bytes -= entry.bytes)
+    /// Changes the size of an entry. The caller must hold the lock of the map.
+    fn resize(&self, entry: &mut Entry<V>, bytes: usize) {
+        let total = self.used_bytes() - std::mem::replace(&mut entry.bytes, bytes) + bytes;
+        self.used_bytes.store(total, Ordering::Relaxed);
     }
 }
 
@@ -203,19 +238,19 @@ mod tests {
 
     const START: Monotonic = Monotonic(0);
 
-    fn load(cache: &mut Cache<u8, ()>, key: u8, bytes: usize, demand: Demand, now: Monotonic) -> bool {
+    fn load(cache: &Cache<u8, ()>, key: u8, bytes: usize, demand: Demand, now: Monotonic) -> bool {
         let is_reserved = cache.reserve(key, bytes, demand, now);
         cache.fill(key, (), bytes, now);
         is_reserved
     }
 
     fn keys(cache: &Cache<u8, ()>) -> Vec<u8> {
-        cache.entries.keys().copied().collect()
+        cache.entries.lock().keys().copied().collect()
     }
 
     #[test]
     fn an_entry_is_not_evicted_before_its_consumer_has_read_it() {
-        let cache = &mut Cache::new(100);
+        let cache = &Cache::new(100);
         assert!(load(cache, 1, 50, Current, START) && load(cache, 2, 50, Current, START));
         assert!(!load(cache, 3, 50, Current, START));
         cache.mark_finished(2);
@@ -228,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_slow_consumer_does_not_keep_others_waiting() {
-        let (cache, later) = (&mut Cache::new(100), START.plus(PIN_TIME));
+        let (cache, later) = (&Cache::new(100), START.plus(PIN_TIME));
         assert!(load(cache, 1, 100, Current, START));
         assert!(matches!(cache.get(1, Current, later), Lookup::Ready(())));
         assert!(!load(cache, 2, 10, Ahead, later) && load(cache, 3, 10, Current, later));
@@ -237,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_served_entry_is_pinned_only_while_its_consumer_keeps_fetching() {
-        let (cache, later) = (&mut Cache::new(100), START.plus(SERVED_PIN_TIME));
+        let (cache, later) = (&Cache::new(100), START.plus(SERVED_PIN_TIME));
         for key in [1, 2] {
             assert!(load(cache, key, 50, Current, START));
             cache.mark_served(key);
@@ -249,7 +284,7 @@ mod tests {
 
     #[test]
     fn read_ahead_yields_to_waiting_consumers() {
-        let cache = &mut Cache::new(100);
+        let cache = &Cache::new(100);
         assert!(load(cache, 1, 40, Ahead, START) && !load(cache, 2, 40, Ahead, START));
         assert!(load(cache, 3, 80, Current, START));
         assert_eq!(keys(cache), [3]);
@@ -257,12 +292,38 @@ mod tests {
 
     #[test]
     fn a_failed_download_frees_its_space_and_is_repeated_after_a_backoff() {
-        let (cache, later) = (&mut Cache::<u8, ()>::new(100), Monotonic(5));
+        let (cache, later) = (&Cache::<u8, ()>::new(100), Monotonic(5));
         assert!(cache.reserve(1, 100, Current, START));
         assert!(matches!(cache.get(1, Current, START), Lookup::Pending));
         cache.fail(1, TieringError::corrupt("key", "reason"), |_| later);
         assert_eq!(cache.used_bytes(), 0);
         assert!(matches!(cache.get(1, Current, START), Lookup::Failed(_)));
         assert!(matches!(cache.get(1, Current, later), Lookup::Absent));
+    }
+
+    #[test]
+    fn concurrent_readers_share_downloads_within_the_capacity() {
+        let cache = Cache::<u8, u8>::new(100);
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for key in (0..20_u8).cycle().take(2000) {
+                        if cache.reserve(key, 10, Current, START) {
+                            assert!(!cache.reserve(key, 10, Current, START));
+                            assert!(matches!(cache.get(key, Current, START), Lookup::Pending));
+                            cache.fill(key, key, 10, START);
+                        }
+                        if let Lookup::Ready(value) = cache.get(key, Current, START) {
+                            assert_eq!(value, key);
+                        }
+                        cache.mark_finished(key);
+                        assert!(cache.used_bytes() <= 100);
+                    }
+                });
+            }
+        });
+        assert_eq!(cache.used_bytes(), 100);
+        cache.expire(Duration::ZERO, START);
+        assert_eq!(cache.used_bytes(), 0);
     }
 }

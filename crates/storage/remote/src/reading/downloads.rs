@@ -1,6 +1,7 @@
 //! Runs the downloads that fill the caches, within the limits on their number and rate.
 
 use std::collections::BTreeSet;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::error::Result;
 use crate::limits::{Quota, Slots};
 use crate::metrics::{DOWNLOADS_IDLE, Event};
 
-pub(super) type SharedCache<K, V> = Arc<Mutex<Cache<K, V>>>;
+pub(super) type SharedCache<K, V> = Arc<Cache<K, V>>;
 
 #[derive(Debug)]
 pub(super) struct Downloads {
@@ -63,24 +64,22 @@ impl Downloads {
         on_filled: impl FnOnce(V) + Send + 'static,
     ) -> Result<Option<V>>
     where
-        K: Ord + Copy + Send + 'static,
+        K: Ord + Copy + Hash + Send + 'static,
         V: Clone + Send + 'static,
         F: Future<Output = Result<Option<(V, usize)>>> + Send + 'static,
     {
         let Wanted { key, demand, bytes, .. } = wanted;
-        let (now, mut locked) = (self.context.io.clock.monotonic(), cache.lock());
-        match locked.get(key, demand, now) {
+        let now = self.context.io.clock.monotonic();
+        match cache.get(key, demand, now) {
             Lookup::Ready(value) => return Ok(Some(value)),
             Lookup::Failed(error) => return Err(error),
-            Lookup::Absent if self.has_capacity(demand) && locked.reserve(key, bytes, demand, now) => {}
+            Lookup::Absent if self.has_capacity(demand) && cache.reserve(key, bytes, demand, now) => {}
             Lookup::Absent if demand == Demand::Current => {
-                drop(locked);
                 self.wake_later(wanted.segment.id.partition);
                 return Ok(None);
             }
             Lookup::Absent | Lookup::Pending => return Ok(None),
         }
-        drop(locked);
         let (downloads, cache, id, download) = (self.clone(), cache.clone(), wanted.segment.id.clone(), download());
         let queued = self.context.metrics.downloads.increment_scoped();
         self.context.spawn(async move {
@@ -91,17 +90,15 @@ impl Downloads {
             context.metrics.count(&id.topic, Event::FetchRequest, 1);
             match outcome {
                 Ok(Some((value, bytes))) => {
-                    cache.lock().fill(key, value.clone(), bytes, now);
+                    cache.fill(key, value.clone(), bytes, now);
                     on_filled(value);
                 }
-                Ok(None) => cache.lock().discard(key),
+                Ok(None) => cache.discard(key),
                 Err(error) => {
                     context.metrics.count(&id.topic, Event::FetchError, 1);
                     context.warn("read a remote segment", &id.topic, id.partition, &error);
                     let backoff = Backoff::new(&context.io, RETRY_BACKOFF, RETRY_BACKOFF_MAX);
-                    cache
-                        .lock()
-                        .fail(key, error, |failures| now.plus(backoff.delay_after(failures)));
+                    cache.fail(key, error, |failures| now.plus(backoff.delay_after(failures)));
                 }
             }
             if let Some(replica) = context.replica(id.partition) {

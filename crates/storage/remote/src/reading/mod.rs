@@ -18,7 +18,6 @@ use klamm_replica::{
     RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
 };
 use klamm_types::{LeaderEpoch, Offset, TopicName, Uuid};
-use parking_lot::Mutex;
 
 use self::blocks::{BlockCache, BlockLookup, open_ended};
 use self::cache::{Cache, Demand};
@@ -48,8 +47,8 @@ impl Reader {
         let downloads = Arc::new(Downloads::new(context.clone()));
         Self {
             blocks: Arc::new(BlockCache::new(downloads.clone(), capacity as usize)),
-            aborted: Arc::new(Mutex::new(Cache::new(INDEX_CACHE_BYTES))),
-            states: Arc::new(Mutex::new(Cache::new(INDEX_CACHE_BYTES))),
+            aborted: Arc::new(Cache::new(INDEX_CACHE_BYTES)),
+            states: Arc::new(Cache::new(INDEX_CACHE_BYTES)),
             context,
             downloads,
         }
@@ -65,8 +64,8 @@ impl Reader {
         let lifetime = u64::try_from(lifetime_ms).map_or(Duration::MAX, Duration::from_millis);
         let (lifetime, now) = (lifetime.max(LIFETIME_MIN), self.context.io.clock.monotonic());
         self.blocks.expire(lifetime);
-        self.aborted.lock().expire(lifetime, now);
-        self.states.lock().expire(lifetime, now);
+        self.aborted.expire(lifetime, now);
+        self.states.expire(lifetime, now);
     }
 
     /// Returns `None` if the read must wait.
@@ -133,7 +132,7 @@ impl Reader {
             .downloads
             .get(&self.aborted, wanted_index(key, &part.segment), download, drop)?;
         if aborted.is_some() {
-            self.aborted.lock().mark_finished(key);
+            self.aborted.mark_finished(key);
         }
         Ok(aborted)
     }
@@ -175,7 +174,7 @@ impl RemoteTier for Reader {
             .downloads
             .get(&self.states, wanted_index(segment.id.id, &segment), download, drop)
             .ok()??;
-        self.states.lock().mark_finished(segment.id.id);
+        self.states.mark_finished(segment.id.id);
         Some(RemoteState {
             log_start_offset: query.log_start_offset,
             ..Arc::unwrap_or_clone(state)
