@@ -52,12 +52,12 @@ impl Workload<'_> {
             | GroupCall::StreamsGroupDescribe { ids, .. } => {
                 ids.iter().map(|id| self.member_count(id)).sum::<usize>() >= LARGE_COUNT
             }
-            GroupCall::ListGroups(_) => self.store.len() >= LARGE_COUNT,
+            GroupCall::ListGroups(_) => self.store.len() >= LARGE_LISTING_COUNT,
+            GroupCall::OffsetFetch { group, .. } => group.topics.is_none() && self.has_many_offsets(&group.group_id),
             GroupCall::DeleteGroups(ids) => ids.len() >= LARGE_COUNT,
             GroupCall::Heartbeat(_)
             | GroupCall::OffsetCommit(_)
             | GroupCall::TxnOffsetCommit(_)
-            | GroupCall::OffsetFetch { .. }
             | GroupCall::OffsetDelete(_)
             | GroupCall::StreamsTopologyDescription(_)
             | GroupCall::SharePartitions(_)
@@ -81,6 +81,13 @@ impl Workload<'_> {
         self.modern.may_compute_target(group_id, epochs, is_change, self.now)
     }
 
+    fn has_many_offsets(&self, group_id: &str) -> bool {
+        self.store.offsets().group(group_id).is_some_and(|topics| {
+            let counts = topics.values().take(LARGE_COUNT).map(|partitions| partitions.len());
+            counts.sum::<usize>() >= LARGE_COUNT
+        })
+    }
+
     fn member_count(&self, group_id: &str) -> usize {
         match self.store.get(group_id) {
             Some(Group::Consumer(group)) => group.member_count(),
@@ -102,3 +109,6 @@ fn changes_subscriptions(request: &ConsumerGroupHeartbeatRequest) -> bool {
 /// The number of members or groups at which a request noticeably delays other connections. Computing a target
 /// assignment for this many members takes about a millisecond.
 const LARGE_COUNT: usize = 500;
+/// The number of groups at which listing one partition is expensive. It is low because a single ListGroups request lists
+/// all of a broker's partitions, by default up to 50.
+const LARGE_LISTING_COUNT: usize = 20;

@@ -12,7 +12,9 @@ use klamm_protocol::messages::consumer_group_heartbeat_response::{
     ConsumerGroupHeartbeatResponse, TopicPartitions as Assigned,
 };
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use klamm_protocol::messages::{PartitionRecord, TopicRecord};
+use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use klamm_protocol::messages::{OffsetCommitRequest, PartitionRecord, TopicRecord};
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 
 use super::script::config;
@@ -255,4 +257,41 @@ fn only_heartbeats_that_compute_a_large_target_assignment_are_expensive() {
         "{}",
         harness.expensive_calls
     );
+}
+
+#[test]
+fn listing_many_offsets_or_groups_is_expensive() {
+    for (groups, partitions, expected) in [(1, 499, 0), (1, 500, 1), (19, 1, 0), (20, 1, 1)] {
+        let mut harness = Harness::new("");
+        for index in 0..groups * partitions {
+            let request = OffsetCommitRequest {
+                group_id: format!("g{}", index % groups),
+                topics: vec![OffsetCommitRequestTopic {
+                    name: "t".to_owned(),
+                    partitions: vec![OffsetCommitRequestPartition {
+                        partition_index: index,
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            harness.submit(START, 0, 8, GroupCall::OffsetCommit(Arc::new(request)));
+        }
+        harness.expensive_calls = 0;
+        let fetch = GroupCall::OffsetFetch {
+            group: Box::new(OffsetFetchRequestGroup {
+                group_id: "g0".to_owned(),
+                topics: None,
+                ..Default::default()
+            }),
+            require_stable: false,
+        };
+        harness.submit(START, 0, 8, fetch);
+        harness.submit(START, 0, 5, GroupCall::ListGroups(Box::default()));
+        assert_eq!(
+            harness.expensive_calls, expected,
+            "{groups} groups, {partitions} partitions"
+        );
+    }
 }
