@@ -47,6 +47,8 @@ pub(crate) struct BrokerMetrics {
     /// The fetches and the offset lookups that timed out while they waited for remote storage.
     pub(crate) expired_remote_fetches: Counter,
     pub(crate) expired_remote_lookups: Counter,
+    /// The large requests and responses that went to a compute thread.
+    pub(crate) offloads: Counter,
     pub(crate) commit_latency: Box<CommitLatency>,
     pub(crate) topics: Arc<TopicRequestCounts>,
     _isr: Arc<TopicIsrCounts>,
@@ -101,6 +103,7 @@ impl BrokerMetrics {
             fetch_visits: metrics.counter(&FETCH_VISITS, Vec::new()),
             expired_remote_fetches: metrics.counter(&EXPIRED_REMOTE_FETCHES, Vec::new()),
             expired_remote_lookups: metrics.counter(&EXPIRED_REMOTE_LOOKUPS, Vec::new()),
+            offloads: metrics.counter(&OFFLOADS, Vec::new()),
             commit_latency: Box::default(),
             topics: TopicRequestCounts::register(metrics, metadata.clone(), config.measures_requests()),
             _isr: TopicIsrCounts::register(metrics, metadata.clone(), configs.clone()),
@@ -215,6 +218,8 @@ metrics! {
     TOKEN_CREDENTIALS "klamm_token_credentials" None,
         "Number of cached SCRAM credentials for delegation tokens";
     TOKEN_CREDENTIALS_MAX "klamm_token_credentials_max" None, "Maximum number of cached SCRAM credentials for delegation tokens";
+    OFFLOADS "klamm_request_offloads_total" None,
+        "Number of large requests and large responses that the broker moved from a network thread to a compute thread";
     AUDIT_LOST "klamm_audit_lost_events_total" None, "Number of audit events lost because the queue was full or a write failed";
     AUDIT_BYTES "klamm_audit_waiting_bytes" None, "Bytes of audit events queued for writing";
     AUDIT_BYTES_MAX "klamm_audit_waiting_bytes_max" None, "Capacity of the audit event queue in bytes";

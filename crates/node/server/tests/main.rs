@@ -14,6 +14,7 @@ mod fetch;
 mod fetch_sessions;
 mod follower_fetching;
 mod groups;
+mod large_responses;
 mod list_offsets;
 mod metrics;
 mod node;

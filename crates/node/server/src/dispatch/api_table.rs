@@ -10,6 +10,7 @@
 //!
 //! Handler: a function that returns the response `now` or `later`, that `replies` by itself, or that borrows from the
 //! `frame`; the active controller (`forwarded`); the controller's state machine (`decide`); or the Raft node (`quorum`).
+//! A `listing` is like `later`, but a compute thread encodes its response if that is large.
 //!
 //! ```compile_fail,E0004
 //! #[macro_use]
@@ -131,6 +132,14 @@ macro_rules! on_broker {
             handler!($($handler)+)($session, access, request)
         })
     };
+    ($api:ident $session:ident $body:ident $out:ident; cluster($operation:ident) listing $($handler:tt)+) => {
+        invoke::run_listing($session, ClusterGate(Operation::$operation), $body, $out, |access, request| {
+            handler!($($handler)+)($session, access, request)
+        })
+    };
+    ($api:ident $session:ident $body:ident $out:ident; $permission:ident listing $($handler:tt)+) => {
+        invoke::run_listing($session, OpenGate, $body, $out, |(), request| handler!($($handler)+)($session, request))
+    };
     ($api:ident $session:ident $body:ident $out:ident; $permission:ident frame $($handler:tt)+) => {
         handler!($($handler)+)($session, $body, $out)
     };
@@ -240,14 +249,14 @@ apis! {
         ListOffsets             [in_handler frame list_offsets]
         Metadata                [in_handler now metadata]
         OffsetCommit            [in_handler replies offset_commit]
-        OffsetFetch             [in_handler later offset_fetch]
+        OffsetFetch             [in_handler listing offset_fetch]
         FindCoordinator         [in_handler now find_coordinator]
         JoinGroup               [in_handler later join_group]
         Heartbeat               [in_handler replies heartbeat]
         LeaveGroup              [in_handler later leave_group]
         SyncGroup               [in_handler later sync_group]
-        DescribeGroups          [in_handler later describe_groups]
-        ListGroups              [in_handler later list_groups]
+        DescribeGroups          [in_handler listing describe_groups]
+        ListGroups              [in_handler listing list_groups]
         DeleteRecords           [in_handler later delete_records]
         InitProducerId          [in_handler later init_producer_id]
         AddPartitionsToTxn      [in_handler later add_partitions_to_txn]
@@ -257,23 +266,23 @@ apis! {
         TxnOffsetCommit         [in_handler later txn_offset_commit]
         OffsetForLeaderEpoch    [in_handler now offset_for_leader_epoch]
         AlterReplicaLogDirs     [cluster(Alter) later alter_replica_log_dirs]
-        DescribeLogDirs         [cluster(Describe) later describe_log_dirs]
+        DescribeLogDirs         [cluster(Describe) listing describe_log_dirs]
         DeleteGroups            [in_handler later delete_groups]
         OffsetDelete            [in_handler later offset_delete]
         DescribeProducers       [in_handler now describe_producers]
-        DescribeTransactions    [in_handler later describe_transactions]
-        ListTransactions        [in_handler later list_transactions]
+        DescribeTransactions    [in_handler listing describe_transactions]
+        ListTransactions        [in_handler listing list_transactions]
         ConsumerGroupHeartbeat  [in_handler replies consumer_group_heartbeat]
-        ConsumerGroupDescribe   [in_handler later consumer_group_describe]
+        ConsumerGroupDescribe   [in_handler listing consumer_group_describe]
         ShareGroupHeartbeat     [in_handler replies share_group_heartbeat]
-        ShareGroupDescribe      [in_handler later share_group_describe]
+        ShareGroupDescribe      [in_handler listing share_group_describe]
         ShareFetch              [in_handler frame share_fetch]
         ShareAcknowledge        [in_handler later share_acknowledge]
-        DescribeShareGroupOffsets   [in_handler later share_group_offsets::describe]
+        DescribeShareGroupOffsets   [in_handler listing share_group_offsets::describe]
         AlterShareGroupOffsets      [in_handler later share_group_offsets::alter]
         DeleteShareGroupOffsets     [in_handler later share_group_offsets::delete]
         StreamsGroupHeartbeat   [in_handler later streams_group_heartbeat]
-        StreamsGroupDescribe    [in_handler later streams_group_describe]
+        StreamsGroupDescribe    [in_handler listing streams_group_describe]
         StreamsGroupTopologyDescriptionUpdate [in_handler replies streams_group_topology_description_update]
         InitializeShareGroupState   [cluster(ClusterAction) later share_group_state::initialize]
         ReadShareGroupState         [cluster(ClusterAction) later share_group_state::read]

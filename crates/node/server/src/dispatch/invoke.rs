@@ -1,11 +1,13 @@
-//! The three ways in which the API table runs a handler. In each, the authorization check (the gate) runs before the
+//! The ways in which the API table runs a handler. In each, the authorization check (the gate) runs before the
 //! request is decoded.
 
 use std::future::Future;
 
 use klamm_protocol::Request;
 
-use crate::request::{Call, Gate, HandlerOutcome, RequestError, ResponseBuffer};
+use super::offload;
+use crate::request::{Call, Gate, HandlerOutcome, Listing, RequestError, ResponseBuffer};
+use crate::session::Session;
 
 /// Runs the authorization check, and passes an admitted request to a handler that writes its own response, either
 /// immediately or later.
@@ -53,5 +55,23 @@ where
     run_handler(call, gate, body, out, |proof, request, _| {
         let response = handler(proof, request);
         Ok(HandlerOutcome::defer(call.to, async move { Ok(response.await) }))
+    })
+}
+
+/// Like [`run_async`], for a response that may be too large to encode on a network thread.
+pub(crate) fn run_listing<R: Request, G: Gate<R>, F>(
+    session: &Session<'_>,
+    gate: G,
+    body: &[u8],
+    out: &mut ResponseBuffer,
+    handler: impl FnOnce(G::Proof, R) -> F,
+) -> Result<HandlerOutcome, RequestError>
+where
+    F: Future<Output = R::Response> + Send + 'static,
+    R::Response: Listing,
+{
+    run_handler(session.call, gate, body, out, |proof, request, _| {
+        let encoded = offload::encode_listing(session.broker.clone(), session.call.to, handler(proof, request));
+        Ok(HandlerOutcome::defer_responses(encoded))
     })
 }

@@ -10,6 +10,7 @@ mod api_reference;
 #[macro_use]
 pub(crate) mod api_table;
 pub(crate) mod invoke;
+mod offload;
 mod readiness;
 
 use std::future::Future;
@@ -23,7 +24,6 @@ use klamm_protocol::frame::range_within;
 use klamm_protocol::header::decode_request_header;
 use klamm_protocol::{ApiKey, Decoder};
 use klamm_sasl::{ScramCredential, ScramMechanism};
-use tokio::runtime::Handle;
 
 use crate::audit::{Audit, TLS_MECHANISM};
 use crate::authorization::{Authorization, Operation, Principal, Resource};
@@ -32,10 +32,10 @@ use crate::controller::ControllerNode;
 use crate::handlers;
 use crate::quota::Stopwatch;
 use crate::request::{
-    Call, Client, DeferredResponses, HandlerOutcome, IncomingRequest, LoggedRequest, Origin, ReplyTo, RequestError,
-    ResponseBuffer, log_when_complete, peek_api_key,
+    Call, Client, HandlerOutcome, IncomingRequest, LoggedRequest, Origin, ReplyTo, RequestError, ResponseBuffer,
+    log_when_complete, peek_api_key,
 };
-use crate::session::Session;
+use crate::session::{Session, visits_many_entries, visits_many_entries_on_broker};
 
 /// The role that serves a listener's requests.
 #[derive(Clone)]
@@ -143,32 +143,32 @@ impl Apis {
         frame: &mut [u8],
         out: &mut ResponseBuffer,
     ) -> Result<HandlerOutcome, RequestError> {
-        if is_expensive(frame) && !is_replica_fetch(client, frame) {
+        if (is_expensive(frame) && !is_replica_fetch(client, frame)) || self.may_have_large_response(frame) {
             Ok(self.handle_offloaded(client, frame))
         } else {
             self.handle_inline(client, frame, out)
         }
     }
 
+    fn may_have_large_response(&self, frame: &[u8]) -> bool {
+        match self {
+            Self::Broker(broker) => visits_many_entries_on_broker(&broker.resources, frame),
+            Self::Controller(node) => visits_many_entries(&node.metadata, frame),
+        }
+    }
+
     /// Handles the request on another thread, so that only this connection waits.
     fn handle_offloaded(&self, client: &Client, frame: &[u8]) -> HandlerOutcome {
         let io = match self {
-            Self::Broker(broker) => &broker.io,
+            Self::Broker(broker) => {
+                broker.metrics.offloads.add(1);
+                &broker.io
+            }
             Self::Controller(node) => &node.io,
         };
-        let (threads, clock) = (io.disk_threads.clone(), io.clock.clone());
         let (apis, mut client, mut frame) = (self.clone(), client.clone(), frame.to_vec());
-        // The other thread needs the runtime, because handlers start timers and tasks.
-        let runtime = Handle::current();
-        let job = move || {
-            let _entered = runtime.enter();
-            let started_at = clock.monotonic();
-            let mut responses = ResponseBuffer::default();
-            let next = apis.handle_inline(&mut client, &mut frame, &mut responses);
-            responses.add_offloaded_time(clock.monotonic().since(started_at));
-            DeferredResponses { responses, next }
-        };
-        HandlerOutcome::offload(async move { threads.compute(job).await })
+        let responses = offload::run(io, move |out| apis.handle_inline(&mut client, &mut frame, out));
+        HandlerOutcome::offload(responses)
     }
 
     fn handle_inline(

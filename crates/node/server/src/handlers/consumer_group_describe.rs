@@ -11,6 +11,7 @@ use klamm_protocol::messages::consumer_group_describe_response::{
 use klamm_types::ErrorCode;
 
 use crate::authorization::{Access, Operation, Resource, authorized_operations};
+use crate::request::EntryBudget;
 use crate::session::Session;
 
 pub(crate) fn handle(
@@ -37,11 +38,13 @@ pub(crate) fn handle(
                 response.groups.extend(groups);
             }
         }
-        if !access.is_unrestricted() {
-            response.groups.iter_mut().for_each(|group| hide_topics(&access, group));
-        }
-        if request.include_authorized_operations {
-            for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
+        let mut budget = EntryBudget::default();
+        for group in &mut response.groups {
+            budget.spend(1 + group.members.len()).await;
+            if !access.is_unrestricted() {
+                hide_topics(&access, group);
+            }
+            if request.include_authorized_operations && group.error_code == 0 {
                 group.authorized_operations =
                     authorized_operations::for_resource(&access, Resource::Group(&group.group_id));
             }

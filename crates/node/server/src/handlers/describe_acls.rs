@@ -11,7 +11,7 @@ use klamm_types::ErrorCode;
 
 use crate::authorization::Authorization;
 use crate::controller::ControllerNode;
-use crate::request::{Call, ClusterAccess, HandlerOutcome, Origin};
+use crate::request::{Call, ClusterAccess, DeferredResponses, HandlerOutcome, Origin};
 use crate::session::Session;
 
 pub(crate) fn handle(
@@ -36,7 +36,8 @@ pub(crate) fn on_controller(
 ) -> HandlerOutcome {
     let metadata = node.metadata.visible_to(call.access());
     let response = describe(node.authorization.as_ref(), &metadata.whole(&access).acls, request);
-    HandlerOutcome::defer(call.to, async move { Ok(response) })
+    // Encode the response here, because this is a compute thread if there are many ACLs.
+    HandlerOutcome::defer_responses(std::future::ready(DeferredResponses::encode(call.to, &response)))
 }
 
 fn describe(authorization: Option<&Authorization>, acls: &Acls, request: DescribeAclsRequest) -> DescribeAclsResponse {

@@ -10,6 +10,7 @@ use klamm_types::ErrorCode;
 
 use crate::authorization::{Operation, Resource};
 use crate::broker::Broker;
+use crate::request::EntryBudget;
 use crate::session::Session;
 
 pub(crate) fn handle(
@@ -29,10 +30,17 @@ pub(crate) fn handle(
             Err(error) => Err(error),
         };
         match listed {
-            Ok(mut listed) => {
-                let may_describe = |id: &str| access.allows(Operation::Describe, Resource::TransactionalId(id));
-                listed.retain(|transaction| may_describe(&transaction.transactional_id));
-                response.transaction_states = listed;
+            Ok(listed) => {
+                let mut budget = EntryBudget::default();
+                for transaction in listed {
+                    if access.allows(
+                        Operation::Describe,
+                        Resource::TransactionalId(&transaction.transactional_id),
+                    ) {
+                        response.transaction_states.push(transaction);
+                    }
+                    budget.spend(1).await;
+                }
             }
             Err(error) => response.error_code = error.0,
         }

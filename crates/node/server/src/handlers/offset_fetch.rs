@@ -15,7 +15,7 @@ use klamm_protocol::messages::offset_fetch_response::{
 use klamm_types::{ErrorCode, Uuid};
 
 use crate::authorization::{Operation, Resource};
-use crate::request::keep_first_two;
+use crate::request::{EntryBudget, keep_first_two};
 use crate::session::{Metadata, PendingGroupCall, Session};
 
 pub(crate) fn handle(
@@ -48,15 +48,19 @@ pub(crate) fn handle(
     let access = session.call.access();
     async move {
         let mut fetched = Vec::with_capacity(pending.len());
+        let mut budget = EntryBudget::default();
         for (pending, group, rejected) in pending {
             let mut result = match pending.response().await {
                 GroupResponse::OffsetFetch(result) => result,
                 _ => failed_group(&group, ErrorCode::UNKNOWN_SERVER_ERROR),
             };
-            result.topics.retain_mut(|topic| {
+            for mut topic in std::mem::take(&mut result.topics) {
+                budget.spend(1).await;
                 let may_describe = access.allows(Operation::Describe, Resource::Topic(&topic.name));
-                may_describe && (!by_id || has_id(&metadata, topic))
-            });
+                if may_describe && (!by_id || has_id(&metadata, &mut topic)) {
+                    result.topics.push(topic);
+                }
+            }
             if result.error_code == 0 {
                 result.topics.extend(rejected);
             } else if version < FIRST_VERSION_WITH_GROUP_ERROR {
@@ -70,7 +74,7 @@ pub(crate) fn handle(
                 ..Default::default()
             }
         } else {
-            into_unbatched(fetched)
+            into_unbatched(fetched).await
         }
     }
 }
@@ -183,11 +187,15 @@ fn from_unbatched(
     }
 }
 
-fn into_unbatched(fetched: Vec<OffsetFetchResponseGroup>) -> OffsetFetchResponse {
+async fn into_unbatched(fetched: Vec<OffsetFetchResponseGroup>) -> OffsetFetchResponse {
     let group = fetched.into_iter().next().unwrap_or_default();
-    let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
-        name: topic.name,
-        partitions: (topic.partitions.into_iter())
+    let mut topics = Vec::with_capacity(group.topics.len());
+    let mut budget = EntryBudget::default();
+    for topic in group.topics {
+        budget.spend(topic.partitions.len()).await;
+        let partitions = topic
+            .partitions
+            .into_iter()
             .map(|partition| OffsetFetchResponsePartition {
                 partition_index: partition.partition_index,
                 committed_offset: partition.committed_offset,
@@ -195,12 +203,15 @@ fn into_unbatched(fetched: Vec<OffsetFetchResponseGroup>) -> OffsetFetchResponse
                 metadata: partition.metadata,
                 error_code: partition.error_code,
                 ..Default::default()
-            })
-            .collect(),
-        ..Default::default()
-    });
+            });
+        topics.push(OffsetFetchResponseTopic {
+            name: topic.name,
+            partitions: partitions.collect(),
+            ..Default::default()
+        });
+    }
     OffsetFetchResponse {
-        topics: topics.collect(),
+        topics,
         error_code: group.error_code,
         ..Default::default()
     }

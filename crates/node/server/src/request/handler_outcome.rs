@@ -124,6 +124,16 @@ pub(crate) struct DeferredResponses {
     pub(crate) next: Result<HandlerOutcome, RequestError>,
 }
 
+impl DeferredResponses {
+    /// Encodes a single response on the calling thread.
+    pub(crate) fn encode<R: Message>(to: ReplyTo, response: &R) -> Self {
+        let mut responses = ResponseBuffer::default();
+        let encoded = responses.reply(to, response);
+        let next = encoded.map(|()| HandlerOutcome::Done).map_err(RequestError::from);
+        Self { responses, next }
+    }
+}
+
 impl From<Result<ResponseBuffer, RequestError>> for DeferredResponses {
     fn from(replies: Result<ResponseBuffer, RequestError>) -> Self {
         let (responses, next) = match replies {

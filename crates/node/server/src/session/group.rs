@@ -24,7 +24,7 @@ use super::resources::Resources;
 use super::transactional_id::TransactionalId;
 use crate::authorization::{Access, Operation, Resource};
 use crate::error_code::{map_coordinator_error, map_verification_error};
-use crate::request::{HandlerOutcome, ReplyTo, RequestError, ResponseBuffer, keep_first_two};
+use crate::request::{EntryBudget, HandlerOutcome, ReplyTo, RequestError, ResponseBuffer, keep_first_two};
 
 /// A group on which the client is authorized for the requested operation.
 #[derive(Clone, Copy)]
@@ -250,12 +250,16 @@ impl PendingListing {
         let may_describe_all = self.access.allows(Operation::Describe, Resource::Cluster);
         let is_visible = |id: &str| may_describe_all || self.access.allows(Operation::Describe, Resource::Group(id));
         let mut responses = Vec::with_capacity(self.pending.len());
+        let mut budget = EntryBudget::default();
         for pending in self.pending {
             let mut result = pending.response().await;
             if let GroupResponse::ListGroups(listed) = &mut result {
-                listed
-                    .groups
-                    .retain(|group| self.filter.matches(group) && is_visible(&group.group_id));
+                for group in std::mem::take(&mut listed.groups) {
+                    if self.filter.matches(&group) && is_visible(&group.group_id) {
+                        listed.groups.push(group);
+                    }
+                    budget.spend(1).await;
+                }
             }
             responses.push(result);
         }
