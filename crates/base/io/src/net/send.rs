@@ -62,7 +62,7 @@ pub(super) async fn send_over_tcp(socket: &TcpStream, parts: &[Part<'_>], progre
     let socket = Destination { socket, progress };
     if let [Part::Bytes(bytes)] = *parts {
         // Fast path for most responses: a single part that fits in the socket buffer.
-        let sent = socket.send_now(bytes)?;
+        let sent = socket.send_now(next_step(bytes))?;
         return match bytes.get(sent..).unwrap_or_default() {
             [] => Ok(()),
             rest => Box::pin(send_bytes(socket, rest)).await,
@@ -228,10 +228,20 @@ impl<'a> GatherBuffer<'a> {
 
 async fn send_bytes(socket: Destination<'_>, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
-        let sent = when_writable(socket, || rustix::net::send(socket.socket, bytes, SEND_FLAGS)).await?;
+        let step = next_step(bytes);
+        let sent = when_writable(socket, || rustix::net::send(socket.socket, step, SEND_FLAGS)).await?;
         bytes = bytes.get(sent..).unwrap_or_default();
+        if !bytes.is_empty() {
+            // Yield, because a fast receiver would otherwise occupy this thread for the whole response.
+            tokio::task::yield_now().await;
+        }
     }
     Ok(())
+}
+
+/// Returns the bytes for the next `send` call.
+fn next_step(bytes: &[u8]) -> &[u8] {
+    bytes.get(..SEND_BYTES_MAX).unwrap_or(bytes)
 }
 
 async fn send_slices(socket: Destination<'_>, mut slices: &mut [IoSlice<'_>], more: bool) -> io::Result<()> {
@@ -302,5 +312,7 @@ const COPIED_REGION_BYTES_MAX: u64 = 32 * 1024;
 const COPIED_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of slices per system call. The kernel limit is 1,024.
 const PIECES_MAX: usize = 256;
+/// The maximum number of bytes per `send` call.
+const SEND_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of bytes per `sendfile` call.
 const SENDFILE_BYTES_MAX: u64 = 64 * 1024;
