@@ -18,7 +18,7 @@ pub struct PipedNode {
     pub process: Process,
     /// The node's output up to the log line that was awaited at startup.
     pub startup_log: String,
-    /// The unread lines. A thread drains the pipe, because a full pipe would block the node.
+    /// The unread lines. A thread drains the pipe, because the node would otherwise drop lines.
     lines: Mutex<Receiver<String>>,
 }
 

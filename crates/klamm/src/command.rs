@@ -102,11 +102,12 @@ pub fn run(arguments: &[String]) -> ExitCode {
         }
     };
     match outcome {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            logging::flush();
+            ExitCode::SUCCESS
+        }
         Err(e) => {
-            let message = format_error_chain(&e);
-            logging::copy_error_to_file(&message);
-            eprintln!("{message}");
+            logging::print_fatal_error(&format_error_chain(&e));
             ExitCode::FAILURE
         }
     }

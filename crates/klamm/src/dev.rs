@@ -1,7 +1,7 @@
 //! `klamm dev`: a local node that needs no configuration. It prints commands for the user to paste, and logs to a file
 //! in the data directory.
 
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{ErrorKind, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -110,8 +110,7 @@ pub(crate) fn run(options: &DevOptions) -> anyhow::Result<()> {
         let program = std::env::args().next().unwrap_or_default();
         let console = node.console_urls().join(" ");
         let banner = format_banner(&display_program_name(&program), &server, &console, data_dir, log);
-        // Ignore a write error, so that the node keeps serving even if standard output is closed.
-        let _ = std::io::stdout().write_all((banner + &bucket.describe()).as_bytes());
+        logging::print(&(banner + &bucket.describe()));
     };
     server::serve(Arc::new(config), on_started).map_err(|error| explain_start_error(error, options, &listen))
 }

@@ -1,7 +1,7 @@
 //! A log file that is appended to and rotated by size: `NAME` becomes `NAME.1`, `NAME.1` becomes `NAME.2`, and so on.
 //!
 //! Several processes may write to one file, and an external tool may move, delete or truncate it. The writer therefore
-//! checks the path before every line, and rotates under a file lock.
+//! checks the path before every write, and rotates under a file lock.
 //!
 //! This writer bypasses `klamm-io`, whose disk layer logs a message when the disk is full and would thereby reenter the
 //! writer.
@@ -48,7 +48,7 @@ impl LogFile {
         })
     }
 
-    /// Appends a line and returns whether that succeeded. The first of a series of failures is reported on standard error.
+    /// Appends whole lines and returns whether that succeeded. The first of a series of failures is reported on standard error.
     pub(super) fn append(&self, line: &[u8]) -> bool {
         let mut state = self.state.lock();
         let was_failing = state.is_failing;

@@ -2,18 +2,22 @@
 //!
 //! Lines that scripts wait for use Kafka's class name as their target. Other lines use their module path. Logging is
 //! configured by the environment, not by the properties file, so that errors in that file can be logged.
+//!
+//! A thread that logs only queues its line, so the process must call [`flush`] before it exits.
 
 mod file;
 mod format;
 mod levels;
 mod log4j;
 mod loggers;
+mod queue;
 mod settings;
+mod writers;
 
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use jiff::Zoned;
@@ -26,14 +30,14 @@ use tracing_subscriber::util::SubscriberInitExt;
 use self::file::{LogFile, Rotation};
 use self::format::{Entry, Format};
 use self::settings::Settings;
-use crate::load_bar;
+use self::writers::{Writers, print_error_with_timeout};
 
 pub(crate) use levels::process_levels;
 
 /// The destinations of the log lines.
 struct Output {
     format: Format,
-    file: Option<LogFile>,
+    writers: Arc<Writers>,
     stdout: StdoutUse,
     has_started: AtomicBool,
 }
@@ -116,20 +120,38 @@ pub(crate) fn print_progress(line: &str) {
     if OUTPUT.get().is_some_and(|output| output.format == Format::Json) {
         tracing::info!("{line}");
     } else {
-        println!("{line}");
+        print(&format!("{line}\n"));
+    }
+    // A node with GSSAPI may re-execute its program, which discards the queues and does not repeat these lines.
+    flush();
+}
+
+/// Prints whole lines to standard output, after the lines that have been logged so far.
+pub(crate) fn print(text: &str) {
+    match OUTPUT.get() {
+        Some(output) => output.writers.stdout.push(text, false),
+        None => print!("{text}"),
     }
 }
 
-/// Copies an error that the process prints to standard error into the log file, if there is one.
-pub(crate) fn copy_error_to_file(message: &str) {
-    if let Some(Output {
-        format,
-        file: Some(file),
-        ..
-    }) = OUTPUT.get()
+/// Waits until all lines that have been logged so far are written. Returns `false` if a destination is blocked.
+pub(crate) fn flush() -> bool {
+    OUTPUT.get().is_none_or(|output| output.writers.flush())
+}
+
+/// Writes the error with which the process exits to the log file and to standard error, after all queued lines.
+pub(crate) fn print_fatal_error(message: &str) {
+    copy_error_to_file(message);
+    flush();
+    print_error_with_timeout(message);
+}
+
+fn copy_error_to_file(message: &str) {
+    if let Some(output) = OUTPUT.get()
+        && let Some(file) = &output.writers.file
     {
         let entry = Entry::new(Level::ERROR, "kafka.Kafka$", message);
-        file.append(format.line(&entry, &Zoned::now()).as_bytes());
+        file.push(&output.format.line(&entry, &Zoned::now()), false);
     }
 }
 
@@ -137,7 +159,7 @@ fn start(settings: Settings, file: Option<LogFile>, stdout: StdoutUse) {
     // If logging is started twice in one process, the first settings stay in use.
     let output = OUTPUT.get_or_init(|| Output {
         format: settings.format,
-        file,
+        writers: Writers::start(file),
         stdout,
         has_started: AtomicBool::new(false),
     });
@@ -152,8 +174,14 @@ fn start(settings: Settings, file: Option<LogFile>, stdout: StdoutUse) {
     }
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        copy_error_to_file(&panic.to_string());
-        print_panic(panic);
+        let message = panic.to_string();
+        copy_error_to_file(&message);
+        if flush() {
+            print_panic(panic);
+        } else {
+            // Standard error often shares the blocked pipe or disk, and the thread must unwind for the node to exit.
+            print_error_with_timeout(&message);
+        }
     }));
     tracing::info!(
         target: "org.apache.kafka.common.utils.AppInfoParser",
@@ -180,19 +208,19 @@ impl<S: Subscriber> Layer<S> for OutputLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let output = self.0;
         let line = output.format.line(&Entry::from_event(event), &Zoned::now());
-        // Write to the file first, so that a script which has seen a line on standard output finds it in the file.
-        let is_file_failing = output.file.as_ref().is_some_and(|file| !file.append(line.as_bytes()));
         let is_for_stdout = match output.stdout {
             StdoutUse::All => true,
             StdoutUse::Startup => {
                 let is_lifecycle = event.metadata().target() == "kafka.server.KafkaRaftServer";
-                is_file_failing || is_lifecycle || !output.has_started.load(Ordering::Relaxed)
+                is_lifecycle || !output.has_started.load(Ordering::Relaxed)
             }
             StdoutUse::Unused => false,
         };
+        if let Some(file) = &output.writers.file {
+            file.push(&line, output.stdout == StdoutUse::Startup && !is_for_stdout);
+        }
         if is_for_stdout {
-            // Ignore a write error, so that the node keeps serving even if standard output is closed.
-            let _ = load_bar::with_bar_hidden(|| io::stdout().write_all(line.as_bytes()));
+            output.writers.stdout.push(&line, false);
         }
     }
 }

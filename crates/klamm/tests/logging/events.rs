@@ -100,12 +100,11 @@ fn the_controller_logs_why_it_rejects_a_copied_directory_id() {
         klamm().arg("server").arg(&file),
         "see the controller's log for the reason",
     ));
-    controller.kill();
     let expected = format!(
         "WARN Rejected the registration of broker 2 with INVALID_REGISTRATION: Broker 1 is already registered with \
          directory {id}."
     );
-    assert!(controller.read_to_end().contains(&expected));
+    controller.read_until(&expected);
 }
 
 #[test]

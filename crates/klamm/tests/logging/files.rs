@@ -47,7 +47,7 @@ impl Drop for Daemon {
 }
 
 #[track_caller]
-fn wait_until(mut condition: impl FnMut() -> bool) {
+pub(super) fn wait_until(mut condition: impl FnMut() -> bool) {
     let is_met = (0..12_000).any(|_| {
         block_on(async { time::sleep(Duration::from_millis(10)).await }).unwrap();
         condition()

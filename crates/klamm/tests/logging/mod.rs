@@ -1,5 +1,6 @@
 //! Tests the log of a running node: its files and formats, its loggers, and the events that it reports.
 
+mod blocked;
 mod events;
 mod files;
 mod loggers;
