@@ -289,3 +289,21 @@ fn a_config_value_from_another_kafka_version_deletes_no_records() {
         assert_eq!(values(&broker).len(), 100);
     });
 }
+
+#[test]
+fn the_number_of_cleaners_changes_at_run_time() {
+    sim::run(1, |simulation| async move {
+        let broker = start_broker(&simulation, "compact").await;
+        let mut written = 0;
+        for threads in [2, 1, 2, 4, 2] {
+            let config = fixture::node_config(&[0], &format!("{PROPERTIES}log.cleaner.threads={threads}\n"));
+            broker.manager.set_node_config(config, &broker.image);
+            time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(broker.gauge("klamm_log_cleaners"), Some(threads));
+            append(&broker, written..written + 100);
+            written += 100;
+            time::sleep(Duration::from_secs(5)).await;
+            assert!(values(&broker).len() < 100, "{threads} cleaners");
+        }
+    });
+}

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
-use klamm_io::{LogRateLimiter, Monotonic, TaskKind, Tasks, time};
+use klamm_io::{LogRateLimiter, Monotonic, TaskKind, Tasks, time, watch};
 use klamm_log::{CleanableRange, CleaningRound, CleaningStep, LogError};
 use klamm_types::{Offset, PartitionId, Uuid};
 use parking_lot::Mutex;
@@ -52,6 +52,10 @@ pub(crate) struct Cleaner {
     flusher: Arc<Flusher>,
     checkpointer: Arc<Checkpointer>,
     failures: Arc<FailureHandler>,
+    /// The current value of `log.cleaner.threads`.
+    configured_count: watch::Sender<i32>,
+    /// The number of cleaners that are not suspended.
+    running_count: AtomicU64,
     /// Partitions that are claimed, each by one cleaner.
     busy: Mutex<BTreeSet<(Uuid, PartitionId)>>,
     uncleanable: Mutex<BTreeSet<(Uuid, PartitionId)>>,
@@ -86,6 +90,8 @@ impl Cleaner {
             flusher: flusher.clone(),
             checkpointer: checkpointer.clone(),
             failures: failures.clone(),
+            configured_count: watch::Sender::new(context.config().get(keys::LOG_CLEANER_THREADS)),
+            running_count: AtomicU64::default(),
             busy: Mutex::default(),
             uncleanable: Mutex::default(),
             shortage_warnings: LogRateLimiter::default(),
@@ -144,17 +150,56 @@ impl Cleaner {
         if !config.get(keys::LOG_CLEANER_ENABLE) {
             return;
         }
-        for _ in 0..config.get(keys::LOG_CLEANER_THREADS) {
-            tasks.spawn(TaskKind::LogCleaner, self.clone().run_cleaner(tasks.clone()));
+        tasks.spawn(TaskKind::LogCleaner, self.clone().spawn_cleaners(tasks.clone()));
+    }
+
+    /// Applies the current value of `log.cleaner.threads`. A surplus cleaner finishes its round first.
+    pub(crate) fn reconfigure(&self) {
+        self.configured_count
+            .send_replace(self.context.config().get(keys::LOG_CLEANER_THREADS));
+    }
+
+    pub(crate) fn running_count(&self) -> u64 {
+        self.running_count.load(Ordering::Relaxed)
+    }
+
+    /// Spawns each cleaner when the configuration first requires it.
+    async fn spawn_cleaners(self: Arc<Self>, scope: Tasks) {
+        let mut index = 0;
+        while self.wait_until_configured(index, &scope).await {
+            scope.spawn(TaskKind::LogCleaner, self.clone().run_cleaner(index, scope.clone()));
+            index += 1;
         }
     }
 
-    async fn run_cleaner(self: Arc<Self>, scope: Tasks) {
-        loop {
+    /// Waits until more than `index` cleaners are configured. Returns `false` at shutdown.
+    async fn wait_until_configured(&self, index: i32, scope: &Tasks) -> bool {
+        let mut configured = self.configured_count.subscribe();
+        tokio::select! {
+            biased;
+            () = scope.cancelled() => false,
+            result = configured.wait_for(|count| index < *count) => result.is_ok(),
+        }
+    }
+
+    fn is_configured(&self, index: i32) -> bool {
+        index < *self.configured_count.borrow()
+    }
+
+    async fn run_cleaner(self: Arc<Self>, index: i32, scope: Tasks) {
+        while self.wait_until_configured(index, &scope).await {
+            self.running_count.fetch_add(1, Ordering::Relaxed);
+            self.clean_while_configured(index, &scope).await;
+            self.running_count.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    async fn clean_while_configured(self: &Arc<Self>, index: i32, scope: &Tasks) {
+        while self.is_configured(index) {
             let cleaner = self.clone();
             let found = self.context.io.disk_threads.run(move || cleaner.claim_dirtiest()).await;
             let has_cleaned = match found {
-                Some(found) => self.clean(found, &scope).await,
+                Some(found) => self.clean(found, scope).await,
                 None => false,
             };
             // Back off after a failure, or the same log would be selected again immediately.

@@ -408,6 +408,7 @@ impl ReplicaManager {
         let mut progress = self.metadata.lock();
         progress.settings_version += 1;
         self.context.store_config(config);
+        self.maintenance.cleaner.reconfigure();
         self.configure_all(&self.table.all(), image);
     }
 

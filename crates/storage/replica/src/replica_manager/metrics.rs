@@ -54,6 +54,7 @@ impl Collect for ReplicaManager {
         collect_replication(&self.isr, lag_max, samples);
         let cleaner = &self.maintenance.cleaner;
         for (metric, value) in [
+            (&CLEANERS, cleaner.running_count()),
             (&MAX_DIRTY, cleaner.max_dirty_percent()),
             (&RECOPIED, cleaner.recopy_percent()),
             (&MAP_USED, cleaner.map_used_percent()),
@@ -233,6 +234,7 @@ metrics! {
     UNCLEANABLE "kafka_log_logcleanermanager_uncleanable_partitions_count"
         Some("kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"),
         "Compacted partitions that cannot be cleaned";
+    CLEANERS "klamm_log_cleaners" None, "Number of log cleaners, each of which compacts one log at a time";
     MAX_DIRTY "kafka_log_logcleanermanager_max_dirty_percent"
         Some("kafka.log:type=LogCleanerManager,name=max-dirty-percent"),
         "Dirty ratio of the dirtiest compacted log, in percent";
