@@ -72,6 +72,11 @@ impl LogDir {
         &self.path
     }
 
+    /// Fails if the directory was removed, replaced or unmounted since it was opened.
+    pub fn check_is_present(&self) -> Result<()> {
+        check_is_present(self.disk.as_ref(), &self.path)
+    }
+
     /// Reads `meta.properties`. Returns `None` if the directory is not formatted.
     pub fn meta_properties(&self) -> Result<Option<MetaProperties>> {
         MetaProperties::read(self.disk.as_ref(), &self.path)

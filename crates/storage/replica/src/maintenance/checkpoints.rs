@@ -86,8 +86,14 @@ impl Checkpointer {
         }
     }
 
-    /// Checkpoints the high watermarks unless all logs are unchanged.
+    /// Checkpoints the high watermarks unless all logs are unchanged, and takes missing log directories offline.
     pub(crate) fn checkpoint_changed_high_watermarks(&self) {
+        // Kafka detects a missing directory because it also rewrites unchanged checkpoints.
+        for directory in self.directories.online().filter(|directory| !directory.is_stalled()) {
+            if let Err(error) = directory.log_dir().check_is_present() {
+                self.failures.handle_directory_error(directory.id(), &error);
+            }
+        }
         if self.may_be_outdated(OffsetCheckpoint::Replication) {
             self.write(&[OffsetCheckpoint::Replication]);
         }
