@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use klamm_io::Space;
 use klamm_log::LogDir;
 
+use crate::partition::PartitionQueue;
 use crate::write_backlog::WriteBacklog;
 use crate::write_latency::WriteLatency;
 
@@ -20,6 +21,8 @@ pub(crate) struct DiskGuard {
     allowance: AtomicI64,
     latency: WriteLatency,
     backlog: WriteBacklog,
+    /// The leaders on this disk whose acknowledgements wait for a sync, each listed once.
+    group_commits: PartitionQueue,
     /// The number of hosted replicas in the log directory.
     replicas: AtomicUsize,
 }
@@ -40,6 +43,7 @@ impl DiskGuard {
             allowance: AtomicI64::new(0),
             latency: WriteLatency::default(),
             backlog: WriteBacklog::default(),
+            group_commits: PartitionQueue::default(),
             replicas: AtomicUsize::new(0),
         }
     }
@@ -50,6 +54,10 @@ impl DiskGuard {
 
     pub(crate) fn backlog(&self) -> &WriteBacklog {
         &self.backlog
+    }
+
+    pub(crate) fn group_commits(&self) -> &PartitionQueue {
+        &self.group_commits
     }
 
     pub(crate) fn replicas_count(&self) -> usize {

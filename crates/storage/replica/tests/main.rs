@@ -9,6 +9,7 @@ mod directories;
 mod disk_faults;
 mod fixture;
 mod group_commit;
+mod hung_disks;
 mod idle_partitions;
 mod initial_delay;
 mod moves;

@@ -20,6 +20,8 @@ use klamm_log::PartitionLog;
 
 use super::Checkpointer;
 use crate::context::BrokerContext;
+use crate::directory::Directory;
+use crate::disk_guard::DiskGuard;
 use crate::failures::FailureHandler;
 use crate::partition::{FlushQueue, Partition, Work};
 use crate::topic_table::TopicTable;
@@ -149,27 +151,45 @@ impl Flusher {
         }
     }
 
-    /// Starts the group commit task. It stops with `tasks`.
-    pub(crate) fn start_group_commits(self: &Arc<Self>, tasks: &Tasks) {
-        let (flusher, scope) = (self.clone(), tasks.clone());
-        tasks.spawn(TaskKind::LogFlush, async move {
-            let queue = &flusher.flush_queue.group_commits;
-            loop {
-                tokio::select! {
-                    biased;
-                    () = scope.cancelled() => return,
-                    () = queue.wait() => {}
-                }
-                let queued = queue.take().into_iter();
-                let partitions =
-                    queued.filter_map(|(topic_id, partition)| flusher.table.identified(topic_id, partition));
-                if !flusher.commit_to_disk(partitions.collect()).await {
-                    // A sync failed, for example because no file descriptor was free. The partitions are queued again, so
-                    // back off first.
-                    time::sleep(RETRY_BACKOFF).await;
-                }
+    /// Starts one group commit task per log directory, so that no round waits for another disk. They stop with `tasks`.
+    pub(crate) fn start_group_commits(self: &Arc<Self>, tasks: &Tasks, directories: &[Arc<Directory>]) {
+        // The syncs of a slow disk must leave disk threads for the other disks.
+        let syncs_max = if directories.len() > 1 {
+            self.context.io.disk_threads.threads().div_ceil(2)
+        } else {
+            usize::MAX
+        };
+        for directory in directories {
+            let task = self
+                .clone()
+                .run_group_commits(directory.disk_guard().clone(), syncs_max, tasks.clone());
+            tasks.spawn(TaskKind::LogFlush, task);
+        }
+    }
+
+    /// Runs the group commits of one disk, with at most `syncs_max` syncs in flight.
+    async fn run_group_commits(self: Arc<Self>, disk: Arc<DiskGuard>, syncs_max: usize, scope: Tasks) {
+        let queue = disk.group_commits();
+        loop {
+            tokio::select! {
+                biased;
+                () = scope.cancelled() => return,
+                () = queue.wait() => {}
             }
-        });
+            let queued = queue.take().into_iter();
+            let partitions: Vec<_> = queued
+                .filter_map(|(topic_id, partition)| self.table.identified(topic_id, partition))
+                .collect();
+            let mut are_synced = true;
+            for chunk in partitions.chunks(syncs_max) {
+                are_synced &= self.commit_to_disk(chunk.to_vec()).await;
+            }
+            if !are_synced {
+                // A sync failed, for example because no file descriptor was free. The partitions are queued again, so
+                // back off first.
+                time::sleep(RETRY_BACKOFF).await;
+            }
+        }
     }
 
     /// Syncs these logs and releases the waiting acknowledgements. Returns `false` if any sync failed.

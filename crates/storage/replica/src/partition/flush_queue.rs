@@ -11,13 +11,11 @@ use super::Partition;
 /// Identifies a partition by its topic ID and index.
 type PartitionKey = (Uuid, PartitionId);
 
-/// The partitions that need a flush, a group commit or a checkpoint of their log start offset.
+/// The partitions that need a flush or a checkpoint of their log start offset.
 #[derive(Debug, Default)]
 pub(crate) struct FlushQueue {
     /// Partitions that need a flush, each listed once.
     pub(crate) flushes: PartitionQueue,
-    /// Partitions led by this broker whose acknowledgements wait for a sync, each listed once.
-    pub(crate) group_commits: PartitionQueue,
     /// Partitions whose flush waits for a free file descriptor.
     postponed: Mutex<Vec<PartitionKey>>,
     /// Followers that must report their log start offset to their leader.

@@ -38,7 +38,7 @@ use crate::waiting::{Event, Events, Interest, LazyWaitQueue, ParkGuard, ReadyQue
 pub use append::{Append, AppendResult, Commit, Submission};
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
-pub(crate) use flush_queue::FlushQueue;
+pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
 pub(crate) use follow::{FetchPosition, FetchedRecords};
 pub(crate) use follower::FetcherKind;
 pub use follower::{FetchResult, Follower, FollowerStep};
@@ -432,7 +432,7 @@ impl Partition {
         let owes_group_commit =
             state.role.is_leader() && state.log.as_ref().is_some_and(PartitionLog::needs_group_commit);
         if owes_group_commit && !self.is_group_commit_queued.swap(true, Ordering::Relaxed) {
-            self.flush_queue.group_commits.push(self.topic_id, self.name.partition);
+            state.disk.group_commits().push(self.topic_id, self.name.partition);
         }
     }
 

@@ -241,7 +241,7 @@ impl ReplicaManager {
         maintenance
             .flusher
             .start(tasks, move |follower| fetchers.fetch(follower));
-        maintenance.flusher.start_group_commits(tasks);
+        maintenance.flusher.start_group_commits(tasks, self.directories.all());
         self.moves.start(tasks);
         maintenance.cleaner.start(tasks, config);
         maintenance.scrubber.start(tasks);

@@ -1,0 +1,196 @@
+//! Tests a broker with two log directories and real threads while calls to one disk do not return.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use klamm_io::sim::{DiskOp, SimDisk};
+use klamm_io::{DirEntry, Disk, FileHandle, Io, Lock, OpenMode, Space, time};
+use klamm_log::AppendOrigin;
+use klamm_metadata::MetadataDelta;
+use klamm_records::BatchSpec;
+use klamm_replica::{Append, Commit, Partition, PartitionError, ReplicaManager};
+use klamm_types::{LeaderEpoch, Offset};
+use parking_lot::{Condvar, Mutex};
+
+use crate::fixture::{self, NODE, directory, directory_id, topic_config_record, topic_id};
+
+/// A simulated disk that can block `open` or `sync_dir`.
+#[derive(Debug)]
+struct HangingDisk {
+    inner: SimDisk,
+    /// The operation that blocks, and the path under which it blocks.
+    hung: Mutex<Option<(DiskOp, PathBuf)>>,
+    released: Condvar,
+    blocked_calls: AtomicUsize,
+}
+
+impl HangingDisk {
+    fn hang(&self, op: DiskOp, path: PathBuf) {
+        *self.hung.lock() = Some((op, path));
+    }
+
+    fn release(&self) {
+        *self.hung.lock() = None;
+        self.released.notify_all();
+    }
+
+    fn has_blocked(&self) -> bool {
+        self.blocked_calls.load(Ordering::SeqCst) > 0
+    }
+
+    fn block_if_hung(&self, op: DiskOp, path: &Path) {
+        let mut hung = self.hung.lock();
+        if hung
+            .as_ref()
+            .is_some_and(|(hung_op, prefix)| *hung_op == op && path.starts_with(prefix))
+        {
+            self.blocked_calls.fetch_add(1, Ordering::SeqCst);
+            let result = self.released.wait_for(&mut hung, 2 * TIMEOUT);
+            assert!(!result.timed_out(), "the test did not release the disk");
+        }
+    }
+}
+
+impl Disk for HangingDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<FileHandle> {
+        self.block_if_hung(DiskOp::Open, path);
+        self.inner.open(path, mode)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.block_if_hung(DiskOp::SyncDir, dir);
+        self.inner.sync_dir(dir)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        self.inner.list(dir)
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.inner.exists(path)
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.inner.create_dir_all(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.inner.remove_dir_all(dir)
+    }
+
+    fn sync_file_system(&self, dir: &Path) -> io::Result<()> {
+        self.inner.sync_file_system(dir)
+    }
+
+    fn space(&self, dir: &Path) -> io::Result<Space> {
+        self.inner.space(dir)
+    }
+
+    fn open_files_max(&self) -> usize {
+        self.inner.open_files_max()
+    }
+
+    fn dirty_bytes_max(&self) -> u64 {
+        self.inner.dirty_bytes_max()
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Lock> {
+        self.inner.lock(path)
+    }
+}
+
+struct ThreadedBroker {
+    io: Io,
+    disk: Arc<HangingDisk>,
+    manager: Arc<ReplicaManager>,
+}
+
+impl ThreadedBroker {
+    /// Starts a broker that has more partitions in each log directory than it has disk threads.
+    async fn start() -> Self {
+        let disk = Arc::new(HangingDisk {
+            inner: SimDisk::new(1),
+            hung: Mutex::default(),
+            released: Condvar::new(),
+            blocked_calls: AtomicUsize::new(0),
+        });
+        let io = Io {
+            disk: disk.clone(),
+            ..Io::real(12).unwrap()
+        };
+        let (manager, config) = fixture::create_manager_with_io(io.clone(), NODE, &[0, 1], None, "");
+        manager.start_housekeeping(&io.tasks, &config);
+        let mut delta = MetadataDelta::new(fixture::initial_image());
+        let mut records = fixture::topic_records("orders", topic_id(1), 32);
+        records.push(topic_config_record("orders", "flush.messages", "1"));
+        records.push(topic_config_record("orders", "retention.ms", "-1"));
+        records.iter().for_each(|record| delta.replay(record).unwrap());
+        manager.apply_metadata(&delta, delta.image());
+        manager.wait_for_disk_work().await;
+        Self { io, disk, manager }
+    }
+
+    fn partitions_in(&self, number: usize) -> Vec<Arc<Partition>> {
+        let mut partitions = self.manager.partitions();
+        partitions.retain(|partition| partition.directory_id() == directory_id(number));
+        assert!(partitions.len() > self.io.disk_threads.threads());
+        partitions
+    }
+}
+
+fn append(partition: &Partition) -> Result<Offset, PartitionError> {
+    let options = Append {
+        needs_in_sync_min: true,
+        origin: AppendOrigin::Client,
+        transaction_version: 0,
+    };
+    let appended = partition.append(&mut fixture::build_batch(BatchSpec::default(), &["a"]), options)?;
+    Ok(appended.info.last_offset)
+}
+
+fn is_committed(partition: &Partition, offset: Offset) -> bool {
+    partition.commit_of(offset, LeaderEpoch(0)) == Commit::Done
+}
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    let poll = async {
+        while !condition() {
+            time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    assert!(time::timeout(TIMEOUT, poll).await.is_ok(), "timed out");
+}
+
+#[test]
+fn group_commits_do_not_wait_for_another_disk() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let (healthy, hung) = (broker.partitions_in(0), broker.partitions_in(1));
+        broker.disk.hang(DiskOp::SyncDir, directory(1));
+        for partition in &hung {
+            wait_until(|| append(partition).is_ok()).await;
+        }
+        wait_until(|| broker.disk.has_blocked()).await;
+        for partition in &healthy {
+            wait_until(|| append(partition).is_ok()).await;
+            wait_until(|| is_committed(partition, Offset::ZERO)).await;
+        }
+        assert!(!hung.iter().any(|partition| is_committed(partition, Offset::ZERO)));
+        broker.disk.release();
+        wait_until(|| hung.iter().all(|partition| is_committed(partition, Offset::ZERO))).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+const TIMEOUT: Duration = Duration::from_secs(30);
