@@ -191,15 +191,7 @@ impl ActiveSegment {
         Ok(())
     }
 
-    /// Returns the batch that contains `offset`, or the first batch after `offset` if no batch contains it.
-    pub(crate) fn locate(&self, dir: &PartitionDir, offset: Offset) -> Result<Option<BatchLocation>> {
-        match self.locate_recent(offset) {
-            Some(found) => Ok(Some(found)),
-            None => self.segment.locate(dir, offset),
-        }
-    }
-
-    /// Like [`Self::locate`], but returns `None` instead of reading a file.
+    /// Like [`Segment::locate`], but returns `None` instead of reading a file.
     pub(crate) fn locate_recent(&self, offset: Offset) -> Option<BatchLocation> {
         self.recent.find(offset)
     }

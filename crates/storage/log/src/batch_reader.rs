@@ -192,5 +192,5 @@ fn incomplete(position: u32) -> ReadError {
 }
 
 /// The size of the buffer for reading headers. One read of this size returns the headers of several small batches.
-const HEADER_WINDOW_BYTES: usize = 2048;
+pub(crate) const HEADER_WINDOW_BYTES: usize = 2048;
 const BATCH_WINDOW_BYTES: usize = 256 * 1024;

@@ -110,6 +110,25 @@ impl<E: IndexEntry> IndexFile<E> {
         self.file.close();
     }
 
+    /// Returns a read-only copy, which is valid until the index is truncated.
+    pub(crate) fn snapshot(&self, dir: &PartitionDir) -> Result<Self> {
+        Ok(Self {
+            file: match self.written {
+                0 => FileSlot::default(),
+                _ => FileSlot::pinned(self.file(dir)?),
+            },
+            pending: self.pending.clone(),
+            ..*self
+        })
+    }
+
+    /// Returns whether [`Self::search`] can run without waiting for the disk.
+    pub(crate) fn is_search_cached(&self, is_before: impl Fn(&E) -> bool) -> bool {
+        self.written == 0
+            || self.pending.first().or(self.last.as_ref()).is_some_and(is_before)
+            || self.file.is_cached(0..u64::from(self.written) * E::SIZE as u64)
+    }
+
     pub(crate) fn has_file(&self) -> bool {
         self.file_len.is_some()
     }
@@ -145,6 +164,9 @@ impl<E: IndexEntry> IndexFile<E> {
         let in_pending = self.pending.partition_point(&is_before);
         if let Some(found) = in_pending.checked_sub(1) {
             return Ok((self.written + in_pending as u32, self.pending.get(found).copied()));
+        }
+        if self.written == 0 {
+            return Ok((0, None));
         }
         let (mut low, mut high) = (0, self.written);
         while high - low > SEARCH_BLOCK_ENTRIES {

@@ -8,6 +8,8 @@
 //! An entry is added with the first batch that starts more than `index.interval.bytes` after the previous entry's
 //! batch. Preallocated to `segment.index.bytes` while active, trimmed at roll and close; synced with the segment.
 
+use std::ops::Range;
+
 use klamm_types::Offset;
 
 use crate::error::Result;
@@ -50,6 +52,18 @@ impl OffsetIndex {
     pub(crate) fn lookup(&self, dir: &PartitionDir, offset: Offset) -> Result<u32> {
         let (_, found) = self.search(dir, |entry| entry.offset <= offset)?;
         Ok(found.map_or(0, |entry| entry.position))
+    }
+
+    /// Returns the positions of the indexed batches around `offset`, or `None` if the search may wait for the disk or
+    /// fails. The range ends at `u32::MAX` after the last entry.
+    pub(crate) fn cached_scan_range(&self, dir: &PartitionDir, offset: Offset) -> Option<Range<u32>> {
+        let is_before = |entry: &OffsetPosition| entry.offset <= offset;
+        if !self.is_search_cached(is_before) {
+            return None;
+        }
+        let (count, previous) = self.search(dir, is_before).ok()?;
+        let next = self.get(dir, count).ok()?;
+        Some(previous.map_or(0, |entry| entry.position)..next.map_or(u32::MAX, |entry| entry.position))
     }
 
     /// Returns the first entry whose batch starts at or after `position`. The entry's offset is an upper bound on the

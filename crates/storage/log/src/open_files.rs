@@ -6,6 +6,7 @@
 //! the kernel reports a writeback error to the next user that opens the file.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -134,6 +135,20 @@ impl FileSlot {
             files.close_idle_files();
         }
         Ok(file)
+    }
+
+    /// Creates a slot outside the cache, which keeps `file` open until the slot is dropped.
+    pub(crate) fn pinned(file: FileHandle) -> Self {
+        Self(OnceLock::from(Arc::new(Slot {
+            file: Mutex::new(Some(file)),
+            was_used: AtomicBool::new(true),
+        })))
+    }
+
+    /// Returns whether the file is open and `range` is in the page cache.
+    pub(crate) fn is_cached(&self, range: Range<u64>) -> bool {
+        let file = self.0.get().and_then(|slot| lock(&slot.file).clone());
+        file.is_some_and(|file| file.is_cached(range))
     }
 
     /// Closes the file; it is opened again when it is needed again.

@@ -18,7 +18,7 @@ use klamm_io::{FileHandle, OpenMode};
 use klamm_records::{Batch, BatchHeader};
 use klamm_types::{Offset, Timestamp};
 
-use crate::batch_reader::{BatchReader, HeaderReader, ReadError};
+use crate::batch_reader::{BatchReader, HEADER_WINDOW_BYTES, HeaderReader, ReadError};
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{FileKind, FileName};
 use crate::index_builder::IndexBuilder;
@@ -270,6 +270,36 @@ impl Segment {
             size_bytes: found.header.size_bytes() as u32,
             appended_at: None,
         }))
+    }
+
+    /// Returns whether the index entries and batch headers that [`Self::locate`] reads are in memory.
+    pub(crate) fn is_lookup_cached(&self, dir: &PartitionDir, offset: Offset) -> bool {
+        let Some(Indexes { offsets, .. }) = self.indexes.get() else {
+            return false;
+        };
+        offsets.cached_scan_range(dir, offset).is_some_and(|scan| {
+            let end = scan.end.saturating_add(HEADER_WINDOW_BYTES as u32).min(self.size);
+            self.file.is_cached(u64::from(scan.start)..u64::from(end))
+        })
+    }
+
+    /// Returns a copy for offset lookups without the log lock, which is valid until the segment is truncated. Its time
+    /// index and transaction index are empty.
+    pub(crate) fn snapshot(&self, dir: &PartitionDir) -> Result<Self> {
+        Ok(Self {
+            file: FileSlot::pinned(self.file(dir)?),
+            indexes: OnceLock::from(Indexes {
+                offsets: self.indexes(dir)?.offsets.snapshot(dir)?,
+                ..self.empty_indexes()
+            }),
+            opening: Mutex::default(),
+            transactions: TransactionIndex::new(self.base_offset, 0),
+            max_timestamp: OnceLock::new(),
+            first_timestamp: OnceLock::new(),
+            corrupt_from: AtomicU32::new(self.intact_end()),
+            read_ahead: OnceLock::from(self.read_ahead()),
+            ..*self
+        })
     }
 
     pub(crate) fn read_ahead(&self) -> Arc<ReadAhead> {

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, PartitionLog};
+use klamm_io::{Disk, OpenMode};
+use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, PartitionLog, ReadStart};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{Offset, Timestamp};
 
@@ -61,5 +62,36 @@ fn the_records_after_a_cold_read_are_verified_even_if_they_are_cached() {
         // Stand in for the kernel's read-ahead.
         later.read(Path::new("")).unwrap();
         assert!(!later.is_ready(), "{max_bytes}");
+    }
+}
+
+#[test]
+fn an_evicted_active_segment_is_searched_without_the_log() {
+    let dir = Path::new("/logs/orders-0");
+    let (mut log, disk, _) = new_log(dir, NOW, LogConfig::default());
+    append(&mut log, 600);
+    log.set_high_watermark(Offset(600));
+    let (from, batch_bytes) = (Offset(300), log.size_bytes() / 600);
+    for extension in ["index", "log"] {
+        assert!(!log.is_cold(from));
+        let file = disk.open(&dir.join(format!("{:020}.{extension}", 0)), OpenMode::Read);
+        file.unwrap().dont_need(0..1 << 30);
+        disk.count_reads();
+        assert!(log.is_cold(from), "{extension}");
+        let start = log.start_read(from, 1, FetchIsolation::LogEnd, true).unwrap();
+        assert!(
+            disk.take_reads()
+                .keys()
+                .all(|path| path.extension().unwrap() != extension)
+        );
+        let ReadStart::Search(search) = start else {
+            panic!("the search ran under the log lock");
+        };
+        append(&mut log, 1);
+        let region = search.run().unwrap().unwrap().region.unwrap();
+        assert_eq!(
+            (region.position, u64::from(region.len)),
+            (300 * batch_bytes, batch_bytes)
+        );
     }
 }

@@ -391,7 +391,8 @@ impl PartitionLog {
         &self.dir
     }
 
-    pub(crate) fn truncations(&self) -> u64 {
+    /// Returns the number of truncations since the log was opened.
+    pub fn truncations(&self) -> u64 {
         self.truncations
     }
 

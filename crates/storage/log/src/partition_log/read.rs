@@ -44,22 +44,23 @@ struct ReadRequest {
     now: Timestamp,
 }
 
-/// The first step of a read: either the result from the active segment, or a search to run without the log lock.
+/// The first step of a read: either the result for a recent batch, or a search to run without the log lock.
 #[derive(Debug)]
 pub enum ReadStart {
     Found(ReadInfo),
     Search(ReadSearch),
 }
 
-/// A search of sealed segments. It runs without the log lock, because it may have to read or rebuild their indexes.
+/// A search of sealed segments, or of a snapshot of the active segment. It runs without the log lock, because it may
+/// have to read or rebuild indexes.
 #[derive(Debug)]
 pub struct ReadSearch {
     dir: PartitionDir,
-    sealed: Arc<Vec<Arc<Segment>>>,
+    segments: Arc<Vec<Arc<Segment>>>,
     first: usize,
     request: ReadRequest,
     end: UpperPosition,
-    /// The base offset of the active segment.
+    /// The end offset of the last of `segments`.
     next_offset: Offset,
     /// The active segment's aborted transactions. Set only for `read_committed` reads.
     aborted: Option<Vec<AbortedTxn>>,
@@ -92,13 +93,13 @@ impl ReadSearch {
 
     fn search(&self) -> Result<Option<ReadInfo>> {
         let end_segment = self.end.segment_index;
-        for (index, segment) in self.sealed.iter().enumerate().take(end_segment + 1).skip(self.first) {
+        for (index, segment) in self.segments.iter().enumerate().take(end_segment + 1).skip(self.first) {
             let end = if index == end_segment {
                 self.end.position
             } else {
                 segment.size()
             };
-            let next = self.sealed.get(index + 1);
+            let next = self.segments.get(index + 1);
             let next = next.map_or(self.next_offset, |next| next.base_offset());
             // The segment may have no batch at or after the offset, because compaction can remove the end of a segment.
             let Some(found) = segment.locate(&self.dir, self.request.from)? else {
@@ -120,7 +121,7 @@ impl ReadSearch {
 
     fn aborted_txns(&self, first: usize, upper: Offset, active: &[AbortedTxn]) -> Result<Vec<AbortedTxn>> {
         let mut found = Vec::new();
-        for segment in self.sealed.iter().skip(first) {
+        for segment in self.segments.iter().skip(first) {
             if segment
                 .transactions
                 .collect(&self.dir, self.request.from, upper, &mut found)?
@@ -150,7 +151,7 @@ impl PartitionLog {
         }
     }
 
-    /// Like [`Self::read`], but returns the search of sealed segments for the caller to run without the log lock.
+    /// Like [`Self::read`], but returns any search of files for the caller to run without the log lock.
     pub fn start_read(
         &self,
         from: Offset,
@@ -172,21 +173,35 @@ impl PartitionLog {
             layout_version: self.layout_version(),
             now: self.dir.env.clock.wall(),
         };
+        let aborted = || is_committed.then(|| self.active_aborted_txns(from)).transpose();
         if first < self.sealed.len() {
-            let aborted = is_committed.then(|| self.active.transactions.entries(&self.dir));
             return Ok(ReadStart::Search(ReadSearch {
                 dir: self.dir.clone(),
-                sealed: self.sealed.clone(),
+                segments: self.sealed.clone(),
                 first,
                 request,
                 end,
                 next_offset: self.active.base_offset(),
-                aborted: aborted.transpose()?.map(<[AbortedTxn]>::to_vec),
+                aborted: aborted()?,
             }));
         }
         let log_end = self.log_end_offset;
-        let Some(found) = self.active.locate(&self.dir, from)? else {
-            return Ok(ReadStart::Found(ReadInfo::default()));
+        let Some(found) = self.active.locate_recent(from) else {
+            if self.active.size() == 0 {
+                return Ok(ReadStart::Found(ReadInfo::default()));
+            }
+            return Ok(ReadStart::Search(ReadSearch {
+                dir: self.dir.clone(),
+                segments: Arc::new(vec![Arc::new(self.active.snapshot(&self.dir)?)]),
+                first: 0,
+                request,
+                end: UpperPosition {
+                    segment_index: 0,
+                    ..end
+                },
+                next_offset: log_end,
+                aborted: aborted()?,
+            }));
         };
         let (mut info, region_end) = region_from(&self.dir, &self.active, found, &request, end.position, log_end)?;
         if is_committed {
@@ -194,6 +209,13 @@ impl PartitionLog {
             info.aborted = self.collect_aborted_txns(from, upper)?;
         }
         Ok(ReadStart::Found(info))
+    }
+
+    /// Returns the active segment's aborted transactions that end at or after `from`.
+    fn active_aborted_txns(&self, from: Offset) -> Result<Vec<AbortedTxn>> {
+        let entries = self.active.transactions.entries(&self.dir)?;
+        let first = entries.partition_point(|entry| entry.last_offset < from);
+        Ok(entries.get(first..).unwrap_or_default().to_vec())
     }
 
     fn layout_version(&self) -> LayoutVersion {
@@ -209,12 +231,22 @@ impl PartitionLog {
         self.layout_version() == region.layout_version
     }
 
-    /// Returns whether locating this offset may block on the disk. Caught-up consumers read the active segment or the
-    /// last sealed one, whose indexes are in memory.
+    /// Returns whether locating this offset may block on the disk. The last sealed segment counts as cached
+    /// once its indexes are open, because caught-up consumers read it.
     pub fn is_cold(&self, from: Offset) -> bool {
         let is_old = self.sealed.last().is_some_and(|last| from < last.base_offset());
         let is_remote = from < self.first_offset();
-        !is_remote && (is_old || self.needs_index_load(from))
+        // A consumer that waits at its upper limit searches nothing.
+        let is_visible = from < self.high_watermark && from != self.last_stable_offset();
+        !is_remote && (is_old || self.needs_index_load(from) || (is_visible && self.is_cold_in_active_segment(from)))
+    }
+
+    /// Returns whether the offset is in the active segment, and locating it needs pages that are not cached.
+    pub fn is_cold_in_active_segment(&self, from: Offset) -> bool {
+        (self.active.base_offset()..self.log_end_offset).contains(&from)
+            && self.active.size() > 0
+            && self.active.locate_recent(from).is_none()
+            && !self.active.is_lookup_cached(&self.dir, from)
     }
 
     /// Returns whether the offset is in a sealed segment whose indexes must still be opened or rebuilt.

@@ -95,15 +95,15 @@ impl Partition {
         })
     }
 
-    /// Returns whether a read at `offset` searches sealed segments, whose indexes and batch headers may have to be
+    /// Returns whether a read at `offset` searches segments whose indexes and batch headers may have to be
     /// loaded from disk or even rebuilt.
     pub fn is_cold(&self, offset: Offset) -> bool {
         self.inspect_log(|log| log.is_cold(offset)) == Some(true)
     }
 
-    /// Like [`Self::is_cold`], for a sequential reader: returns whether this read would be the first to search the segment.
+    /// Like [`Self::is_cold`], for a sequential reader: a sealed segment counts as cold only until its first search.
     pub fn is_unsearched(&self, offset: Offset) -> bool {
-        self.inspect_log(|log| log.needs_index_load(offset)) == Some(true)
+        self.inspect_log(|log| log.needs_index_load(offset) || log.is_cold_in_active_segment(offset)) == Some(true)
     }
 
     /// Returns how many bytes a consumer could read at `offset`, up to `max_bytes`, or 0 if the read would fail.
@@ -147,7 +147,7 @@ impl Partition {
         let info = match start {
             ReadStart::Found(info) => info,
             ReadStart::Search(search) => {
-                // Search the sealed segments without holding the lock.
+                // Search the segments without holding the lock.
                 let files = state.files_version();
                 drop(state);
                 let found = search.run();

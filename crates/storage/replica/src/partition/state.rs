@@ -94,10 +94,13 @@ impl State {
         self.log.as_mut().ok_or(PartitionError::Offline)
     }
 
-    /// Returns a version number of the sealed segment files. If the version changes during a search, the search may have
+    /// Returns a version number of the segment files. If the version changes during a search, the search may have
     /// read a mix of old and new files.
-    pub(super) fn files_version(&self) -> (u32, Option<u64>) {
-        (self.relocations, self.log.as_ref().map(PartitionLog::segment_swaps))
+    pub(super) fn files_version(&self) -> (u32, Option<(u64, u64)>) {
+        (
+            self.relocations,
+            self.log.as_ref().map(|log| (log.segment_swaps(), log.truncations())),
+        )
     }
 
     /// Returns the ISR size needed for acks=all writes and to advance the high watermark: `min.insync.replicas`, capped
