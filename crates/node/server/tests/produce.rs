@@ -243,3 +243,25 @@ fn requests_that_arrived_together_time_out_together() {
         }
     });
 }
+
+#[test]
+fn pipelined_requests_keep_their_order_when_a_roll_needs_a_sync() {
+    // The indexes are so small that every few batches start a new segment.
+    let properties = "log.flush.interval.messages=1\nlog.index.size.max.bytes=36\nlog.index.interval.bytes=1\n";
+    with_node(properties, |node| async move {
+        node.create_topic("t", 2).await;
+        let mut stream = connect(&node).await;
+        for ids in [0..1, 1..2, 2..12, 12..13, 13..30] {
+            let request = |id: i32| produce(id, if id % 3 == 0 { 1 } else { -1 }, &[(0, "a"), (1, "b")]);
+            let sent: Vec<u8> = ids.clone().flat_map(request).collect();
+            stream.send(&[Part::Bytes(&sent)]).await.unwrap();
+            for id in ids {
+                let response = parse_response(&reply(&mut stream).await.unwrap());
+                assert_eq!(response, (id, vec![(ErrorCode::NONE, i64::from(id)); 2]));
+            }
+        }
+        let dir = node.replicas.directories()[0].log_dir().path().join("t-0");
+        let files = node.io().disk.list(&dir).unwrap();
+        assert!(files.iter().filter(|file| file.name.ends_with(".log")).count() > 3);
+    });
+}

@@ -36,6 +36,8 @@ pub(crate) struct ActiveSegment {
     writeback_position: u32,
     /// The bytes of earlier segments that were still dirty when the log rolled to this segment.
     pub(crate) inherited_dirty_bytes: u64,
+    /// The size at which the segment was sealed and all its files were synced, in preparation for a roll.
+    pub(crate) synced_size: Option<u32>,
 }
 
 initial_value!(ActiveSegment, ActiveSegment::deferred());
@@ -65,6 +67,7 @@ impl ActiveSegment {
         Self {
             writeback_position: segment.size,
             inherited_dirty_bytes: 0,
+            synced_size: None,
             recent: RecentBatches::default(),
             segment,
             is_deferred: false,
@@ -278,6 +281,7 @@ impl ActiveSegment {
     pub(crate) fn truncate_to(&mut self, dir: &PartitionDir, offset: Offset, now: Timestamp) -> Result<()> {
         let found = self.find(dir, offset)?;
         self.recent = RecentBatches::default();
+        self.synced_size = None;
         self.segment.transactions.truncate_to(dir, offset)?;
         let indexes = self.indexes_mut(dir)?;
         indexes.offsets.truncate_to(dir, offset)?;

@@ -213,6 +213,11 @@ impl LeaderEpochs {
         std::mem::take(&mut self.has_epoch_regressed)
     }
 
+    /// Returns whether the next append must first write the checkpoint file or start a new segment.
+    pub(crate) fn delays_next_append(&self) -> bool {
+        self.has_epoch_regressed || (self.is_truncated && self.dirty_from.is_some())
+    }
+
     /// Restores the flag that [`Self::take_regression`] cleared, after the roll failed.
     pub(crate) fn restore_regression(&mut self) {
         self.has_epoch_regressed = true;

@@ -17,6 +17,7 @@ mod page_cache;
 mod partition;
 mod producers;
 mod removals;
+mod rolling;
 mod scrubbing;
 mod simulated;
 mod tiering;

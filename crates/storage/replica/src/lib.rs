@@ -51,9 +51,9 @@ pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
-    Append, AppendResult, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep, IdleFetch, Isolation,
-    IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig, PartitionError, Read, ReadFrom,
-    ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
+    Append, AppendAttempt, AppendResult, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
+    IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
+    PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};

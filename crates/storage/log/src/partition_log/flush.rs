@@ -7,22 +7,26 @@
 //! A segment must never become durable before its predecessors, or the log could lose its start in a power failure. A new
 //! segment is therefore created only when the directory entries of the older segments are durable. Usually they are already
 //! durable, because a disk thread syncs the directory after each roll, and also when a partition's first segment is half
-//! full. The roll itself syncs only if appends arrive faster than the disk thread can sync.
+//! full. A roll still needs syncs if appends outpace the disk thread, or if the segment is already flushed.
+//! [`PartitionLog::append_may_sync`] predicts this, and [`PartitionLog::start_roll_flush`] moves them out of the log lock.
 
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_io::{Disk, FileHandle};
-use klamm_types::Offset;
+use klamm_records::validate::CheckedBatch;
+use klamm_types::{Offset, Timestamp};
 
 use super::flush_state::FlushStart;
 use super::{Failure, PartitionLog};
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
+use crate::index_file::IndexEntry;
 use crate::leader_epochs::EpochsWrite;
 use crate::partition_dir::PartitionDir;
 use crate::segment::Segment;
+use crate::time_index::TimestampOffset;
 
 /// The syncs that make a log durable up to an offset. They can be slow, so they run without the log lock.
 /// [`PartitionLog::finish_flush`] then advances the recovery point.
@@ -36,8 +40,10 @@ pub struct FlushPlan {
     dirs: Vec<PathBuf>,
     /// The new recovery point.
     up_to: Offset,
-    /// The base offset of the active segment, whose indexes are not synced.
+    /// The base offset of the active segment.
     active: Offset,
+    /// The size of the active segment if its indexes are among `files`, which is the case only before a roll.
+    sealed_size: Option<u32>,
     truncations: u64,
     start: FlushStart,
     /// The offsets of the producer snapshots among `files`.
@@ -122,7 +128,7 @@ impl PartitionLog {
             return Ok(());
         }
         self.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        if self.recovery_point() >= base_offset {
+        if self.recovery_point() >= base_offset && self.active.synced_size != Some(self.active.size()) {
             // The recovery point already covers this segment, so recovery will start at the new segment and will not
             // rebuild this segment's indexes. Sync this segment's files now.
             for file in self.active.handles(&self.dir)? {
@@ -155,6 +161,66 @@ impl PartitionLog {
         self.producers.set_end_offset(base_offset);
         self.write_transaction_checksums()?;
         self.snapshots.write(&self.dir, &self.producers)
+    }
+
+    /// Returns whether appending these batches to a log with group commit may sync a file or a directory.
+    pub fn append_may_sync<'a>(&self, batches: impl IntoIterator<Item = &'a CheckedBatch>) -> bool {
+        let (mut count, mut bytes, mut end) = (0_usize, 0_usize, self.log_end_offset);
+        let (mut oldest, mut newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
+        for header in batches.into_iter().map(CheckedBatch::header) {
+            count += 1;
+            bytes += header.size_bytes();
+            end += i64::from(header.records_count());
+            (oldest, newest) = (oldest.min(header.max_timestamp()), newest.max(header.max_timestamp()));
+        }
+        if count == 0 {
+            return false;
+        }
+        let (config, is_empty) = (&self.config, self.active.size() == 0);
+        // If the batches do not fit into one new segment, a roll may find the directory unsynced after an earlier roll.
+        let fit_one_segment = count == 1
+            || (bytes as u64 <= u64::from(config.segment_bytes)
+                && count < config.segment_index_bytes as usize / TimestampOffset::SIZE
+                && newest.0.saturating_sub(oldest.0)
+                    <= config.roll_ms().saturating_sub(config.segment_jitter_ms).max(0)
+                && (oldest.0 >= 0 || !is_empty));
+        if !fit_one_segment || self.epochs.delays_next_append() {
+            return true;
+        }
+        let roll_may_sync =
+            self.roll_syncs_segment(end) || !self.flush_state.is_dir_synced() || self.needs_topic_id_sync();
+        if is_empty || !roll_may_sync {
+            return false;
+        }
+        // An error counts as a roll, and the append then reports it.
+        let now = self.dir.env.clock.wall();
+        let should_roll = self.active.should_roll(&self.dir, config, bytes, end - 1, newest, now);
+        should_roll.unwrap_or(true) || !self.active.can_index(&self.dir, count).unwrap_or(false)
+    }
+
+    /// Returns whether a roll at an offset up to `end` may have to sync the files of the active segment.
+    fn roll_syncs_segment(&self, end: Offset) -> bool {
+        self.recovery_point() >= self.log_end_offset || self.flush_state.has_reached_flush_messages(end, &self.config)
+    }
+
+    /// Returns the syncs that a roll needs. After them, the log rolls without a sync unless it has changed in between.
+    pub fn start_roll_flush(&mut self) -> Result<FlushPlan> {
+        self.check_not_failed()?;
+        let result = self.plan_roll_flush();
+        self.fail_on_disk_error(result)
+    }
+
+    fn plan_roll_flush(&mut self) -> Result<FlushPlan> {
+        if self.active.size() == 0 || !self.roll_syncs_segment(self.log_end_offset) {
+            return self.plan_flush(0..0, self.recovery_point());
+        }
+        // Sealing may create index files. The segment still accepts appends afterwards.
+        self.active.seal(&self.dir).map_err(LogError::into_retriable)?;
+        self.flush_state.record_dir_change();
+        let mut plan = self.plan_flush(self.first_unflushed()..self.sealed.len(), self.log_end_offset)?;
+        plan.files.extend(self.active.handles(&self.dir)?);
+        plan.sealed_size = Some(self.active.size());
+        Ok(plan)
     }
 
     /// Makes all records durable.
@@ -223,6 +289,7 @@ impl PartitionLog {
             dirs: self.flush_state.unsynced_dirs(&self.dir),
             up_to,
             active: self.active.base_offset(),
+            sealed_size: None,
             truncations: self.truncations,
             start: self.flush_state.start_flush(self.dir.env.clock.monotonic()),
             snapshots,
@@ -243,6 +310,9 @@ impl PartitionLog {
         if plan.truncations == self.truncations {
             if let Some(snapshots) = self.snapshots.allocated_mut() {
                 snapshots.finish_sync(&plan.snapshots);
+            }
+            if plan.sealed_size.is_some() && plan.active == self.active.base_offset() {
+                self.active.synced_size = plan.sealed_size;
             }
             // If the log has rolled at `plan.up_to` since the flush started, the indexes of the newly sealed segment are
             // still unsynced, so the recovery point must stay inside that segment. A power failure could zero the indexes,

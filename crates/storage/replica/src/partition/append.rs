@@ -44,6 +44,15 @@ pub struct AppendResult {
     pub is_flushed: bool,
 }
 
+/// The outcome of [`Partition::try_append_all`].
+#[derive(Debug)]
+pub enum AppendAttempt<'a> {
+    /// The result of each batch.
+    Done(Vec<Result<AppendResult, PartitionError>>),
+    /// No batch was appended. A disk thread must pass them to [`Partition::sync_and_append`] in order.
+    NeedsSync(Vec<Submission<'a>>),
+}
+
 /// The replication status of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Commit {
@@ -158,6 +167,40 @@ impl Partition {
         batches: Vec<Submission<'_>>,
         append: Append,
     ) -> Result<Vec<Result<AppendResult, PartitionError>>, PartitionError> {
+        match self.append_batches(batches, append, true)? {
+            AppendAttempt::Done(results) => Ok(results),
+            AppendAttempt::NeedsSync(_) => unreachable!("an append that may sync is never postponed"),
+        }
+    }
+
+    /// Like [`Self::append_all`], for a request thread: returns the batches if a segment roll may need a sync.
+    pub fn try_append_all<'a>(
+        &self,
+        batches: Vec<Submission<'a>>,
+        append: Append,
+    ) -> Result<AppendAttempt<'a>, PartitionError> {
+        self.append_batches(batches, append, false)
+    }
+
+    /// Appends a batch from [`AppendAttempt::NeedsSync`], after running the syncs for its roll without the partition
+    /// lock. Blocks, so it is only for disk threads.
+    pub fn sync_and_append(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
+        let _files = self.hold_files();
+        let checked = batch.checked.iter().flatten();
+        let plan = self.with_log(|log| log.append_may_sync(checked).then(|| log.start_roll_flush()));
+        if let Some(plan) = plan.flatten().transpose()? {
+            let outcome = plan.run();
+            self.with_log(|log| log.finish_flush(&plan, outcome)).transpose()?;
+        }
+        self.append_one(batch, append)
+    }
+
+    fn append_batches<'a>(
+        &self,
+        batches: Vec<Submission<'a>>,
+        append: Append,
+        may_sync: bool,
+    ) -> Result<AppendAttempt<'a>, PartitionError> {
         let (check, throttle_ms) = {
             let state = self.lock_as_leader(LeaderEpoch::NONE)?;
             state.check_in_sync(append)?;
@@ -178,12 +221,17 @@ impl Partition {
             let checked = batch.checked.unwrap_or_else(|| check.check(batch.bytes, append.origin));
             (batch.bytes, (checked, batch.verification))
         });
-        let (mut batches, checked): (Vec<_>, Vec<_>) = checked.unzip();
+        let (mut batches, checked): (Vec<_>, Vec<Checks>) = checked.unzip();
         let mut state = self.lock_as_leader(LeaderEpoch::NONE)?;
         state.check_in_sync(append)?;
         // Check the disk again, because another append may have stalled on it during validation.
         let disk = state.disk.clone();
         check_not_stalled(&disk)?;
+        let valid = checked.iter().filter_map(|(checked, _)| checked.as_ref().ok());
+        if !may_sync && state.log()?.append_may_sync(valid) {
+            let postponed = batches.into_iter().zip(checked).map(to_submission);
+            return Ok(AppendAttempt::NeedsSync(postponed.collect()));
+        }
         let leader_append = state.leader_append(append);
         let log = state.log_mut()?;
         let infos = disk
@@ -207,7 +255,7 @@ impl Partition {
         if let Some(events) = events {
             self.waiting.wake(events);
         }
-        Ok(appended)
+        Ok(AppendAttempt::Done(appended))
     }
 }
 
@@ -261,5 +309,16 @@ impl State {
             leader_epoch: self.role.epoch(),
             info,
         })
+    }
+}
+
+/// The validation result of a batch, and the guard of its transaction verification.
+type Checks = (klamm_log::Result<CheckedBatch>, Option<VerificationGuard>);
+
+fn to_submission((bytes, (checked, verification)): (&mut [u8], Checks)) -> Submission<'_> {
+    Submission {
+        bytes,
+        checked: Some(checked),
+        verification,
     }
 }

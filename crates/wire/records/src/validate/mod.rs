@@ -181,6 +181,11 @@ fn prepare_batch(
 }
 
 impl CheckedBatch {
+    /// Returns the header of the batch as it will be stored, except for its base offset and leader epoch.
+    pub fn header(&self) -> &BatchHeader {
+        &self.header
+    }
+
     /// Assigns the base offset and leader epoch. `bytes` must be the buffer that was checked.
     pub fn assign(mut self, bytes: &mut [u8], first_offset: Offset, leader_epoch: LeaderEpoch) -> ValidatedBatch {
         let parsed = BatchMut::parse(self.rewritten.as_deref_mut().unwrap_or(bytes));

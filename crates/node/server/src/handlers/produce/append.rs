@@ -5,15 +5,19 @@ use std::sync::Arc;
 
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
-use klamm_replica::{Append, AppendResult, Partition, PartitionError, Submission};
+use klamm_replica::{Append, AppendAttempt, AppendResult, Partition, PartitionError, Submission};
 use klamm_types::ErrorCode;
 
-use super::state::{PartitionAppend, PendingCommit};
+use super::state::{CopiedRecords, PartitionAppend, PendingCommit};
 use crate::broker::Broker;
 use crate::error_code::map_partition_error;
 
 /// A partition, and whether the append uses acks=all. Appends with the same destination are merged.
 type Destination = (*const Partition, bool);
+
+/// The batches whose append needs a sync, each with its index among the appends. A partition's batches are adjacent
+/// and in order.
+pub(super) type PostponedBatches = Vec<(usize, CopiedRecords)>;
 
 /// Validates the records on the network thread. Returns `false` if validation would exceed that thread's work budget.
 pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, records: &mut Submission<'_>) -> bool {
@@ -26,10 +30,17 @@ pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, record
     records.checked.is_some()
 }
 
-/// Appends all records, with one write per partition, and stores the results in `appends`.
-pub(super) fn append_all(broker: &Broker, appends: &mut [PartitionAppend], mut records: Vec<Submission<'_>>) {
+/// Appends all records, with one write per partition, and stores the results in `appends`. Returns the batches that
+/// remain for [`append_postponed`].
+pub(super) fn append_all(
+    broker: &Broker,
+    appends: &mut [PartitionAppend],
+    mut records: Vec<Submission<'_>>,
+) -> PostponedBatches {
+    let mut postponed = Vec::new();
     if appends.len() == 1 {
-        return append_to_partition(broker, appends, &[(None, 0)], records);
+        append_to_partition(broker, appends, &[(None, 0)], records, &mut postponed);
+        return postponed;
     }
     let destinations = appends.iter().map(destination);
     let mut order: Vec<(Option<Destination>, usize)> = destinations.zip(0..).collect();
@@ -40,7 +51,40 @@ pub(super) fn append_all(broker: &Broker, appends: &mut [PartitionAppend], mut r
             .iter()
             .map(|(_, index)| mem::take(&mut records[*index]))
             .collect();
-        append_to_partition(broker, appends, entries, batches);
+        append_to_partition(broker, appends, entries, batches, &mut postponed);
+    }
+    postponed
+}
+
+/// Appends the batches that need a sync. Blocks on disk I/O.
+pub(super) fn append_postponed(broker: &Broker, appends: &mut [PartitionAppend], postponed: PostponedBatches) {
+    // After an error that is not specific to its batch, later batches must not be appended ahead of the retry.
+    let mut failed: Option<(Arc<Partition>, PartitionError)> = None;
+    for (index, (mut bytes, checked)) in postponed {
+        let append = &mut appends[index];
+        let Some(partition) = append.partition.clone() else {
+            continue;
+        };
+        if let Some((_, error)) = failed.as_ref().filter(|(failed, _)| Arc::ptr_eq(failed, &partition)) {
+            record_result(append, broker, Err(error));
+        } else {
+            let batch = Submission {
+                bytes: &mut bytes,
+                checked,
+                verification: append.verification,
+            };
+            let appended = partition.sync_and_append(batch, append_options(append));
+            record_result(append, broker, appended.as_ref());
+            let error = appended.err().filter(|error| match error {
+                PartitionError::Log(error) => error.is_shortage(),
+                _ => true,
+            });
+            failed = error.map(|error| (partition.clone(), error));
+        }
+        broker
+            .metrics
+            .topics
+            .count_produces(&partition, std::iter::once(append.reply.error_code));
     }
 }
 
@@ -50,6 +94,7 @@ fn append_to_partition(
     appends: &mut [PartitionAppend],
     entries: &[(Option<Destination>, usize)],
     batches: Vec<Submission<'_>>,
+    postponed: &mut PostponedBatches,
 ) {
     let Some(first) = entries.first().map(|(_, index)| &appends[*index]) else {
         return;
@@ -61,8 +106,22 @@ fn append_to_partition(
         verification: appends[*index].verification,
         ..batch
     });
-    match partition.append_all(verified.collect(), append_options(first)) {
-        Ok(results) => {
+    // Batches with a different `acks` must not overtake the postponed batches of their partition.
+    let last_postponed = postponed
+        .last()
+        .and_then(|(index, _)| appends[*index].partition.as_ref());
+    let attempt = if last_postponed.is_some_and(|last| Arc::ptr_eq(last, &partition)) {
+        Ok(AppendAttempt::NeedsSync(verified.collect()))
+    } else {
+        partition.try_append_all(verified.collect(), append_options(first))
+    };
+    match attempt {
+        Ok(AppendAttempt::NeedsSync(batches)) => {
+            let copies = batches.into_iter().map(|batch| (batch.bytes.to_vec(), batch.checked));
+            postponed.extend(entries.iter().map(|(_, index)| *index).zip(copies));
+            return;
+        }
+        Ok(AppendAttempt::Done(results)) => {
             for ((_, index), appended) in entries.iter().zip(&results) {
                 record_result(&mut appends[*index], broker, appended.as_ref());
             }

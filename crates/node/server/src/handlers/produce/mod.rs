@@ -33,7 +33,7 @@ use std::sync::Arc;
 use klamm_records::validate::Budget;
 use klamm_replica::Submission;
 
-use self::append::{append_all, check_within};
+use self::append::{PostponedBatches, append_all, append_postponed, check_within};
 use self::commit_wait::{is_complete, wait_for_commits};
 use self::metadata_wait::{has_pending_partitions, wait_for_partitions};
 use self::parsing::add_request;
@@ -134,7 +134,14 @@ fn validate_and_append(
             copy_records(records),
         )));
     }
-    append_all(broker, group.appends.make_contiguous(), records);
+    let postponed = append_all(broker, group.appends.make_contiguous(), records);
+    if !postponed.is_empty() {
+        return Ok(HandlerOutcome::offload(finish_appends(
+            group,
+            broker.clone(),
+            postponed,
+        )));
+    }
     write_responses(group, broker, out)
 }
 
@@ -146,14 +153,31 @@ async fn append_offloaded(
 ) -> DeferredResponses {
     let job_broker = broker.clone();
     let job = move || {
-        append_all(
+        let postponed = append_all(
             &job_broker,
             group.appends.make_contiguous(),
             to_submissions(&mut records),
         );
-        group
+        (group, postponed)
     };
-    let group = broker.io.disk_threads.compute(job).await;
+    let (group, postponed) = broker.io.disk_threads.compute(job).await;
+    finish_appends(group, broker, postponed).await
+}
+
+/// Appends the postponed batches on a disk thread, and writes the responses that are ready.
+async fn finish_appends(
+    mut group: RequestGroup,
+    broker: Arc<Broker>,
+    postponed: PostponedBatches,
+) -> DeferredResponses {
+    if !postponed.is_empty() {
+        let job_broker = broker.clone();
+        let job = move || {
+            append_postponed(&job_broker, group.appends.make_contiguous(), postponed);
+            group
+        };
+        group = broker.io.disk_threads.run(job).await;
+    }
     let mut responses = ResponseBuffer::default();
     let next = write_responses(group, &broker, &mut responses);
     DeferredResponses { responses, next }

@@ -1,0 +1,56 @@
+//! Tests that the syncs of a segment roll can run before the append, without the log lock.
+
+use std::path::Path;
+
+use klamm_io::sim::{DiskOp, Fault, FaultKind};
+use klamm_log::{AppendOrigin, LogConfig};
+use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_types::Timestamp;
+
+use crate::simulated::{leader, new_log};
+
+const NOW: Timestamp = Timestamp(1_700_000_000_000);
+
+#[test]
+fn an_append_does_not_sync_after_the_predicted_flush() {
+    for (flush_messages, flush_interval) in [(1, 1), (1, 3), (3, 7), (i64::MAX, 1), (i64::MAX, 100)] {
+        let config = LogConfig {
+            segment_bytes: 1000,
+            has_group_commit: true,
+            flush_messages,
+            ..LogConfig::default()
+        };
+        let dir = Path::new("/logs/orders-0");
+        let (mut log, disk, _) = new_log(dir, NOW, config);
+        for number in 1..=40 {
+            let mut builder = BatchBuilder::new(BatchSpec::default());
+            builder.push(NOW, None, Some(&[7; 150]));
+            let mut batch = builder.build();
+            let checked = log.batch_validator().check(&mut batch, AppendOrigin::Client).unwrap();
+            let (may_sync, base) = (log.append_may_sync([&checked]), log.active_base_offset());
+            if may_sync {
+                let plan = log.start_roll_flush().unwrap();
+                log.finish_flush(&plan, plan.run()).unwrap();
+            }
+            disk.inject(Fault::once(DiskOp::Sync, FaultKind::Io));
+            disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::Io));
+            log.append_as_leader(&mut batch, leader(AppendOrigin::Client)).unwrap();
+            assert_eq!(disk.faults(), 2, "the append synced");
+            disk.clear_faults();
+            let has_rolled = log.active_base_offset() > base;
+            assert!(has_rolled || !may_sync, "only a roll needs a sync");
+            if has_rolled && log.recovery_point() >= log.active_base_offset() {
+                for extension in ["log", "index", "timeindex"] {
+                    assert!(
+                        disk.is_synced(&dir.join(format!("{:020}.{extension}", base.0)))
+                            .unwrap()
+                    );
+                }
+            }
+            if number % flush_interval == 0 {
+                log.flush().unwrap();
+            }
+        }
+        assert_eq!(log.segments_count(), 10);
+    }
+}
