@@ -11,6 +11,7 @@
 //! The queues are bounded: the submitter waits when one is full, which provides backpressure. In the simulator a job
 //! runs on the submitting task, so that the seed determines the order.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
 use std::num::NonZero;
@@ -187,6 +188,14 @@ impl DiskThreads {
             values.push(job.join().await);
         }
         values
+    }
+
+    /// Runs `work` on the calling thread, exempt from the debug assertion that a request thread never syncs.
+    pub fn allow_inline_sync<T>(work: impl FnOnce() -> T) -> T {
+        let was_allowed = IS_INLINE_SYNC_ALLOWED.replace(true);
+        let result = work();
+        IS_INLINE_SYNC_ALLOWED.set(was_allowed);
+        result
     }
 
     /// Returns the number of jobs that the general pool runs in parallel.
@@ -396,6 +405,24 @@ impl std::fmt::Debug for Shared {
             .field("queued", &self.queue.lock().jobs.len())
             .finish()
     }
+}
+
+/// In a debug build, panics on a request thread, where a sync would stall all of the thread's connections.
+pub(crate) fn debug_assert_may_sync() {
+    debug_assert!(
+        IS_INLINE_SYNC_ALLOWED.get() || !is_request_thread(),
+        "a request thread must not sync; run this work on a disk thread"
+    );
+}
+
+fn is_request_thread() -> bool {
+    thread::current()
+        .name()
+        .is_some_and(|name| name.starts_with("klamm-net-"))
+}
+
+thread_local! {
+    static IS_INLINE_SYNC_ALLOWED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Lowers the scheduling priority of the calling thread. If that is not permitted, the priority stays unchanged.

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 
-use klamm_io::{Disk, OpenMode, RealDisk};
+use klamm_io::{Disk, DiskThreads, OpenMode, RealDisk};
 use rustix::fs::FlockOperation;
 
 const PROBE: &str = "KLAMM_TEST_LOCK_PROBE";
@@ -205,4 +205,15 @@ fn empty_pieces_write_nothing() {
     file.write_all_pieces_at(&[b"", b""], 0).unwrap();
     file.write_all_pieces_at(&[b"", b"ab", b"", b"c", b""], 2).unwrap();
     assert_eq!(fs::read(&path).unwrap(), b"12abc");
+}
+
+#[test]
+fn a_sync_on_a_request_thread_fails_a_debug_assertion() {
+    let sync = || RealDisk.sync_dir(tempfile::tempdir().unwrap().path()).unwrap();
+    let thread = |name: &str| std::thread::Builder::new().name(name.to_owned());
+    thread("klamm-disk-0").spawn(sync).unwrap().join().unwrap();
+    let exempt = thread("klamm-net-0").spawn(move || DiskThreads::allow_inline_sync(sync));
+    exempt.unwrap().join().unwrap();
+    let result = thread("klamm-net-0").spawn(sync).unwrap().join();
+    assert_eq!(result.is_err(), cfg!(debug_assertions));
 }

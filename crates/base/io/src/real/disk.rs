@@ -16,6 +16,7 @@ use rustix::process::{Resource, Rlimit};
 use super::exhaustion::LogExhaustion;
 use super::{page_cache, syscalls};
 use crate::disk::check_size;
+use crate::disk_threads::debug_assert_may_sync;
 use crate::{DirEntry, Disk, File, FileHandle, Lock, OpenMode, Space};
 
 #[derive(Debug, Default)]
@@ -122,10 +123,12 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        debug_assert_may_sync();
         fs::File::open(dir).log_exhaustion()?.sync_all()
     }
 
     fn sync_file_system(&self, dir: &Path) -> io::Result<()> {
+        debug_assert_may_sync();
         Ok(rustix::fs::syncfs(fs::File::open(dir).log_exhaustion()?)?)
     }
 
@@ -211,10 +214,12 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        debug_assert_may_sync();
         self.0.sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {
+        debug_assert_may_sync();
         self.0.sync_all()
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use klamm_io::DiskThreads;
 use klamm_log::{AppendInfo, AppendOrigin, BatchValidator, LeaderAppend, LogError, VerificationGuard};
 use klamm_records::validate::CheckedBatch;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -167,7 +168,8 @@ impl Partition {
         batches: Vec<Submission<'_>>,
         append: Append,
     ) -> Result<Vec<Result<AppendResult, PartitionError>>, PartitionError> {
-        match self.append_batches(batches, append, true)? {
+        // Coordinators append on request threads, and cannot postpone a write that rolls the log.
+        match DiskThreads::allow_inline_sync(|| self.append_batches(batches, append, true))? {
             AppendAttempt::Done(results) => Ok(results),
             AppendAttempt::NeedsSync(_) => unreachable!("an append that may sync is never postponed"),
         }
