@@ -53,6 +53,11 @@ impl MetadataState {
         })
     }
 
+    /// Returns the number of partitions with disk work, or `None` if the state stays locked for `timeout`.
+    pub(crate) fn busy_count(&self, timeout: std::time::Duration) -> Option<usize> {
+        Some(self.state.try_lock_for(timeout)?.busy_count())
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, MetadataProgress> {
         self.state.lock()
     }

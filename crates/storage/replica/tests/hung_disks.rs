@@ -4,8 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use klamm_io::metrics::Reading;
 use klamm_io::sim::{DiskOp, SimDisk};
 use klamm_io::{DirEntry, Disk, FileHandle, Io, Lock, OpenMode, Space, time};
 use klamm_log::AppendOrigin;
@@ -141,6 +143,16 @@ impl ThreadedBroker {
         Self { io, disk, manager }
     }
 
+    /// Starts an append to the first partition of the second directory, and waits until it hangs with the partition lock.
+    async fn start_hung_append(&self) -> JoinHandle<()> {
+        let partition = self.partitions_in(1).remove(0);
+        let dir = directory(1).join(partition.name().to_string());
+        self.disk.hang(DiskOp::Open, dir.join("00000000000000000000.log"));
+        let appending = thread::spawn(move || assert_eq!(append(&partition).unwrap(), Offset::ZERO));
+        wait_until(|| self.disk.has_blocked()).await;
+        appending
+    }
+
     fn partitions_in(&self, number: usize) -> Vec<Arc<Partition>> {
         let mut partitions = self.manager.partitions();
         partitions.retain(|partition| partition.directory_id() == directory_id(number));
@@ -189,6 +201,23 @@ fn group_commits_do_not_wait_for_another_disk() {
         assert!(!hung.iter().any(|partition| is_committed(partition, Offset::ZERO)));
         broker.disk.release();
         wait_until(|| hung.iter().all(|partition| is_committed(partition, Offset::ZERO))).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn metrics_are_collected_while_an_append_hangs() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let appending = broker.start_hung_append().await;
+        let samples = broker.io.metrics.list();
+        broker.disk.release();
+        appending.join().unwrap();
+        let find = |name: &str| samples.iter().find(|sample| sample.metric.name == name);
+        let blocked = find("klamm_replica_blocked_partitions").unwrap();
+        assert!(matches!(blocked.reading, Reading::Gauge(1..)));
+        assert!(find("kafka_log_log_size").is_some());
+        assert!(find("kafka_server_brokertopicmetrics_bytesin_total").is_none());
     };
     klamm_io::block_on(test).unwrap();
 }

@@ -279,9 +279,10 @@ impl Partition {
         }
     }
 
-    pub(crate) fn stats(&self) -> PartitionStats {
-        let state = self.state.lock();
-        PartitionStats {
+    /// Returns `None` if the partition stays locked for `timeout`.
+    pub(crate) fn stats(&self, timeout: Duration) -> Option<PartitionStats> {
+        let state = self.state.try_lock_for(timeout)?;
+        Some(PartitionStats {
             is_leader: state.counts_as(Count::Leaders),
             lag: state.lag(),
             log: state.log.as_ref().map(|log| LogStats {
@@ -292,7 +293,7 @@ impl Partition {
                 high_watermark: log.high_watermark(),
             }),
             traffic: self.traffic_in_state(&state),
-        }
+        })
     }
 
     /// Changes the configuration of the log and of the leader.

@@ -132,7 +132,11 @@ impl State {
 impl StateLock {
     /// Locks the state, unless another thread holds the lock for so long that it must be waiting for the disk.
     pub(super) fn lock_unless_blocked(&self) -> Option<StateGuard<'_>> {
-        let state = self.0.try_lock_for(BLOCKED_AFTER)?;
+        self.try_lock_for(BLOCKED_AFTER)
+    }
+
+    pub(super) fn try_lock_for(&self, timeout: std::time::Duration) -> Option<StateGuard<'_>> {
+        let state = self.0.try_lock_for(timeout)?;
         Some(StateGuard {
             state,
             may_have_changed: false,
@@ -152,13 +156,10 @@ impl StateLock {
 
     /// Returns whether the partition must stay in the queue for `work`. If not, the caller must remove it from that queue.
     pub(super) fn confirm(&self, work: Work) -> bool {
-        // The writeback tasks of all disks share one queue, so none of them may wait for an append that a disk blocks.
-        let state = if work == Work::Writeback {
-            self.0.try_lock_for(BLOCKED_AFTER)
-        } else {
-            Some(self.0.lock())
+        // All disks share the queue, which is locked during a scan, so do not wait for an append that a disk blocks.
+        let Some(mut state) = self.0.try_lock_for(BLOCKED_AFTER) else {
+            return true;
         };
-        let Some(mut state) = state else { return true };
         // A stored partition stays queued while it is offline, because its traffic counters must not disappear.
         let is_needed = work == Work::Stored || state.needs(work);
         let Some(tracking) = &mut state.tracking else {

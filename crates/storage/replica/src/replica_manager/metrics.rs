@@ -10,36 +10,16 @@ use crate::isr::IsrTracker;
 use crate::log_directories::LogDirectories;
 use crate::moves::DirectoryMoves;
 use crate::partition::{Count, Partition, Traffic, Work, WorkQueues};
+use crate::write_latency::STALL_THRESHOLD;
 
 impl Collect for ReplicaManager {
     fn collect(&self, samples: &mut Vec<Sample>) {
-        let (work, mut lag_max) = (&self.context.work, 0);
-        let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
-        for partition in &work.partitions(Work::Stored) {
-            let stats = partition.stats();
-            lag_max = lag_max.max(stats.lag);
-            topics
-                .entry(partition.name().topic.clone())
-                .or_default()
-                .add(stats.traffic);
-            if let Some(log) = stats.log {
-                let labels = partition_labels(partition);
-                let size = i64::try_from(log.size_bytes).unwrap_or(i64::MAX);
-                samples.push(Sample::gauge(&LOG_SIZE, labels.clone(), size));
-                samples.push(Sample::count(&LOG_SEGMENTS, labels.clone(), log.segments));
-                samples.push(Sample::gauge(&LOG_START_OFFSET, labels.clone(), log.start.0));
-                if stats.is_leader {
-                    samples.push(Sample::gauge(&CURRENT_OFFSET, labels.clone(), log.high_watermark.0));
-                }
-                samples.push(Sample::gauge(&LOG_END_OFFSET, labels, log.end.0));
-            }
-        }
-        collect_work_queues(work, samples);
+        let lag_max = collect_partitions(self, samples);
+        collect_work_queues(&self.context.work, samples);
         collect_removals(self, samples);
         collect_directories(&self.directories, &self.moves, samples);
         for (metric, count) in [
             (&PARTITIONS, self.table.partitions_count()),
-            (&BUSY_PARTITIONS, self.metadata.lock().busy_count()),
             (&FETCHERS, self.fetchers.count()),
             (&RECONCILING, self.fetchers.reconciling_count()),
             (&MOVES, self.move_table.copies().len()),
@@ -71,13 +51,57 @@ impl Collect for ReplicaManager {
         ] {
             samples.push(Sample::counter(metric, Vec::new(), count));
         }
-        let mut all = *self.past_traffic.lock();
-        topics.values().for_each(|traffic| all.add(*traffic));
-        collect_traffic(all, &Vec::new(), samples);
-        for (topic, traffic) in topics {
-            collect_traffic(traffic, &vec![("topic", topic.to_string())], samples);
+        // A metadata change holds its lock while it waits for a partition.
+        if let Some(count) = self.metadata.busy_count(STALL_THRESHOLD) {
+            samples.push(Sample::count(&BUSY_PARTITIONS, Vec::new(), count));
         }
     }
+}
+
+/// Collects the log and traffic metrics, except those of partitions that a disk blocks. Returns the largest follower lag.
+fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i64 {
+    let mut blocked: Vec<TopicName> = Vec::new();
+    let (work, mut lag_max) = (&manager.context.work, 0);
+    let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
+    for partition in &work.partitions(Work::Stored) {
+        // Wait less after the first timeout, because a hung disk blocks one partition per thread.
+        let timeout = if blocked.is_empty() {
+            STALL_THRESHOLD
+        } else {
+            STALL_THRESHOLD / 10
+        };
+        let Some(stats) = partition.stats(timeout) else {
+            blocked.push(partition.name().topic.clone());
+            continue;
+        };
+        lag_max = lag_max.max(stats.lag);
+        topics
+            .entry(partition.name().topic.clone())
+            .or_default()
+            .add(stats.traffic);
+        if let Some(log) = stats.log {
+            let labels = partition_labels(partition);
+            let size = i64::try_from(log.size_bytes).unwrap_or(i64::MAX);
+            samples.push(Sample::gauge(&LOG_SIZE, labels.clone(), size));
+            samples.push(Sample::count(&LOG_SEGMENTS, labels.clone(), log.segments));
+            samples.push(Sample::gauge(&LOG_START_OFFSET, labels.clone(), log.start.0));
+            if stats.is_leader {
+                samples.push(Sample::gauge(&CURRENT_OFFSET, labels.clone(), log.high_watermark.0));
+            }
+            samples.push(Sample::gauge(&LOG_END_OFFSET, labels, log.end.0));
+        }
+    }
+    samples.push(Sample::count(&BLOCKED_PARTITIONS, Vec::new(), blocked.len()));
+    // Omit incomplete sums, because a counter that decreases looks like a restart.
+    if blocked.is_empty() {
+        let mut all = *manager.past_traffic.lock();
+        topics.values().for_each(|traffic| all.add(*traffic));
+        collect_traffic(all, &Vec::new(), samples);
+    }
+    for (topic, traffic) in topics.into_iter().filter(|(topic, _)| !blocked.contains(topic)) {
+        collect_traffic(traffic, &vec![("topic", topic.to_string())], samples);
+    }
+    lag_max
 }
 
 fn collect_directories(directories: &LogDirectories, moves: &DirectoryMoves, samples: &mut Vec<Sample>) {
@@ -231,6 +255,8 @@ metrics! {
         Some("kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec"), "Bytes of records that followers fetched";
     BUSY_PARTITIONS "klamm_replica_busy_partitions" None,
         "Partitions whose logs are being opened, renamed or located on disk";
+    BLOCKED_PARTITIONS "klamm_replica_blocked_partitions" None,
+        "Partitions whose metrics are missing from this scrape because they wait for a disk";
     UNCLEANABLE "kafka_log_logcleanermanager_uncleanable_partitions_count"
         Some("kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"),
         "Compacted partitions that cannot be cleaned";
