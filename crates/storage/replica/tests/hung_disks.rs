@@ -222,4 +222,20 @@ fn metrics_are_collected_while_an_append_hangs() {
     klamm_io::block_on(test).unwrap();
 }
 
+#[test]
+fn a_write_that_does_not_return_suspends_appends_to_its_disk() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let (healthy, hung) = (broker.partitions_in(0), broker.partitions_in(1));
+        let appending = broker.start_hung_append().await;
+        wait_until(|| matches!(append(&hung[1]), Err(PartitionError::Stalled))).await;
+        wait_until(|| append(&healthy[0]).is_ok()).await;
+        assert!(!appending.is_finished());
+        broker.disk.release();
+        appending.join().unwrap();
+        wait_until(|| append(&hung[1]).is_ok()).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -42,6 +42,9 @@ impl SlowDiskMonitor {
                         biased;
                         () = scope.cancelled() => return,
                         () = directory.disk_guard().latency().stalled() => {}
+                        () = directory.disk_guard().latency().detect_hung_write() => {
+                            wait_for_hung_writes(&directory).await;
+                        }
                     }
                     monitor.wait_for_recovery(&directory).await;
                 }
@@ -86,6 +89,15 @@ impl SlowDiskMonitor {
             clock.monotonic().since(started)
         };
         self.context.io.disk_threads.run(write).await
+    }
+}
+
+/// Waits until the writes in flight have returned, because a fast probe of another file does not prove that they will.
+async fn wait_for_hung_writes(directory: &Directory) {
+    let path = directory.log_dir().path().display();
+    tracing::warn!("a write to {path} has not returned: appends are rejected until it does; check the disk");
+    while directory.disk_guard().latency().has_writes_in_flight() {
+        time::sleep(PROBE_INTERVAL).await;
     }
 }
 
