@@ -36,6 +36,8 @@ pub(crate) struct ActiveSegment {
     writeback_position: u32,
     /// The bytes of earlier segments that were still dirty when the log rolled to this segment.
     pub(crate) inherited_dirty_bytes: u64,
+    /// The size at which the segment was sealed and all its files were synced, in preparation for a roll.
+    pub(crate) synced_size: Option<u32>,
 }
 
 initial_value!(ActiveSegment, ActiveSegment::deferred());
@@ -65,6 +67,7 @@ impl ActiveSegment {
         Self {
             writeback_position: segment.size,
             inherited_dirty_bytes: 0,
+            synced_size: None,
             recent: RecentBatches::default(),
             segment,
             is_deferred: false,
@@ -191,15 +194,7 @@ impl ActiveSegment {
         Ok(())
     }
 
-    /// Returns the batch that contains `offset`, or the first batch after `offset` if no batch contains it.
-    pub(crate) fn locate(&self, dir: &PartitionDir, offset: Offset) -> Result<Option<BatchLocation>> {
-        match self.locate_recent(offset) {
-            Some(found) => Ok(Some(found)),
-            None => self.segment.locate(dir, offset),
-        }
-    }
-
-    /// Like [`Self::locate`], but returns `None` instead of reading a file.
+    /// Like [`Segment::locate`], but returns `None` instead of reading a file.
     pub(crate) fn locate_recent(&self, offset: Offset) -> Option<BatchLocation> {
         self.recent.find(offset)
     }
@@ -286,6 +281,7 @@ impl ActiveSegment {
     pub(crate) fn truncate_to(&mut self, dir: &PartitionDir, offset: Offset, now: Timestamp) -> Result<()> {
         let found = self.find(dir, offset)?;
         self.recent = RecentBatches::default();
+        self.synced_size = None;
         self.segment.transactions.truncate_to(dir, offset)?;
         let indexes = self.indexes_mut(dir)?;
         indexes.offsets.truncate_to(dir, offset)?;

@@ -35,10 +35,10 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, Interest, LazyWaitQueue, ParkGuard, ReadyQueue, WaitQueue, Wake};
 
-pub use append::{Append, AppendResult, Commit, Submission};
+pub use append::{Append, AppendAttempt, AppendResult, Commit, Submission};
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
-pub(crate) use flush_queue::FlushQueue;
+pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
 pub(crate) use follow::{FetchPosition, FetchedRecords};
 pub(crate) use follower::FetcherKind;
 pub use follower::{FetchResult, Follower, FollowerStep};
@@ -279,9 +279,10 @@ impl Partition {
         }
     }
 
-    pub(crate) fn stats(&self) -> PartitionStats {
-        let state = self.state.lock();
-        PartitionStats {
+    /// Returns `None` if the partition stays locked for `timeout`.
+    pub(crate) fn stats(&self, timeout: Duration) -> Option<PartitionStats> {
+        let state = self.state.try_lock_for(timeout)?;
+        Some(PartitionStats {
             is_leader: state.counts_as(Count::Leaders),
             lag: state.lag(),
             log: state.log.as_ref().map(|log| LogStats {
@@ -292,7 +293,7 @@ impl Partition {
                 high_watermark: log.high_watermark(),
             }),
             traffic: self.traffic_in_state(&state),
-        }
+        })
     }
 
     /// Changes the configuration of the log and of the leader.
@@ -432,7 +433,7 @@ impl Partition {
         let owes_group_commit =
             state.role.is_leader() && state.log.as_ref().is_some_and(PartitionLog::needs_group_commit);
         if owes_group_commit && !self.is_group_commit_queued.swap(true, Ordering::Relaxed) {
-            self.flush_queue.group_commits.push(self.topic_id, self.name.partition);
+            state.disk.group_commits().push(self.topic_id, self.name.partition);
         }
     }
 
