@@ -8,17 +8,21 @@ mod idle_share_partitions;
 mod producer_ids;
 mod share_sessions;
 
+use std::ops::Deref;
 use std::sync::Arc;
 
+use klamm_authorizer::Acls;
 use klamm_config::{NodeConfig, keys};
 use klamm_coordinator_runtime::Coordinators;
 use klamm_io::Io;
 use klamm_io::metrics::{Collect, Sample};
+use klamm_io::sharding::Striped;
 use klamm_lifecycle::{BrokerLifecycle, ControllerChannel};
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_replica::ReplicaManager;
 use klamm_share_partitions::SharePartitions;
 use klamm_types::NodeId;
+use parking_lot::Mutex;
 
 use self::activity::TrafficMeter;
 use self::forwarder::Forwarder;
@@ -42,14 +46,19 @@ pub(crate) use share_sessions::{
     ClosedSession, FINAL_EPOCH, INITIAL_EPOCH, PartitionSummary, ShareMember, ShareSessions,
 };
 
+/// A handle to a broker's shared state.
+pub struct Broker(Arc<BrokerState>);
+
 /// A broker's shared state. Handlers access topics, groups and metadata through their session.
-pub struct Broker {
+pub struct BrokerState {
     pub(crate) io: Io,
     pub(crate) node_id: NodeId,
     pub(crate) cluster_id: String,
     /// Partitions, coordinators and metadata, accessible only through a session.
     pub(crate) resources: Resources,
     pub(crate) fetch_sessions: FetchSessionCache,
+    /// The ACLs that each thread last used. Fetches clone these handles instead of those that all threads share.
+    pub(crate) local_acls: Striped<Mutex<Arc<Acls>>>,
     /// The value of `auto.create.topics.enable`.
     pub(crate) creates_topics: bool,
     /// The value of `max.request.partition.size.limit`.
@@ -141,7 +150,8 @@ impl Broker {
             share_partitions,
             controller.clone(),
         );
-        let broker = Arc::new(Self {
+        let state = Arc::new(BrokerState {
+            local_acls: Striped::default(),
             metrics,
             telemetry,
             authorization: authorization.map(|authorization| authorization.with_metrics(&io, "broker")),
@@ -171,8 +181,13 @@ impl Broker {
             security,
             audit,
         });
-        broker.io.metrics.register(&broker);
-        broker
+        state.io.metrics.register(&state);
+        Arc::new(Self(state))
+    }
+
+    /// Returns a handle with its own reference count, so that the requests of different connections do not contend for one.
+    pub(crate) fn new_handle(&self) -> Arc<Self> {
+        Arc::new(Self(self.0.clone()))
     }
 
     /// Returns the telemetry (KIP-714) that a group's clients pushed to this broker, or `None` if telemetry is disabled.
@@ -186,7 +201,15 @@ impl Broker {
     }
 }
 
-impl Collect for Broker {
+impl Deref for Broker {
+    type Target = BrokerState;
+
+    fn deref(&self) -> &BrokerState {
+        &self.0
+    }
+}
+
+impl Collect for BrokerState {
     fn collect(&self, samples: &mut Vec<Sample>) {
         let sessions = self.fetch_sessions.usage();
         let (creations, creations_max) = self.resources.topic_creations();

@@ -187,6 +187,14 @@ impl Apis {
         }
     }
 
+    /// Returns the handle for one connection. See [`Broker::new_handle`].
+    pub(crate) fn for_connection(self) -> Self {
+        match self {
+            Self::Broker(broker) => Self::Broker(broker.new_handle()),
+            Self::Controller(node) => Self::Controller(node),
+        }
+    }
+
     /// Creates the anonymous client of a new connection.
     pub(crate) fn new_client(&self, listener: Arc<str>, peer: SocketAddr) -> Client {
         // Copy the name, because requests clone their client and would otherwise all change one reference count.

@@ -124,7 +124,7 @@ pub(crate) enum ReadyPartition {
 pub(crate) struct Reader {
     /// The connection, which determines the principal, the peer address and the listener.
     pub(crate) connection: ConnectionId,
-    pub(crate) acls: Acls,
+    pub(crate) acls: Arc<Acls>,
     pub(crate) version: i16,
     pub(crate) isolation: Isolation,
     pub(crate) follower: Option<(NodeId, BrokerEpoch)>,

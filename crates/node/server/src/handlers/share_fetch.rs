@@ -37,7 +37,7 @@ struct PendingShareFetch {
     acknowledged: Outcomes,
     fetch: ShareFetch,
     /// The ACLs when the request arrived, or `None` if the request may not return records.
-    acls: Option<Acls>,
+    acls: Option<Arc<Acls>>,
     /// Partitions that this broker leads.
     led: Vec<Arc<Partition>>,
     rejected: Vec<(TopicIdPartition, Failure)>,
@@ -251,7 +251,7 @@ async fn read(session: &Session<'_>, pending: &mut PendingShareFetch) -> Vec<Res
 
 /// Adds the idle partitions that have changed to the request. Returns the queue of the remaining idle partitions.
 fn add_activated(session: &Session<'_>, group: ShareGroup<'_>, pending: &mut PendingShareFetch) -> Option<ReadyQueue> {
-    let acls = pending.acls.as_ref().filter(|_| pending.epoch != FINAL_EPOCH)?;
+    let acls = pending.acls.as_deref().filter(|_| pending.epoch != FINAL_EPOCH)?;
     let now = session.broker.io.clock.monotonic();
     let (activated, idle) = group.sessions().activate_due(&pending.member, acls, now);
     for partition in activated {
@@ -327,7 +327,7 @@ fn respond(
     });
     let mut results: Vec<_> = results.collect();
     if epoch != INITIAL_EPOCH {
-        report(session, &member, acls.as_ref(), &mut results);
+        report(session, &member, acls.as_deref(), &mut results);
     }
     if epoch == FINAL_EPOCH
         && let Ok(group) = session.share_group(&member.group)

@@ -109,7 +109,7 @@ impl Connection {
         Self {
             sasl,
             stream,
-            apis,
+            apis: apis.for_connection(),
             client,
             limits,
             received,

@@ -73,8 +73,13 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the current ACLs, so that a cached authorization result can be invalidated when they change.
-    pub(crate) fn acls(&self) -> Acls {
-        self.resources().metadata.newest().image.acls.clone()
+    pub(crate) fn acls(&self) -> Arc<Acls> {
+        let newest = self.resources().metadata.newest();
+        let mut local = self.broker.local_acls.local().lock();
+        if !local.is_same_version(&newest.image.acls) {
+            *local = Arc::new(newest.image.acls.clone());
+        }
+        Arc::clone(&local)
     }
 
     /// Returns the current metadata, restricted to what the client may see.
