@@ -96,6 +96,7 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
         let mut signals = StopSignals::listen()?;
         // Handle SIGXFSZ so that exceeding the file size limit fails the write instead of killing the process, as in a JVM.
         let _file_size_exceeded = signal(FILE_SIZE_EXCEEDED)?;
+        logging::register_metrics(&io.metrics);
         let node_id = config.node_id();
         let starting = tokio::select! {
             biased;

@@ -204,6 +204,7 @@ const EXPECTED_METRICS: &[&str] = &[
     "\nklamm_queue_messages_max{queue=\"quorum-responses\"} 64\n",
     "\nklamm_fetch_sessions_max 1000\n",
     "\nklamm_disk_jobs_max{threads=\"klamm-cold\"} ",
+    "\nklamm_logging_dropped_lines_total{destination=\"stdout\"} 0",
 ];
 
 #[test]

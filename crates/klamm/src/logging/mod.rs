@@ -10,6 +10,7 @@ mod format;
 mod levels;
 mod log4j;
 mod loggers;
+mod metrics;
 mod queue;
 mod settings;
 mod writers;
@@ -21,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use jiff::Zoned;
-use klamm_io::{ProcessEnvironment, RealDisk};
+use klamm_io::{Metrics, ProcessEnvironment, RealDisk};
 use klamm_lifecycle::LocalSource;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -106,6 +107,13 @@ pub(crate) fn start_dev(path: Option<&Path>) -> anyhow::Result<()> {
 pub(crate) fn build_notice() -> Option<&'static str> {
     let is_release = matches!(env!("KLAMM_BUILD_IS_RELEASE"), "true");
     (!is_release).then_some("This is a development build. For production or benchmarks, use cargo build --release.")
+}
+
+/// Adds the metrics of the log's queues to a node's registry.
+pub(crate) fn register_metrics(registry: &Metrics) {
+    if let Some(output) = OUTPUT.get() {
+        registry.register(&output.writers);
+    }
 }
 
 /// Records that the node has logged its last startup line.

@@ -106,6 +106,10 @@ impl LineQueue {
         true
     }
 
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.state.lock().waiting_bytes
+    }
+
     pub(super) fn dropped_lines(&self) -> u64 {
         self.state.lock().dropped_lines
     }

@@ -113,7 +113,7 @@ fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) {
     }
 }
 
-const QUEUE_BYTES_MAX: usize = 8 << 20;
+pub(super) const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// A destination counts as blocked once a write has taken this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The stack is smaller than a huge page, because the threads start before the node disables transparent huge pages.
