@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use klamm_io::{FileHandle, OpenMode};
+use klamm_io::{DiskThreads, FileHandle, OpenMode};
 use klamm_records::{Batch, BatchHeader};
 use klamm_types::{Offset, Timestamp};
 
@@ -422,13 +422,18 @@ impl Segment {
             builder.add(position, &header);
         }
         let lens = builder.write(dir)?;
+        // A request thread gets here if its search continues into a segment whose indexes are missing or corrupt.
+        DiskThreads::allow_inline_sync(|| self.sync_index_files(dir))?;
+        Ok(lens)
+    }
+
+    fn sync_index_files(&self, dir: &PartitionDir) -> Result<()> {
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
             let name = FileName::live(self.base_offset, kind);
             let synced = dir.open(name, OpenMode::ReadWrite)?.sync_data();
             synced.disk("sync", &dir.file(name))?;
         }
-        dir.sync()?;
-        Ok(lens)
+        dir.sync()
     }
 
     /// The largest timestamp from the time index and the batches after its last entry.
