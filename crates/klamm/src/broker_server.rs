@@ -25,6 +25,7 @@ use crate::agent_server::AgentServer;
 use crate::broker_listeners::{self, BrokerListeners};
 use crate::broker_metadata::MetadataSubscribers;
 use crate::broker_threads::BrokerThreads;
+use crate::broker_watchdog::BrokerWatchdog;
 use crate::directories::{self, LockedDirectory};
 use crate::load_bar;
 use crate::logging;
@@ -87,6 +88,7 @@ impl BrokerServer {
         let replicas = open_replicas(io, config, directories)?;
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
         let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
+        BrokerWatchdog::start(shared, &replicas, &session, &threads);
         let incarnation = Incarnation::new(io, &replicas, session);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);

@@ -7,6 +7,7 @@ mod broker_listeners;
 mod broker_metadata;
 mod broker_server;
 mod broker_threads;
+mod broker_watchdog;
 mod check;
 pub mod command;
 mod completions;

@@ -25,9 +25,9 @@ use klamm_io::{Backoff, Io, LogRateLimiter, Monotonic, TaskKind, Tasks, time, wa
 use klamm_metadata::{FEATURES, METADATA_VERSION, VersionRange};
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_response::BrokerRegistrationResponse;
-use klamm_quorum::MetadataUpdate;
+use klamm_quorum::{MetadataUpdate, PublishedImage};
 use klamm_raft::LeaderAndEpoch;
-use klamm_types::{BrokerEpoch, ErrorCode, Offset, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, Uuid};
 use tokio::sync::mpsc;
 use tracing::{debug, error, info, warn};
 
@@ -85,8 +85,7 @@ struct Lifecycle {
     epoch: Option<BrokerEpoch>,
     /// Whether the controller has an up-to-date registration of this broker.
     is_registered: bool,
-    /// The offset of the last record in this broker's metadata image.
-    metadata_offset: Offset,
+    metadata: Arc<PublishedImage>,
     supports_cordoned_directories: bool,
     /// Returns the directory IDs of `cordoned.log.dirs`, which may change while the broker runs.
     cordoned_directories: Box<dyn Fn() -> Vec<Uuid> + Send + Sync>,
@@ -104,6 +103,10 @@ struct Lifecycle {
     next_send_at: Monotonic,
     /// Whether the next request must be sent immediately, because the broker's state changed while a request was in flight.
     is_urgent: bool,
+    /// Whether the broker was hung when it sent the last request.
+    was_hung: bool,
+    /// A hung broker sends no request before this time, so that its session expires.
+    silent_until: Monotonic,
     registration_deadline: Monotonic,
     /// The reason why the broker is not registered yet.
     registration_failure: RegistrationFailure,
@@ -144,7 +147,7 @@ impl BrokerLifecycle {
             state: BrokerState::Starting,
             epoch: None,
             is_registered: false,
-            metadata_offset: Offset::UNKNOWN,
+            metadata: Arc::default(),
             supports_cordoned_directories: false,
             cordoned_directories: Box::new(cordoned),
             sent_cordoned: Vec::new(),
@@ -156,6 +159,8 @@ impl BrokerLifecycle {
             acknowledged_at: None,
             next_send_at: now,
             is_urgent: false,
+            was_hung: false,
+            silent_until: now,
             stale_metadata_warnings: LogRateLimiter::new(),
         };
         let cancelled = scope.clone();
@@ -220,7 +225,11 @@ impl Lifecycle {
         while self.state != BrokerState::ShuttingDown {
             let now = self.io.clock.monotonic();
             self.check_deadlines(now)?;
+            if self.next_send_at <= now && now < self.silent_until && self.config.session.is_hung() {
+                self.next_send_at = now.plus(self.config.heartbeat_interval).min(self.silent_until);
+            }
             if self.request.is_none() && self.next_send_at <= now {
+                self.was_hung = self.config.session.is_hung();
                 self.request = Some(self.start_request());
                 self.sent_at = now;
                 self.sent_cordoned = self.reportable_cordoned_directories().unwrap_or_default();
@@ -285,7 +294,7 @@ impl Lifecycle {
             }
             Some(epoch) => {
                 let request = self.build_heartbeat(epoch);
-                let is_running = self.state == BrokerState::Running;
+                let (is_running, is_hung) = (self.state == BrokerState::Running, self.was_hung);
                 let (disk_threads, resign_leadership) = (self.io.disk_threads.clone(), self.resign_leadership.clone());
                 Box::pin(async move {
                     let is_not_controller =
@@ -294,7 +303,12 @@ impl Lifecycle {
                     // A fenced broker has lost its leaderships, even if its metadata does not show that yet. It can be
                     // elected again only after the next heartbeat.
                     if is_running && result.as_ref().is_ok_and(is_fenced) {
-                        disk_threads.run(move || resign_leadership()).await;
+                        if is_hung {
+                            // A hung disk may occupy every thread of the general pool.
+                            disk_threads.run_remote_call(move || resign_leadership()).await;
+                        } else {
+                            disk_threads.run(move || resign_leadership()).await;
+                        }
                     }
                     Response::Heartbeat(result, request.offline_log_dirs)
                 })
@@ -338,7 +352,7 @@ impl Lifecycle {
 
     fn on_metadata(&mut self, update: &MetadataUpdate) {
         let (id, published) = (self.config.node_id, &update.published);
-        self.metadata_offset = published.last_offset;
+        self.metadata = published.clone();
         self.supports_cordoned_directories = published.image.metadata_version().supports_cordoned_log_dirs();
         let version = published.image.features.metadata_version;
         self.offline.set_version(version, self.config.directories.len());
@@ -453,6 +467,9 @@ impl Lifecycle {
                 let acknowledged_at = self.acknowledged_at.replace(self.sent_at);
                 if let Some(acknowledged_at) = acknowledged_at.filter(|_| !is_fenced(&response)) {
                     self.config.session.renew(acknowledged_at);
+                }
+                if self.was_hung && !is_fenced(&response) {
+                    self.on_fencing_declined();
                 }
                 self.advance(&response);
                 true

@@ -5,7 +5,7 @@
 //! twice.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_io::{Monotonic, watch};
@@ -16,6 +16,7 @@ use klamm_quorum::QuorumStatus;
 pub struct BrokerSession {
     timeout: Duration,
     expires_at: Arc<AtomicU64>,
+    is_hung: Arc<AtomicBool>,
     quorum: Option<watch::Receiver<QuorumStatus>>,
 }
 
@@ -32,6 +33,7 @@ impl BrokerSession {
         Self {
             timeout,
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
+            is_hung: Arc::default(),
             quorum: None,
         }
     }
@@ -58,6 +60,15 @@ impl BrokerSession {
     /// may replace it as leader.
     pub fn relinquish(&self) {
         self.expires_at.store(RELINQUISHED, Ordering::Relaxed);
+    }
+
+    /// Records whether a disk or a thread of this broker hangs. A hung broker requests to be fenced until it recovers.
+    pub fn set_hung(&self, is_hung: bool) {
+        self.is_hung.store(is_hung, Ordering::Relaxed);
+    }
+
+    pub fn is_hung(&self) -> bool {
+        self.is_hung.load(Ordering::Relaxed)
     }
 
     /// Returns the period of follower silence after which this broker must assume that a follower may have replaced it as

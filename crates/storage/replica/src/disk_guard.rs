@@ -106,7 +106,7 @@ impl DiskGuard {
 
     #[cold]
     fn check_space(&self, bytes: u64, writer: Writer) -> Option<u32> {
-        let Ok(space) = self.log_dir.space() else {
+        let Ok(space) = self.latency.track(|| self.log_dir.space()) else {
             // Free space cannot be read, so admit the write and let it report any error.
             return Some(0);
         };

@@ -3,9 +3,10 @@
 //! log directory therefore rejects appends until a disk thread finds that write latency has recovered.
 //!
 //! A write may never return, so a watchdog also counts the writes in flight, in two alternating generations. A
-//! generation that is not empty [`STALL_THRESHOLD`] after it was closed has a stalled write.
+//! generation that is not empty [`STALL_THRESHOLD`] after it was closed has a hung write. The watchdog counts its own
+//! checks instead of reading the clock, so a pause of the whole process adds at most one check.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ pub(crate) struct WriteLatency {
     /// Whether `write_started` was notified since the watchdog's last round started. An idle disk needs no timer.
     is_armed: AtomicBool,
     write_started: Notify,
+    /// The number of consecutive checks that have found the same write in flight.
+    hung_checks: AtomicU32,
 }
 
 impl WriteLatency {
@@ -34,7 +37,23 @@ impl WriteLatency {
 
     /// Returns whether the disk is too slow for writes from latency-sensitive threads.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.is_stalled.load(Ordering::Relaxed)
+        self.is_stalled.load(Ordering::Relaxed) || self.is_hung()
+    }
+
+    /// Returns whether a call to the disk is overdue and has still not returned.
+    pub(crate) fn is_hung(&self) -> bool {
+        self.hung_checks.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns for how long the watchdog has observed the current hang, or zero if there is none.
+    pub(crate) fn hung_for(&self) -> Duration {
+        CHECK_INTERVAL * self.hung_checks.load(Ordering::Relaxed)
+    }
+
+    /// Runs a disk call that is normally as fast as an append, so that the watchdog notices if it hangs.
+    pub(crate) fn track<T>(&self, call: impl FnOnce() -> T) -> T {
+        let _write = self.start_write();
+        call()
     }
 
     /// Runs `append` and marks the disk as stalled if it takes too long.
@@ -43,9 +62,7 @@ impl WriteLatency {
             return append();
         };
         let started = clock.monotonic();
-        let write = self.start_write();
-        let appended = append();
-        drop(write);
+        let appended = self.track(append);
         if clock.monotonic().since(started) >= STALL_THRESHOLD {
             self.is_stalled.store(true, Ordering::Relaxed);
             self.stalled.notify_one();
@@ -63,13 +80,13 @@ impl WriteLatency {
         InFlightWrite(count)
     }
 
-    pub(crate) fn has_writes_in_flight(&self) -> bool {
+    fn has_writes_in_flight(&self) -> bool {
         self.in_flight.iter().any(|count| count.load(Ordering::SeqCst) > 0)
     }
 
-    /// Waits until a write has been in flight for too long, and marks the disk as stalled. Only one task may call this.
-    /// Cancellation-safe.
-    pub(crate) async fn detect_hung_write(&self) {
+    /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when a disk that is not already known to be
+    /// slow starts to hang. Only one task may call this.
+    pub(crate) async fn run_watchdog(&self, on_hang: impl Fn()) {
         loop {
             if !self.has_writes_in_flight() {
                 self.write_started.notified().await;
@@ -77,10 +94,14 @@ impl WriteLatency {
             self.is_armed.store(false, Ordering::SeqCst);
             let closed = self.generation.fetch_xor(1, Ordering::SeqCst);
             time::sleep(STALL_THRESHOLD).await;
-            if self.in_flight[closed].load(Ordering::SeqCst) > 0 {
-                self.is_stalled.store(true, Ordering::Relaxed);
-                return;
+            while self.in_flight[closed].load(Ordering::SeqCst) > 0 {
+                if !self.is_stalled() {
+                    on_hang();
+                }
+                self.hung_checks.fetch_add(1, Ordering::Relaxed);
+                time::sleep(CHECK_INTERVAL).await;
             }
+            self.hung_checks.store(0, Ordering::Relaxed);
         }
     }
 
@@ -106,10 +127,43 @@ impl Drop for InFlightWrite<'_> {
 
 /// The stall threshold. A healthy disk never blocks a write to the page cache for this long.
 pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {
+    use klamm_io::sim;
+
     use super::*;
+
+    #[test]
+    fn a_hang_lasts_only_as_long_as_one_write() {
+        sim::run(1, |_| async {
+            let latency = WriteLatency::default();
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}));
+            for seconds in [3, 3, 3, 20, 3] {
+                let (_write, duration) = (latency.start_write(), Duration::from_secs(seconds));
+                assert!(time::timeout(duration, watchdog.as_mut()).await.is_err());
+                assert!(latency.is_stalled());
+                assert!((duration / 2..duration).contains(&latency.hung_for()));
+            }
+            assert!(time::timeout(STALL_THRESHOLD, watchdog.as_mut()).await.is_err());
+            assert!(!latency.is_stalled());
+        });
+    }
+
+    #[test]
+    fn a_pause_of_the_process_does_not_prolong_a_hang() {
+        sim::run(1, |_| async {
+            let latency = WriteLatency::default();
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}));
+            let _write = latency.start_write();
+            for _ in 0..3 {
+                time::sleep(Duration::from_secs(60)).await;
+                assert!(time::timeout(CHECK_INTERVAL, watchdog.as_mut()).await.is_err());
+            }
+            assert!(latency.is_hung() && latency.hung_for() < STALL_THRESHOLD);
+        });
+    }
 
     #[test]
     fn concurrent_writes_are_counted_across_generations() {

@@ -133,6 +133,7 @@ impl ThreadedBroker {
         };
         let (manager, config) = fixture::create_manager_with_io(io.clone(), NODE, &[0, 1], None, "");
         manager.start_housekeeping(&io.tasks, &config);
+        manager.start_disk_watchdogs(&io.tasks);
         let mut delta = MetadataDelta::new(fixture::initial_image());
         let mut records = fixture::topic_records("orders", topic_id(1), 32);
         records.push(topic_config_record("orders", "flush.messages", "1"));
@@ -234,6 +235,27 @@ fn a_write_that_does_not_return_suspends_appends_to_its_disk() {
         broker.disk.release();
         appending.join().unwrap();
         wait_until(|| append(&hung[1]).is_ok()).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn a_hung_partition_does_not_keep_the_others_from_resigning() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let (healthy, hung) = (broker.partitions_in(0), broker.partitions_in(1));
+        let appending = broker.start_hung_append().await;
+        wait_until(|| !broker.manager.longest_disk_hang().is_zero()).await;
+        let manager = broker.manager.clone();
+        let resigning = thread::spawn(move || manager.resign_leaderships());
+        wait_until(|| !healthy.iter().any(|partition| partition.is_leader())).await;
+        assert!(!resigning.is_finished());
+        broker.disk.release();
+        appending.join().unwrap();
+        resigning.join().unwrap();
+        assert!(!hung.iter().any(|partition| partition.is_leader()));
+        wait_until(|| broker.manager.longest_disk_hang().is_zero()).await;
+        assert!(broker.manager.directories()[1].is_online());
     };
     klamm_io::block_on(test).unwrap();
 }

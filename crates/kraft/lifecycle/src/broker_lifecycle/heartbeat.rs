@@ -1,4 +1,4 @@
-//! Builds the heartbeat request of a registered broker.
+//! Builds the heartbeat request of a registered broker, and decides when the broker must be fenced.
 
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, Uuid};
@@ -8,20 +8,34 @@ use super::{BrokerState, Lifecycle, TARGET};
 
 impl Lifecycle {
     pub(super) fn build_heartbeat(&self, epoch: BrokerEpoch) -> BrokerHeartbeatRequest {
-        let has_stale_metadata = self.has_stale_metadata();
-        if has_stale_metadata {
+        let cannot_lead = self.has_stale_metadata() || self.was_hung;
+        if cannot_lead {
             // End the session now, because the controller moves this broker's leaderships before the response arrives.
             self.config.session.relinquish();
         }
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch: epoch.0,
-            current_metadata_offset: self.metadata_offset.0,
-            want_fence: !self.is_ready_to_unfence || has_stale_metadata,
+            current_metadata_offset: self.metadata.last_offset.0,
+            want_fence: !self.is_ready_to_unfence || cannot_lead,
             want_shut_down: self.state == BrokerState::PendingControlledShutdown,
             offline_log_dirs: self.offline.ids(),
             cordoned_log_dirs: self.reportable_cordoned_directories(),
             ..BrokerHeartbeatRequest::default()
+        }
+    }
+
+    /// Lets the session of a hung broker expire if another replica could take over one of its partitions. The controller
+    /// declines to fence a broker that is the only possible leader of any partition, but cannot know that the broker hangs.
+    pub(super) fn on_fencing_declined(&mut self) {
+        let topics = self.metadata.image.topics.by_id.values();
+        let has_successor = topics
+            .flat_map(|topic| topic.partitions.values())
+            .any(|partition| partition.leader == self.config.node_id && partition.isr.len() > 1);
+        if has_successor {
+            warn!(target: TARGET, "{} Suspending heartbeats so that in-sync replicas take over.", self.prefix());
+            let silence = self.config.session.timeout() + self.config.heartbeat_interval;
+            self.silent_until = self.io.clock.monotonic().plus(silence);
         }
     }
 

@@ -11,9 +11,10 @@ use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_protocol::messages::unregister_broker_record::UnregisterBrokerRecord;
+use klamm_protocol::messages::{PartitionRecord, TopicRecord};
 use klamm_quorum::{PublishedImage, QuorumStatus};
 use klamm_raft::VoterSet;
-use klamm_types::NodeId;
+use klamm_types::{NodeId, Offset};
 
 use self::scripted_controller::{EPOCH, PORT};
 use super::*;
@@ -477,4 +478,70 @@ fn a_broker_with_stale_metadata_finds_the_new_controller() {
         assert_eq!(wants_fence, Some(true));
         assert!(fixture.script.lock().resignations > 0);
     });
+}
+
+#[test]
+fn a_hung_broker_is_fenced_until_it_recovers() {
+    sim::run(1, |simulation| async move {
+        let (fixture, _hosts) = Fixture::start(&simulation, &[]);
+        fixture.apply(EPOCH).await;
+        assert!(fixture.lifecycle.unfence().await);
+        for is_hung in [true, false] {
+            fixture.session.set_hung(is_hung);
+            time::sleep(Duration::from_secs(3)).await;
+            let script = fixture.script.lock();
+            let heartbeat = script.heartbeats.last().unwrap();
+            assert_eq!(heartbeat.want_fence, is_hung);
+            assert!(heartbeat.offline_log_dirs.is_empty() && script.resignations > 0);
+        }
+    });
+}
+
+/// Returns the creation of a partition that broker 1 leads.
+fn led_partition(isr: Vec<i32>) -> MetadataDelta {
+    let topic = TopicRecord {
+        name: "orders".to_owned(),
+        topic_id: Uuid::from_u64_pair(5, 5),
+        ..TopicRecord::default()
+    };
+    let partition = PartitionRecord {
+        topic_id: topic.topic_id,
+        partition_id: 0,
+        replicas: vec![1, 2],
+        isr,
+        leader: 1,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        directories: vec![Uuid::UNASSIGNED_DIRECTORY; 2],
+        ..PartitionRecord::default()
+    };
+    let mut delta = MetadataDelta::new(MetadataImage::default());
+    delta.replay(&MetadataRecord::Topic(topic)).unwrap();
+    delta.replay(&MetadataRecord::Partition(partition)).unwrap();
+    delta
+}
+
+#[test]
+fn a_hung_broker_lets_its_session_expire_only_if_it_has_a_successor() {
+    for (replicas, recovers, is_silent) in [(2, false, true), (2, true, false), (1, false, false)] {
+        sim::run(1, |simulation| async move {
+            let (fixture, _hosts) = Fixture::start(&simulation, &[]);
+            fixture.publish(led_partition((1..=replicas).collect()), EPOCH).await;
+            assert!(fixture.lifecycle.unfence().await);
+            time::sleep(Duration::from_secs(1)).await;
+            fixture.script.lock().declines_fencing = true;
+            fixture.session.set_hung(true);
+            while !fixture.script.lock().heartbeats.last().unwrap().want_fence {
+                time::sleep(Duration::from_millis(100)).await;
+            }
+            fixture.script.lock().heartbeats.clear();
+            fixture.session.set_hung(!recovers);
+            time::sleep(fixture.session.timeout()).await;
+            assert_eq!(fixture.script.lock().heartbeats.is_empty(), is_silent);
+            assert_eq!(fixture.script.lock().resignations, 0);
+            fixture.script.lock().declines_fencing = false;
+            time::sleep(Duration::from_secs(4)).await;
+            assert_eq!(fixture.script.lock().resignations > 0, !recovers);
+        });
+    }
 }

@@ -90,7 +90,8 @@ impl Checkpointer {
     pub(crate) fn checkpoint_changed_high_watermarks(&self) {
         // Kafka detects a missing directory because it also rewrites unchanged checkpoints.
         for directory in self.directories.online().filter(|directory| !directory.is_stalled()) {
-            if let Err(error) = directory.log_dir().check_is_present() {
+            let check = || directory.log_dir().check_is_present();
+            if let Err(error) = directory.disk_guard().latency().track(check) {
                 self.failures.handle_directory_error(directory.id(), &error);
             }
         }

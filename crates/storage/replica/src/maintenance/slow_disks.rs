@@ -42,13 +42,17 @@ impl SlowDiskMonitor {
                         biased;
                         () = scope.cancelled() => return,
                         () = directory.disk_guard().latency().stalled() => {}
-                        () = directory.disk_guard().latency().detect_hung_write() => {
-                            wait_for_hung_writes(&directory).await;
-                        }
                     }
                     monitor.wait_for_recovery(&directory).await;
                 }
             });
+        }
+    }
+
+    /// Starts one watchdog per log directory. They stop with `tasks`.
+    pub(crate) fn start_watchdogs(&self, tasks: &Tasks) {
+        for directory in self.directories.all() {
+            tasks.spawn(TaskKind::DiskPace, run_watchdog(directory.clone()));
         }
     }
 
@@ -85,20 +89,24 @@ impl SlowDiskMonitor {
         let write = move || {
             let started = clock.monotonic();
             // Ignore errors here, because the next append detects them.
-            let _ = written.log_dir().touch_reserve();
+            let _ = written
+                .disk_guard()
+                .latency()
+                .track(|| written.log_dir().touch_reserve());
             clock.monotonic().since(started)
         };
         self.context.io.disk_threads.run(write).await
     }
 }
 
-/// Waits until the writes in flight have returned, because a fast probe of another file does not prove that they will.
-async fn wait_for_hung_writes(directory: &Directory) {
-    let path = directory.log_dir().path().display();
-    tracing::warn!("a write to {path} has not returned: appends are rejected until it does; check the disk");
-    while directory.disk_guard().latency().has_writes_in_flight() {
-        time::sleep(PROBE_INTERVAL).await;
-    }
+async fn run_watchdog(directory: Arc<Directory>) {
+    let log_hang = || {
+        let path = directory.log_dir().path().display();
+        tracing::warn!(
+            "a disk operation in {path} has not returned: appends are rejected until it does; check the disk"
+        );
+    };
+    directory.disk_guard().latency().run_watchdog(log_hang).await;
 }
 
 /// The number of consecutive fast writes after which a disk counts as recovered.

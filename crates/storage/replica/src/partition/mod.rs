@@ -510,15 +510,19 @@ impl Partition {
     }
 
     /// Resigns leadership. The partition has no role until the metadata names the new leader.
-    pub(crate) fn resign_leadership(&self) {
-        let mut state = self.state.lock();
+    /// Returns `false` if the partition is blocked by its disk.
+    pub(crate) fn try_resign_leadership(&self) -> bool {
+        let Some(mut state) = self.state.lock_unless_blocked() else {
+            return false;
+        };
         if !state.role.is_leader() {
-            return;
+            return true;
         }
         // Do not become a follower: consumers can fetch from followers, and would wait here for records that never arrive.
         state.role = Role::None;
         drop(state);
         self.waiting.wake(Events::of(&[Event::Role]));
+        true
     }
 
     /// Ends the role because the metadata removed the replica. Returns the log, which the caller must delete.

@@ -11,6 +11,7 @@ mod wiring;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use klamm_client::ClientSecurity;
 use klamm_config::NodeConfig;
@@ -250,6 +251,18 @@ impl ReplicaManager {
         maintenance.writeback.start(tasks);
     }
 
+    /// Starts the tasks that detect hung disks. Call it on a thread that never waits for a disk or a partition.
+    pub fn start_disk_watchdogs(&self, tasks: &Tasks) {
+        self.maintenance.slow_disks.start_watchdogs(tasks);
+    }
+
+    /// Returns the duration of the longest current hang of a disk, or zero if no disk hangs. Takes no lock.
+    pub fn longest_disk_hang(&self) -> Duration {
+        let directories = self.directories.all().iter();
+        let hangs = directories.map(|directory| directory.disk_guard().latency().hung_for());
+        hangs.max().unwrap_or_default()
+    }
+
     /// Waits until the disk work for all metadata changes so far has finished.
     pub async fn wait_for_disk_work(&self) {
         self.metadata.settled().await;
@@ -295,10 +308,11 @@ impl ReplicaManager {
     }
 
     /// Resigns the leadership of all partitions. Call this when the controller has elected other leaders but that metadata
-    /// has not arrived yet. Blocks if a partition's disk is slow.
+    /// has not arrived yet. Blocks if a partition's disk is slow, but resigns the other partitions in the meantime.
     pub fn resign_leaderships(&self) {
-        for partition in self.table.all() {
-            partition.resign_leadership();
+        let mut remaining = self.table.all();
+        while !remaining.is_empty() {
+            remaining.retain(|partition| !partition.try_resign_leadership());
         }
     }
 

@@ -28,6 +28,7 @@ pub(crate) struct Script {
     pub(crate) heartbeats: Vec<BrokerHeartbeatRequest>,
     pub(crate) registration_codes: VecDeque<ErrorCode>,
     pub(crate) leads_partitions: bool,
+    pub(crate) declines_fencing: bool,
     /// The cordoned directories in the broker's configuration.
     pub(crate) cordoned: Vec<Uuid>,
     /// The number of times that the broker has resigned its leaderships.
@@ -123,7 +124,7 @@ impl Script {
     fn heartbeat(&mut self, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
         let is_caught_up = request.current_metadata_offset >= EPOCH;
         let should_shut_down = request.want_shut_down && !self.leads_partitions;
-        let is_fenced = request.want_fence || !is_caught_up || should_shut_down;
+        let is_fenced = (request.want_fence && !self.declines_fencing) || !is_caught_up || should_shut_down;
         self.heartbeats.push(request);
         BrokerHeartbeatResponse {
             is_caught_up,

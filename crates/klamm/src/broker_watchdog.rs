@@ -1,0 +1,102 @@
+//! Detects a broker that hangs although its heartbeats continue, so that its leaderships move.
+//!
+//! A broker hangs if a disk operation or one of its background threads has been blocked for a session timeout. It then
+//! requests to be fenced. Unlike a directory failure, fencing ends when the broker recovers, so a false alarm costs only
+//! leader elections. The watchdog runs on the main thread. It counts its checks instead of reading the clock, so a pause of
+//! the whole process does not count as a hang.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_io::{TaskKind, ThreadHandle, time};
+use klamm_lifecycle::BrokerSession;
+use klamm_replica::ReplicaManager;
+
+use crate::broker_threads::BrokerThreads;
+use crate::shared_server::SharedServer;
+
+pub(crate) struct BrokerWatchdog {
+    replicas: Arc<ReplicaManager>,
+    session: BrokerSession,
+}
+
+impl BrokerWatchdog {
+    pub(crate) fn start(
+        shared: &SharedServer,
+        replicas: &Arc<ReplicaManager>,
+        session: &BrokerSession,
+        threads: &BrokerThreads,
+    ) {
+        let tasks = shared.io.tasks.child("watchdog");
+        replicas.start_disk_watchdogs(&tasks);
+        let watchdog = Self {
+            replicas: replicas.clone(),
+            session: session.clone(),
+        };
+        let mut watched = vec![threads.background.clone(), threads.markers.clone()];
+        watched.extend_from_slice(&threads.coordinators);
+        tasks.spawn(TaskKind::DiskPace, watchdog.run(watched));
+    }
+
+    async fn run(self, threads: Vec<ThreadHandle>) {
+        loop {
+            time::sleep(CHECK_INTERVAL).await;
+            for thread in &threads {
+                wait_until_responsive(thread, |blocked_for| self.check(blocked_for)).await;
+            }
+            self.check(Duration::ZERO);
+        }
+    }
+
+    fn check(&self, thread_blocked_for: Duration) {
+        let disk_hung_for = self.replicas.longest_disk_hang();
+        let longest = disk_hung_for.max(thread_blocked_for);
+        if longest >= self.session.timeout() && !self.session.is_hung() {
+            tracing::error!(
+                ?disk_hung_for,
+                ?thread_blocked_for,
+                "the broker hangs and requests to be fenced until it recovers; check its disks"
+            );
+            self.session.set_hung(true);
+        } else if longest.is_zero() && self.session.is_hung() {
+            tracing::warn!("the broker no longer hangs and requests to be unfenced");
+            self.session.set_hung(false);
+        }
+    }
+}
+
+/// Waits until `thread` has run an empty task. Periodically calls `on_blocked` with the time waited so far.
+async fn wait_until_responsive(thread: &ThreadHandle, mut on_blocked: impl FnMut(Duration)) {
+    let mut ping = pin!(thread.run::<()>(TaskKind::DiskPace, Box::pin(std::future::ready(()))));
+    let mut blocked_for = Duration::ZERO;
+    while time::timeout(CHECK_INTERVAL, ping.as_mut()).await.is_err() {
+        blocked_for += CHECK_INTERVAL;
+        on_blocked(blocked_for);
+    }
+}
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::Io;
+
+    use super::*;
+
+    #[test]
+    fn a_blocked_thread_is_reported_until_it_resumes() {
+        let io = Io::real(1).unwrap();
+        let test = async {
+            let threads = io.network_threads("test", 1, io.tasks.child("test")).unwrap();
+            let (mut suspended, mut reports) = (Some(threads.thread(0).suspend()), Vec::new());
+            let resume = |blocked_for: Duration| {
+                reports.push(blocked_for);
+                drop(suspended.take());
+            };
+            wait_until_responsive(&threads.thread(0), resume).await;
+            assert_eq!(reports.first(), Some(&CHECK_INTERVAL));
+        };
+        klamm_io::block_on(test).unwrap();
+    }
+}
