@@ -104,7 +104,7 @@ impl Directory {
         }
         found.log_startup_message(&log_dir);
         Ok(Self {
-            disk_guard: Arc::new(DiskGuard::new(log_dir.clone())),
+            disk_guard: Arc::new(DiskGuard::new(id, log_dir.clone())),
             log_dir,
             id,
             failure: Mutex::default(),

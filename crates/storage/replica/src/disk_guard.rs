@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use klamm_io::Space;
 use klamm_log::LogDir;
+use klamm_types::Uuid;
 
 use crate::partition::PartitionQueue;
 use crate::write_backlog::WriteBacklog;
@@ -15,6 +16,7 @@ use crate::write_latency::WriteLatency;
 
 #[derive(Debug)]
 pub(crate) struct DiskGuard {
+    directory_id: Uuid,
     log_dir: Arc<LogDir>,
     reserve_percent: AtomicU64,
     /// Bytes that may be written before free space is checked again.
@@ -36,8 +38,9 @@ pub(crate) enum Writer {
 }
 
 impl DiskGuard {
-    pub(crate) fn new(log_dir: Arc<LogDir>) -> Self {
+    pub(crate) fn new(directory_id: Uuid, log_dir: Arc<LogDir>) -> Self {
         Self {
+            directory_id,
             log_dir,
             reserve_percent: AtomicU64::new(0),
             allowance: AtomicI64::new(0),
@@ -46,6 +49,10 @@ impl DiskGuard {
             group_commits: PartitionQueue::default(),
             replicas: AtomicUsize::new(0),
         }
+    }
+
+    pub(crate) fn directory_id(&self) -> Uuid {
+        self.directory_id
     }
 
     pub(crate) fn latency(&self) -> &WriteLatency {
@@ -159,7 +166,7 @@ mod tests {
         let disk = Arc::new(SimDisk::new(1));
         let log_dir = LogDir::open(disk.clone(), "/log".as_ref()).unwrap();
         disk.set_capacity(Some(0));
-        let space = DiskGuard::new(Arc::new(log_dir));
+        let space = DiskGuard::new(Uuid::ZERO, Arc::new(log_dir));
         space.set_reserve(5);
         assert_eq!(space.admit(100, Writer::Producer), Some(0));
         assert_eq!(space.space_below_reserve(), None);

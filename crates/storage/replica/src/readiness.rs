@@ -92,7 +92,7 @@ impl Readiness {
     pub async fn wait_for_leaderships(&self, leaderships: &[Leadership], published: Offset) {
         let is_led = |(topic_id, partition, epoch): &Leadership| {
             let hosted = self.table.identified(*topic_id, *partition);
-            hosted.is_some_and(|hosted| hosted.leader_epoch() >= *epoch)
+            hosted.is_some_and(|hosted| hosted.is_disk_hung() || hosted.leader_epoch() >= *epoch)
         };
         self.wait_until(|| leaderships.iter().all(is_led) || !self.is_behind(published))
             .await;

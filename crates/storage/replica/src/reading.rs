@@ -171,7 +171,7 @@ impl MultiRead {
 
     fn read(&self, partition: &Partition, request: ReadRequest) -> Result<Read, PartitionError> {
         let left = self.limits.max_bytes.saturating_sub(self.bytes);
-        partition.read(ReadRequest {
+        partition.read_unless_hung(ReadRequest {
             max_bytes: request.max_bytes.min(u32::try_from(left).unwrap_or(u32::MAX)),
             min_one_message: self.bytes == 0,
             ..request

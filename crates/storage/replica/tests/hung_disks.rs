@@ -13,7 +13,9 @@ use klamm_io::{DirEntry, Disk, FileHandle, Io, Lock, OpenMode, Space, time};
 use klamm_log::AppendOrigin;
 use klamm_metadata::MetadataDelta;
 use klamm_records::BatchSpec;
-use klamm_replica::{Append, Commit, Partition, PartitionError, ReplicaManager};
+use klamm_replica::{
+    Append, Commit, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits, ReadRequest, ReplicaManager,
+};
 use klamm_types::{LeaderEpoch, Offset};
 use parking_lot::{Condvar, Mutex};
 
@@ -172,6 +174,27 @@ fn append(partition: &Partition) -> Result<Offset, PartitionError> {
     Ok(appended.info.last_offset)
 }
 
+fn fetch_bytes(partition: &Arc<Partition>) -> Result<usize, PartitionError> {
+    let request = ReadRequest {
+        offset: Offset::ZERO,
+        max_bytes: 1000,
+        min_one_message: true,
+        isolation: Isolation::ReadUncommitted,
+        from: ReadFrom::Leader,
+        leader_epoch: LeaderEpoch::NONE,
+        last_fetched_epoch: LeaderEpoch::NONE,
+    };
+    let limits = ReadLimits {
+        min_bytes: 0,
+        max_bytes: 1000,
+    };
+    let (_, read) = MultiRead::new(limits, vec![(partition.clone(), request)])
+        .finish()
+        .next()
+        .unwrap();
+    Ok(read?.size_bytes())
+}
+
 fn is_committed(partition: &Partition, offset: Offset) -> bool {
     partition.commit_of(offset, LeaderEpoch(0)) == Commit::Done
 }
@@ -256,6 +279,29 @@ fn a_hung_partition_does_not_keep_the_others_from_resigning() {
         assert!(!hung.iter().any(|partition| partition.is_leader()));
         wait_until(|| broker.manager.longest_disk_hang().is_zero()).await;
         assert!(broker.manager.directories()[1].is_online());
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let (healthy, hung) = (broker.partitions_in(0).remove(0), broker.partitions_in(1).remove(0));
+        let appending = broker.start_hung_append().await;
+        let partition = hung.clone();
+        let retrying = thread::spawn(move || append(&partition));
+        wait_until(|| retrying.is_finished()).await;
+        assert!(matches!(retrying.join().unwrap(), Err(PartitionError::Stalled)));
+        assert!(hung.is_disk_hung() && !hung.is_cold(Offset::ZERO) && hung.batch_check().is_err());
+        assert!(matches!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Lost(_)));
+        assert_eq!(hung.directory_id(), directory_id(1));
+        assert!(matches!(fetch_bytes(&hung), Err(PartitionError::Stalled)));
+        wait_until(|| append(&healthy).is_ok()).await;
+        wait_until(|| matches!(fetch_bytes(&healthy), Ok(1..))).await;
+        broker.disk.release();
+        appending.join().unwrap();
+        wait_until(|| matches!(fetch_bytes(&hung), Ok(1..))).await;
     };
     klamm_io::block_on(test).unwrap();
 }

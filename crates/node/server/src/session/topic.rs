@@ -147,7 +147,12 @@ impl Topic<'_> {
             Name::Name(name) => replicas.partition_by_name(name, partition),
             Name::Id(id) => replicas.partition_by_id(id, partition),
         };
-        replica.ok_or_else(|| self.missing_partition_error(partition))
+        let replica = replica.ok_or_else(|| self.missing_partition_error(partition))?;
+        // The handler would block its thread, and with it the clients of other disks.
+        if replica.is_disk_hung() {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        Ok(replica)
     }
 
     #[cold]

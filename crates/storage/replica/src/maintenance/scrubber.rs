@@ -82,7 +82,7 @@ impl Scrubber {
             let first = self.context.io.random.below(partitions.len().max(1) as u64);
             partitions.rotate_left(first as usize);
             let sealed_bytes =
-                |partition: &Arc<Partition>| partition.inspect_log(PartitionLog::sealed_bytes).unwrap_or(0);
+                |partition: &Arc<Partition>| partition.inspect_unless_hung(PartitionLog::sealed_bytes).unwrap_or(0);
             let rate = ReadRate {
                 bytes: partitions.iter().map(sealed_bytes).sum(),
                 interval: self.scrub_interval(),
@@ -101,7 +101,7 @@ impl Scrubber {
 
     async fn scrub_partition(self: &Arc<Self>, partition: &Arc<Partition>, rate: &ReadRate) {
         let mut from = Offset::ZERO;
-        while let Some(Some(scrub)) = partition.inspect_log(|log| log.start_scrub(from)) {
+        while let Some(Some(scrub)) = partition.inspect_unless_hung(|log| log.start_scrub(from)) {
             from = scrub.end();
             self.scrub(partition, scrub, rate).await;
         }
@@ -124,7 +124,7 @@ impl Scrubber {
             (scrub, result)
         };
         let (scrub, result) = self.context.io.disk_threads.run(step).await;
-        if partition.inspect_log(|log| log.has_scrubbed_segment(&scrub)) != Some(true) {
+        if partition.inspect_unless_hung(|log| log.has_scrubbed_segment(&scrub)) != Some(true) {
             return None;
         }
         match result {

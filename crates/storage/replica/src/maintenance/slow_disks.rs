@@ -103,7 +103,7 @@ async fn run_watchdog(directory: Arc<Directory>) {
     let log_hang = || {
         let path = directory.log_dir().path().display();
         tracing::warn!(
-            "a disk operation in {path} has not returned: appends are rejected until it does; check the disk"
+            "a disk operation in {path} has not returned: requests are rejected until it does; check the disk"
         );
     };
     directory.disk_guard().latency().run_watchdog(log_hang).await;

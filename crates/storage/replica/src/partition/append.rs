@@ -76,7 +76,9 @@ impl Partition {
     /// Returns whether the records up to `last_offset`, appended in `leader_epoch`, are committed. The epoch may have
     /// increased since, provided that this broker remained the leader.
     pub fn commit_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> Commit {
-        let state = self.state.lock();
+        let Ok(state) = self.state.lock_unless_hung() else {
+            return Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
+        };
         let leader = match state.role.leader() {
             Ok(leader) if leader.has_led_since(leader_epoch) => leader,
             _ => return Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -96,7 +98,9 @@ impl Partition {
 
     /// Like [`Self::commit_of`], for a write that only has to reach the local disk.
     pub fn flush_of(&self, last_offset: Offset, leader_epoch: LeaderEpoch) -> Commit {
-        let state = self.state.lock();
+        let Ok(state) = self.state.lock_unless_hung() else {
+            return Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
+        };
         if !state
             .role
             .leader()
@@ -144,7 +148,7 @@ impl Partition {
 
     /// Returns the partition's batch validator, for callers that validate before appending.
     pub fn batch_check(&self) -> Result<Arc<BatchValidator>, PartitionError> {
-        Ok(self.state.lock().log()?.batch_validator())
+        Ok(self.state.lock_unless_hung()?.log()?.batch_validator())
     }
 
     /// Starts verifying a transactional write. Returns the guard to pass with the records once the transaction
@@ -154,7 +158,7 @@ impl Partition {
         (id, epoch, sequence): (ProducerId, ProducerEpoch, Sequence),
         raises_epochs: bool,
     ) -> Result<Option<VerificationGuard>, PartitionError> {
-        let mut state = self.lock_as_leader(LeaderEpoch::NONE)?;
+        let mut state = self.lock_for_request(LeaderEpoch::NONE)?;
         Ok(state.log_mut()?.start_verification(id, sequence, epoch, raises_epochs))
     }
 
@@ -204,7 +208,7 @@ impl Partition {
         may_sync: bool,
     ) -> Result<AppendAttempt<'a>, PartitionError> {
         let (check, throttle_ms) = {
-            let state = self.lock_as_leader(LeaderEpoch::NONE)?;
+            let state = self.lock_for_request(LeaderEpoch::NONE)?;
             state.check_in_sync(append)?;
             check_not_stalled(&state.disk)?;
             let writer = match append.origin {
@@ -224,7 +228,7 @@ impl Partition {
             (batch.bytes, (checked, batch.verification))
         });
         let (mut batches, checked): (Vec<_>, Vec<Checks>) = checked.unzip();
-        let mut state = self.lock_as_leader(LeaderEpoch::NONE)?;
+        let mut state = self.lock_for_request(LeaderEpoch::NONE)?;
         state.check_in_sync(append)?;
         // Check the disk again, because another append may have stalled on it during validation.
         let disk = state.disk.clone();

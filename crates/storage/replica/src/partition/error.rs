@@ -30,7 +30,7 @@ pub enum PartitionError {
         "the disk is full except for its reserve (klamm.disk.reserve); delete records or reduce retention to free space"
     )]
     DiskFull,
-    /// Nothing was appended. The disk's write latency must recover first.
+    /// Nothing was appended or read. The disk's write latency must recover first.
     #[error("the disk is too slow")]
     Stalled,
     /// The append was rejected because the ISR is smaller than `min.insync.replicas`.

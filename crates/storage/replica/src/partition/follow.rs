@@ -426,7 +426,7 @@ mod tests {
             in_sync_min: 1,
             allows_delete_records: true,
         };
-        let directory = (Uuid::ZERO, Arc::new(DiskGuard::new(Arc::new(log_dir))));
+        let directory = (Uuid::ZERO, Arc::new(DiskGuard::new(Uuid::ZERO, Arc::new(log_dir))));
         let name = log.topic_partition().clone();
         let partition = Partition::new(name, Uuid::ZERO, NodeId(1), directory, log, config, Arc::default());
         partition.state.lock().role = Role::Follower(Follower::new(LEADER, EPOCH));

@@ -60,7 +60,7 @@ impl Partition {
         rules: &SyncRules<'_>,
         clock: Option<&FetchClock>,
     ) -> Result<(Option<IsrChange>, Option<IdleFetch>), PartitionError> {
-        let mut state = self.lock_as_leader(request.leader_epoch)?;
+        let mut state = self.lock_for_request(request.leader_epoch)?;
         let log = state.log()?;
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         let logs_agree = matches!(read::diverging(log, request), Ok(None));
@@ -113,7 +113,7 @@ impl Partition {
 
     /// Returns the ISR change to propose, or `None` if none is needed or this broker is not the leader.
     pub(crate) fn review_isr(&self, rules: &SyncRules<'_>) -> Option<IsrChange> {
-        let mut state = self.state.lock();
+        let mut state = self.state.lock_unless_hung().ok()?;
         let change = self.review(&mut state, rules);
         // The high watermark no longer waits for a joining replica that has lagged for too long.
         let has_advanced = state.advance_high_watermark();

@@ -136,7 +136,15 @@ impl Partition {
     }
 
     pub fn directory_id(&self) -> Uuid {
-        self.state.lock().directory_id
+        match self.state.lock_unless_hung() {
+            Ok(state) => state.directory_id,
+            Err(_) => self.state.disk.load().directory_id(),
+        }
+    }
+
+    /// Returns whether an operation on the partition's disk is overdue. Takes no lock.
+    pub fn is_disk_hung(&self) -> bool {
+        self.state.is_disk_hung()
     }
 
     /// Whether the log can be used: its directory has not failed.
@@ -342,6 +350,11 @@ impl Partition {
         self.state.lock().log.as_ref().map(inspect)
     }
 
+    /// Like [`Self::inspect_log`], but also returns `None` while the disk hangs.
+    pub(crate) fn inspect_unless_hung<T>(&self, inspect: impl FnOnce(&PartitionLog) -> T) -> Option<T> {
+        self.state.lock_unless_hung().ok()?.log.as_ref().map(inspect)
+    }
+
     /// Like [`Self::inspect_log`], but also passes the ID of the log directory.
     pub(crate) fn inspect_in_directory<T>(&self, inspect: impl FnOnce(Uuid, &PartitionLog) -> T) -> Option<T> {
         let state = self.state.lock();
@@ -543,20 +556,17 @@ impl Partition {
 
     /// Locks the state if this broker is the leader in the requested epoch.
     fn lock_as_leader(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        let state = self.lock_as_replica(requested)?;
-        state.role.leader()?;
-        Ok(state)
+        self.state.lock().require_role(ReadFrom::Leader, requested)
+    }
+
+    /// Like [`Self::lock_as_leader`], but fails while the disk hangs, because other partitions need the calling thread.
+    fn lock_for_request(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
+        self.state.lock_unless_hung()?.require_role(ReadFrom::Leader, requested)
     }
 
     /// Locks the state if this broker is a leader or follower in the requested epoch.
     fn lock_as_replica(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        let state = self.state.lock();
-        if let Role::None = state.role {
-            return Err(PartitionError::NotLeader);
-        }
-        state.log()?;
-        state.role.check_epoch(requested)?;
-        Ok(state)
+        self.state.lock().require_role(ReadFrom::AnyReplica, requested)
     }
 }
 

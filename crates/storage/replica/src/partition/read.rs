@@ -68,7 +68,7 @@ impl Partition {
     /// Returns the partition's offsets without records, for a throttled follower. Divergence is still reported, or the
     /// follower would treat records that it must truncate as committed.
     pub fn read_offsets(&self, request: &ReadRequest) -> Result<Read, PartitionError> {
-        let state = self.lock_as_leader(request.leader_epoch)?;
+        let state = self.lock_for_request(request.leader_epoch)?;
         let log = state.log()?;
         let diverging = diverging(log, request)?;
         if diverging.is_none() {
@@ -98,12 +98,13 @@ impl Partition {
     /// Returns whether a read at `offset` searches segments whose indexes and batch headers may have to be
     /// loaded from disk or even rebuilt.
     pub fn is_cold(&self, offset: Offset) -> bool {
-        self.inspect_log(|log| log.is_cold(offset)) == Some(true)
+        self.inspect_unless_hung(|log| log.is_cold(offset)) == Some(true)
     }
 
     /// Like [`Self::is_cold`], for a sequential reader: a sealed segment counts as cold only until its first search.
     pub fn is_unsearched(&self, offset: Offset) -> bool {
-        self.inspect_log(|log| log.needs_index_load(offset) || log.is_cold_in_active_segment(offset)) == Some(true)
+        self.inspect_unless_hung(|log| log.needs_index_load(offset) || log.is_cold_in_active_segment(offset))
+            == Some(true)
     }
 
     /// Returns how many bytes a consumer could read at `offset`, up to `max_bytes`, or 0 if the read would fail.
@@ -122,7 +123,18 @@ impl Partition {
 
     /// Locates the requested records without reading them. The bytes go directly from the page cache to the socket.
     pub fn read(&self, request: ReadRequest) -> Result<Read, PartitionError> {
-        let state = self.lock_to_read(&request)?;
+        self.read_locked(
+            self.state.lock().require_role(request.from, request.leader_epoch)?,
+            request,
+        )
+    }
+
+    /// Like [`Self::read`], but fails instead of waiting for a hung disk.
+    pub(crate) fn read_unless_hung(&self, request: ReadRequest) -> Result<Read, PartitionError> {
+        self.read_locked(self.lock_to_read(&request)?, request)
+    }
+
+    fn read_locked(&self, state: StateGuard<'_>, request: ReadRequest) -> Result<Read, PartitionError> {
         let log = state.log()?;
         let upper = match request.isolation {
             Isolation::ReadUncommitted => FetchIsolation::HighWatermark,
@@ -237,12 +249,11 @@ impl Partition {
         log.is_some_and(|log| matches!(diverging(log, request), Ok(None)))
     }
 
-    /// Locks the state if this replica may serve the request in its leader epoch.
+    /// Locks the state if this replica may serve the request in its leader epoch, and the disk does not hang.
     fn lock_to_read(&self, request: &ReadRequest) -> Result<StateGuard<'_>, PartitionError> {
-        match request.from {
-            ReadFrom::Leader => self.lock_as_leader(request.leader_epoch),
-            ReadFrom::AnyReplica => self.lock_as_replica(request.leader_epoch),
-        }
+        self.state
+            .lock_unless_hung()?
+            .require_role(request.from, request.leader_epoch)
     }
 }
 

@@ -55,6 +55,7 @@ impl Partition {
             copied.disk.add_replica();
         }
         state.disk = copied.disk.clone();
+        self.state.disk.store(copied.disk.clone());
         state.disk.backlog().notify();
         state.relocations += 1;
         state.checkpointed_start = copied.checkpointed_start;

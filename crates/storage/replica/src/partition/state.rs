@@ -3,12 +3,13 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use klamm_log::{LogError, PartitionLog};
-use klamm_types::{Offset, PartitionEpoch, Uuid};
+use klamm_types::{LeaderEpoch, Offset, PartitionEpoch, Uuid};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::work_queues::{Count, Tracking, Work};
-use super::{Leader, PartitionConfig, PartitionError, Role};
+use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
 use crate::disk_guard::DiskGuard;
 
 #[derive(Debug)]
@@ -38,7 +39,11 @@ pub(super) struct State {
 }
 
 #[derive(Debug)]
-pub(super) struct StateLock(Mutex<State>);
+pub(super) struct StateLock {
+    state: Mutex<State>,
+    /// A copy of [`State::disk`] for threads that cannot get the lock. It changes only under the lock.
+    pub(super) disk: ArcSwap<DiskGuard>,
+}
 
 /// Exclusive access to a [`State`]. After a mutable access, dropping the guard updates the work queues before it releases
 /// the lock, so no code path can change a partition without scheduling the work that the change requires.
@@ -135,8 +140,26 @@ impl StateLock {
         self.try_lock_for(BLOCKED_AFTER)
     }
 
+    /// Locks the state, unless the disk hangs or starts to hang during the wait. The holder of the lock may then never
+    /// release it, and a new holder must not call the disk.
+    pub(super) fn lock_unless_hung(&self) -> Result<StateGuard<'_>, PartitionError> {
+        let mut locked = self.state.try_lock();
+        while locked.is_none() && !self.is_disk_hung() {
+            locked = self.state.try_lock_for(BLOCKED_AFTER);
+        }
+        let locked = locked.filter(|state| !state.disk.latency().is_hung());
+        Ok(StateGuard {
+            state: locked.ok_or(PartitionError::Stalled)?,
+            may_have_changed: false,
+        })
+    }
+
+    pub(super) fn is_disk_hung(&self) -> bool {
+        self.disk.load().latency().is_hung()
+    }
+
     pub(super) fn try_lock_for(&self, timeout: std::time::Duration) -> Option<StateGuard<'_>> {
-        let state = self.0.try_lock_for(timeout)?;
+        let state = self.state.try_lock_for(timeout)?;
         Some(StateGuard {
             state,
             may_have_changed: false,
@@ -144,12 +167,15 @@ impl StateLock {
     }
 
     pub(super) fn new(state: State) -> Self {
-        Self(Mutex::new(state))
+        Self {
+            disk: ArcSwap::new(state.disk.clone()),
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) fn lock(&self) -> StateGuard<'_> {
         StateGuard {
-            state: self.0.lock(),
+            state: self.state.lock(),
             may_have_changed: false,
         }
     }
@@ -157,7 +183,7 @@ impl StateLock {
     /// Returns whether the partition must stay in the queue for `work`. If not, the caller must remove it from that queue.
     pub(super) fn confirm(&self, work: Work) -> bool {
         // All disks share the queue, which is locked during a scan, so do not wait for an append that a disk blocks.
-        let Some(mut state) = self.0.try_lock_for(BLOCKED_AFTER) else {
+        let Some(mut state) = self.state.try_lock_for(BLOCKED_AFTER) else {
             return true;
         };
         // A stored partition stays queued while it is offline, because its traffic counters must not disappear.
@@ -169,6 +195,21 @@ impl StateLock {
             tracking.record_removal(work);
         }
         is_needed
+    }
+}
+
+impl StateGuard<'_> {
+    /// Fails unless the log is online and this broker has a role that `from` allows, in the requested epoch.
+    pub(super) fn require_role(self, from: ReadFrom, requested: LeaderEpoch) -> Result<Self, PartitionError> {
+        if let Role::None = self.role {
+            return Err(PartitionError::NotLeader);
+        }
+        self.log()?;
+        self.role.check_epoch(requested)?;
+        if from == ReadFrom::Leader {
+            self.role.leader()?;
+        }
+        Ok(self)
     }
 }
 
