@@ -1,4 +1,4 @@
-//! Detects a broker that hangs although its heartbeats continue, so that its leaderships move.
+//! Detects a broker that hangs although its heartbeats continue, replaces its blocked threads and moves its leaderships.
 //!
 //! A broker hangs if a disk operation or one of its background threads has been blocked for a session timeout. It then
 //! requests to be fenced. Unlike a directory failure, fencing ends when the broker recovers, so a false alarm costs only
@@ -9,9 +9,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_io::{TaskKind, ThreadHandle, time};
+use klamm_io::{DiskThreads, TaskKind, ThreadHandle, time};
 use klamm_lifecycle::BrokerSession;
 use klamm_replica::ReplicaManager;
+use klamm_server::SocketServer;
 
 use crate::broker_threads::BrokerThreads;
 use crate::shared_server::SharedServer;
@@ -19,6 +20,8 @@ use crate::shared_server::SharedServer;
 pub(crate) struct BrokerWatchdog {
     replicas: Arc<ReplicaManager>,
     session: BrokerSession,
+    sockets: SocketServer,
+    disk_threads: DiskThreads,
 }
 
 impl BrokerWatchdog {
@@ -33,6 +36,8 @@ impl BrokerWatchdog {
         let watchdog = Self {
             replicas: replicas.clone(),
             session: session.clone(),
+            sockets: shared.sockets.clone(),
+            disk_threads: shared.io.disk_threads.clone(),
         };
         let mut watched = vec![threads.background.clone(), threads.markers.clone()];
         watched.extend_from_slice(&threads.coordinators);
@@ -52,6 +57,11 @@ impl BrokerWatchdog {
     fn check(&self, thread_blocked_for: Duration) {
         let disk_hung_for = self.replicas.longest_disk_hang();
         let longest = disk_hung_for.max(thread_blocked_for);
+        if disk_hung_for >= CHECK_INTERVAL {
+            // The pools log a failure to start a thread, and fencing does not depend on the new threads.
+            let _ = self.sockets.grow_if_blocked();
+            let _ = self.disk_threads.grow_if_blocked();
+        }
         if longest >= self.session.timeout() && !self.session.is_hung() {
             tracing::error!(
                 ?disk_hung_for,

@@ -198,6 +198,24 @@ impl DiskThreads {
         result
     }
 
+    /// Adds threads to the pools that access log directories, if they have queued jobs but have started none since the
+    /// previous call. Call it periodically while a disk hangs. A pool gains at most [`SPARE_THREADS_MAX`] threads, and keeps them.
+    pub fn grow_if_blocked(&self) -> io::Result<()> {
+        if let Kind::Pool {
+            jobs,
+            cold_reads,
+            searches,
+            compute,
+            ..
+        } = &self.0
+        {
+            for pool in [jobs, cold_reads, searches, compute] {
+                pool.grow_if_blocked()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the number of jobs that the general pool runs in parallel.
     pub fn threads(&self) -> usize {
         match &self.0 {
@@ -246,25 +264,44 @@ impl DiskThreads {
 impl Pool {
     fn start(name: &'static str, threads: usize, queue: usize, is_low_priority: bool) -> io::Result<Arc<Self>> {
         let (threads, queue) = (threads.max(1), queue.max(1));
-        let shared = Arc::new(Shared::default());
         let pool = Arc::new(Self {
             name,
-            shared: shared.clone(),
+            shared: Arc::default(),
+            is_low_priority,
             free_slots: Arc::new(Semaphore::new(threads + queue)),
             capacity: threads + queue,
             threads,
         });
         for index in 0..threads {
-            let shared = shared.clone();
-            let work = move || {
-                if is_low_priority {
-                    lower_priority();
-                }
-                shared.run_jobs();
-            };
-            log_spawn_failure(thread::Builder::new().name(format!("{name}-{index}")).spawn(work))?;
+            pool.start_thread(index)?;
         }
         Ok(pool)
+    }
+
+    fn grow_if_blocked(&self) -> io::Result<()> {
+        let mut queue = self.shared.queue.lock();
+        if std::mem::take(&mut queue.has_started_job) {
+            return Ok(());
+        }
+        let added = queue.spare_threads..(queue.spare_threads + queue.jobs.len()).min(SPARE_THREADS_MAX);
+        queue.spare_threads = added.end;
+        drop(queue);
+        for spare in added {
+            self.start_thread(self.threads + spare)?;
+        }
+        Ok(())
+    }
+
+    fn start_thread(&self, index: usize) -> io::Result<()> {
+        let (name, shared, is_low_priority) = (self.name, self.shared.clone(), self.is_low_priority);
+        let work = move || {
+            if is_low_priority {
+                lower_priority();
+            }
+            shared.run_jobs();
+        };
+        log_spawn_failure(thread::Builder::new().name(format!("{name}-{index}")).spawn(work))?;
+        Ok(())
     }
 
     /// Queues `job`, waiting for a free slot if the queue is full.
@@ -326,6 +363,7 @@ static DISK_JOBS_MAX: Metric = Metric {
 struct Pool {
     name: &'static str,
     shared: Arc<Shared>,
+    is_low_priority: bool,
     free_slots: Arc<Semaphore>,
     capacity: usize,
     threads: usize,
@@ -361,6 +399,9 @@ type Job = Box<dyn FnOnce() + Send>;
 struct Queue {
     jobs: VecDeque<Job>,
     closed: bool,
+    /// Whether a job has started since the last check for blocked threads.
+    has_started_job: bool,
+    spare_threads: usize,
 }
 
 #[derive(Default)]
@@ -381,6 +422,7 @@ impl Shared {
             let mut has_released = false;
             let job = loop {
                 if let Some(job) = queue.jobs.pop_front() {
+                    queue.has_started_job = true;
                     break job;
                 }
                 if queue.closed {
@@ -420,6 +462,9 @@ fn is_request_thread() -> bool {
         .name()
         .is_some_and(|name| name.starts_with("klamm-net-"))
 }
+
+/// The maximum number of threads that replace the blocked threads of one pool. Each maintenance task can block one.
+const SPARE_THREADS_MAX: usize = 32;
 
 thread_local! {
     static IS_INLINE_SYNC_ALLOWED: Cell<bool> = const { Cell::new(false) };

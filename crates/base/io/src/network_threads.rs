@@ -153,6 +153,17 @@ impl NetworkThreads {
         Ok(())
     }
 
+    /// Adds a thread if all usable threads may be blocked, unless the pool already has `count_max` of them.
+    pub fn grow_if_blocked(&self, count_max: usize) -> io::Result<()> {
+        let count = self.usable_count();
+        let is_blocked = |thread: &NetworkThread| thread.load().may_be_blocked();
+        let are_all_blocked = self.threads.read().iter().take(count).all(is_blocked);
+        if are_all_blocked && count < count_max {
+            self.grow(count + 1)?;
+        }
+        Ok(())
+    }
+
     fn start_threads(&self, count: usize) -> io::Result<()> {
         let mut threads = self.threads.write();
         while threads.len() < count {
@@ -349,6 +360,22 @@ mod tests {
         });
         drop(sender);
         assert_eq!((receiver.iter().count(), threads.len()), (2000, 6));
+    }
+
+    #[tokio::test]
+    async fn a_blocked_pool_grows_up_to_its_limit() {
+        let (threads, _tasks, _metrics) = one_thread();
+        let _suspended = threads.thread(0).suspend();
+        for _ in 0..3000 {
+            threads.grow_if_blocked(1).unwrap();
+            assert_eq!(threads.usable_count(), 1);
+            threads.grow_if_blocked(2).unwrap();
+            if threads.usable_count() == 2 {
+                return;
+            }
+            time::sleep(Duration::from_millis(10)).await;
+        }
+        panic!("the pool did not grow");
     }
 
     #[tokio::test]

@@ -25,10 +25,14 @@ impl ThreadSelector {
         self.0 = (self.0.len()..count).chain(retained).collect();
     }
 
-    /// Returns the index of the thread for a new task. There must be at least one thread.
+    /// Returns the index of the thread for a new task. There must be at least one thread. If all threads may be
+    /// blocked, they take turns.
     pub(crate) fn select(&mut self, load: impl Fn(usize) -> ThreadLoad) -> usize {
-        let candidates = self.0.iter().take(self.0.len() / 2 + 1);
-        let costs = candidates.map(|index| load(*index).cost()).enumerate();
+        let loads = self.0.iter().map(|index| load(*index)).enumerate();
+        let candidates = loads
+            .filter(|(_, load)| !load.may_be_blocked())
+            .take(self.0.len() / 2 + 1);
+        let costs = candidates.map(|(position, load)| (position, load.cost()));
         let cheapest = costs.min_by(|a, b| a.1.total_cmp(&b.1));
         let index = self.0.remove(cheapest.map_or(0, |(position, _)| position));
         self.0.push(index);
@@ -37,13 +41,18 @@ impl ThreadSelector {
 }
 
 impl ThreadLoad {
+    /// Returns whether the thread has had no idle time recently, so that a new task might never run.
+    pub(crate) fn may_be_blocked(self) -> bool {
+        self.busy_ratio > 0.9999
+    }
+
     /// The busy ratio is squared, so that the number of tasks decides among lightly loaded threads.
     fn cost(self) -> f64 {
         self.tasks as f64 + SATURATION_COST * self.busy_ratio * self.busy_ratio
     }
 }
 
-/// A saturated or blocked thread counts as having this many additional tasks.
+/// A saturated thread counts as having this many additional tasks.
 const SATURATION_COST: f64 = 16.0;
 
 #[cfg(test)]
@@ -67,6 +76,11 @@ mod tests {
         check(&[(0, 0.0); 3], &[0, 1, 2, 0, 1, 2]);
         check(&[(2, 0.0), (0, 0.1)], &[1, 1, 0, 1]);
         check(&[(1, 0.9), (5, 0.1)], &[1, 1, 1]);
+    }
+
+    #[test]
+    fn a_blocked_thread_receives_no_tasks() {
+        check(&[(0, 1.0), (0, 1.0), (500, 0.9)], &[2, 2, 2]);
     }
 
     #[test]

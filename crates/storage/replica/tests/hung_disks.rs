@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{DiskOp, SimDisk};
-use klamm_io::{DirEntry, Disk, FileHandle, Io, Lock, OpenMode, Space, time};
+use klamm_io::{DirEntry, Disk, DiskThreads, FileHandle, Io, Lock, OpenMode, Space, time};
 use klamm_log::AppendOrigin;
 use klamm_metadata::MetadataDelta;
 use klamm_records::BatchSpec;
@@ -302,6 +302,24 @@ fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
         broker.disk.release();
         appending.join().unwrap();
         wait_until(|| matches!(fetch_bytes(&hung), Ok(1..))).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn a_spare_thread_runs_the_jobs_behind_a_hung_job() {
+    let test = async {
+        let threads = DiskThreads::start(1, 4).unwrap();
+        let (_release, released) = std::sync::mpsc::channel::<()>();
+        let hung = threads.run(move || released.recv());
+        assert!(time::timeout(Duration::from_millis(5), hung).await.is_err());
+        assert!(
+            time::timeout(Duration::from_millis(5), threads.run(|| ()))
+                .await
+                .is_err()
+        );
+        assert_eq!(threads.job_count(), 2);
+        wait_until(|| threads.grow_if_blocked().is_ok() && threads.job_count() == 1).await;
     };
     klamm_io::block_on(test).unwrap();
 }

@@ -75,6 +75,10 @@ impl ListenerThreads {
         Ok(threads)
     }
 
+    pub(super) fn grow_if_blocked(&self) -> io::Result<()> {
+        self.network.grow_if_blocked(self.io.cpu_count + SPARE_THREADS_MAX)
+    }
+
     /// Applies changed thread settings. Established connections stay on their threads.
     pub(super) fn set_config(&self, config: &NodeConfig) {
         let counts = ThreadCounts::new(config, self.io.cpu_count);
@@ -94,3 +98,6 @@ fn resize(name: &str, threads: &NetworkThreads, count: usize) {
         }
     }
 }
+
+/// The number by which the network threads may exceed the cores after a disk has blocked all of them.
+const SPARE_THREADS_MAX: usize = 4;

@@ -167,6 +167,11 @@ impl SocketServer {
         self.connections_max.set(i64::try_from(max).unwrap_or(i64::MAX));
     }
 
+    /// Starts a network thread for new connections if all others are blocked. Call it periodically while a disk hangs.
+    pub fn grow_if_blocked(&self) -> io::Result<()> {
+        self.threads.grow_if_blocked()
+    }
+
     /// Applies the configs that can change at runtime.
     pub async fn set_config(&self, config: &NodeConfig) {
         self.threads.set_config(config);
