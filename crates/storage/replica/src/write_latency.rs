@@ -37,11 +37,16 @@ impl WriteLatency {
 
     /// Returns whether the disk is too slow for writes from latency-sensitive threads.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.is_stalled.load(Ordering::Relaxed) || self.is_hung()
+        self.is_stalled.load(Ordering::Relaxed) || self.has_overdue_call()
+    }
+
+    /// Returns whether the disk has stopped responding. A disk whose calls have returned late is only slow, and serves reads.
+    pub(crate) fn is_hung(&self) -> bool {
+        self.has_overdue_call() && !self.is_stalled.load(Ordering::Relaxed)
     }
 
     /// Returns whether a call to the disk is overdue and has still not returned.
-    pub(crate) fn is_hung(&self) -> bool {
+    pub(crate) fn has_overdue_call(&self) -> bool {
         self.hung_checks.load(Ordering::Relaxed) > 0
     }
 
@@ -162,6 +167,21 @@ mod tests {
                 assert!(time::timeout(CHECK_INTERVAL, watchdog.as_mut()).await.is_err());
             }
             assert!(latency.is_hung() && latency.hung_for() < STALL_THRESHOLD);
+        });
+    }
+
+    #[test]
+    fn the_probe_of_a_slow_disk_counts_toward_fencing_but_does_not_stop_reads() {
+        sim::run(1, |_| async {
+            let latency = WriteLatency::default();
+            latency.is_stalled.store(true, Ordering::Relaxed);
+            let _probe = latency.start_write();
+            assert!(
+                time::timeout(Duration::from_secs(3), latency.run_watchdog(|| {}))
+                    .await
+                    .is_err()
+            );
+            assert!(!latency.is_hung() && latency.hung_for() > Duration::from_secs(2));
         });
     }
 

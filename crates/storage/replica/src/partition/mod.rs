@@ -142,7 +142,7 @@ impl Partition {
         }
     }
 
-    /// Returns whether an operation on the partition's disk is overdue. Takes no lock.
+    /// Returns whether the partition's disk has stopped responding. Takes no lock.
     pub fn is_disk_hung(&self) -> bool {
         self.state.is_disk_hung()
     }

@@ -146,6 +146,9 @@ impl StateLock {
         let mut locked = self.state.try_lock();
         while locked.is_none() && !self.is_disk_hung() {
             locked = self.state.try_lock_for(BLOCKED_AFTER);
+            if self.disk.load().latency().has_overdue_call() {
+                break;
+            }
         }
         let locked = locked.filter(|state| !state.disk.latency().is_hung());
         Ok(StateGuard {
