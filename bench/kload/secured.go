@@ -59,7 +59,7 @@ func handshakes() {
 	c0, _ := cpu()
 	t0 := time.Now()
 	gap := time.Second / time.Duration(*rate)
-	for next := t0; time.Since(t0) < *dur; next = next.Add(gap) {
+	for next := t0; isRunning(t0); next = next.Add(gap) {
 		time.Sleep(time.Until(next))
 		slots <- struct{}{}
 		wg.Go(func() {

@@ -22,15 +22,7 @@ pub(crate) struct Kload {
 impl Kload {
     /// Runs the load generator against a node. Any error response fails the run.
     pub(crate) fn run(&self, node: &Node, workload: &'static str, arguments: &[&str]) -> Result<Run> {
-        let run = self.run_with_errors(node, workload, arguments)?;
-        let errors = run.figures.get("errs").and_then(Value::as_f64).unwrap_or(0.0);
-        ensure!(
-            errors == 0.0,
-            "`{}` received {errors} error responses: {:?}",
-            run.command,
-            run.figures
-        );
-        Ok(run)
+        check_errors(self.run_with_errors(node, workload, arguments)?)
     }
 
     /// Runs the load generator like [`Self::run`], but counts error responses instead of failing the run.
@@ -79,4 +71,16 @@ impl Kload {
             figures,
         })
     }
+}
+
+/// Fails if the run received an error response.
+pub(crate) fn check_errors(run: Run) -> Result<Run> {
+    let errors = run.figures.get("errs").and_then(Value::as_f64).unwrap_or(0.0);
+    ensure!(
+        errors == 0.0,
+        "`{}` received {errors} error responses: {:?}",
+        run.command,
+        run.figures
+    );
+    Ok(run)
 }

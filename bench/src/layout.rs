@@ -17,9 +17,15 @@ pub(crate) fn scratch(name: &str) -> PathBuf {
     target().join("bench").join(name)
 }
 
-/// Returns the path of the Klamm binary under test. The cargo profile is taken from `KLAMM_PROFILE` and defaults to `release`.
+/// Returns the path of the Klamm binary under test: [`given_binary`], or else the build of the cargo profile in
+/// `KLAMM_PROFILE`, which defaults to `release`.
 pub(crate) fn klamm() -> PathBuf {
-    profile_directory().join("klamm")
+    given_binary().unwrap_or_else(|| profile_directory().join("klamm"))
+}
+
+/// Returns the binary in `KLAMM_BINARY`. A relative path starts at the project root.
+pub(crate) fn given_binary() -> Option<PathBuf> {
+    std::env::var_os("KLAMM_BINARY").map(|path| project().join(path))
 }
 
 /// Returns the path of an example binary that was built with the same cargo profile as the Klamm binary under test.

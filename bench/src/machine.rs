@@ -30,11 +30,12 @@ impl Environment {
     /// Describes this machine and working tree.
     pub(crate) fn detect(has_kafka: bool) -> Self {
         let binary = layout::klamm();
-        let profile = binary.parent().and_then(Path::file_name).unwrap_or_default();
+        let profile = binary.parent().and_then(Path::file_name);
+        let profile = profile.filter(|_| layout::given_binary().is_none());
         Self {
             date: first_output_line("date", &["-u", "+%F"]),
             commit: describe_commit(),
-            profile: profile.to_string_lossy().into_owned(),
+            profile: profile.and_then(|name| name.to_str()).unwrap_or("unknown").to_owned(),
             hardware: describe_hardware(),
             kafka: has_kafka.then(|| format!("{KAFKA_VERSION} on {}", first_output_line("java", &["--version"]))),
             go: Some(first_output_line("go", &["version"])),

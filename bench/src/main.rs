@@ -119,7 +119,8 @@ fn run(arguments: &Arguments) -> Result<()> {
     let path = layout::relative(&path.display().to_string());
     journal.progress.result(&format!("results written to {path}"));
     // Publish results only if both servers ran back to back at full size, because otherwise their ratio is meaningless.
-    if servers.len() == 2 && !arguments.short {
+    // The page also names the build profile, which is unknown for a given binary.
+    if servers.len() == 2 && !arguments.short && layout::given_binary().is_none() {
         report::publish(&journal, &environment)?;
         journal.progress.result(&format!("updated {}", report::PAGE));
     }

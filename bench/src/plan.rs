@@ -38,6 +38,9 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "takeover",
     "floor",
     "steady",
+    "threads",
+    "listing",
+    "handshake-storm",
     "sustained",
     "idle-partitions",
     "broker-million",
@@ -138,6 +141,12 @@ pub(crate) struct Plan {
     pub(crate) steady_rate: usize,
     pub(crate) steady_seconds: u64,
     pub(crate) steady_runs: usize,
+    /// The records per second of a steady load that leaves CPU time for other clients.
+    pub(crate) light_rate: usize,
+    /// The duration of the unmeasured steady load during which the JVM compiles Kafka's code.
+    pub(crate) jvm_warm_seconds: u64,
+    /// The number of topics with `topic_partitions` partitions that a client lists every second.
+    pub(crate) listed_topics: usize,
     pub(crate) sustained_seconds: u64,
     /// The number of idle topics with `topic_partitions` partitions and replication factor 3.
     pub(crate) idle_topics: usize,
@@ -213,6 +222,9 @@ impl Plan {
         steady_rate: 10_000,
         steady_seconds: 10,
         steady_runs: 3,
+        light_rate: 2000,
+        jvm_warm_seconds: 60,
+        listed_topics: 200,
         sustained_seconds: 300,
         idle_topics: 100,
         planner_replicas: 500_000,
@@ -283,6 +295,9 @@ impl Plan {
         steady_rate: 500,
         steady_seconds: 1,
         steady_runs: 1,
+        light_rate: 200,
+        jvm_warm_seconds: 1,
+        listed_topics: 2,
         sustained_seconds: 1,
         idle_topics: 2,
         planner_replicas: 20_000,

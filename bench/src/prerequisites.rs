@@ -26,7 +26,7 @@ pub(crate) fn klamm() -> Result<()> {
     let binary = layout::klamm();
     ensure!(
         binary.exists(),
-        "{} is missing; `cargo xtask bench` builds it",
+        "{} is missing; `cargo xtask bench` builds it unless KLAMM_BINARY is set",
         binary.display()
     );
     Ok(())

@@ -109,6 +109,12 @@ impl<'a> Measurement<'a> {
 
 /// Formats a table, followed by its command, its steal time, and each environment that is not the main one.
 pub(super) fn format_table(table: &Table, measurements: &[Measurement<'_>], runs: &[StoredRun]) -> String {
+    if measurements.is_empty() {
+        return format!(
+            "No results are stored. Command: `cargo xtask bench --only {}`\n",
+            table.selection
+        );
+    }
     let mut text =
         "| workload | metric | Kafka | Klamm | Klamm ÷ Kafka | target |\n|---|---|---|---|---|---|\n".to_owned();
     text.extend(measurements.iter().map(Measurement::format_row));

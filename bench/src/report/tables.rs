@@ -262,6 +262,34 @@ pub(super) const TABLES: &[Table] = tables! {
             p99_ms "p99 end-to-end latency, ms" None because "starved-jvms";
         }
     }
+    "threads" {
+        "threads-steady" "4,000 records/s from 16 producers on 96 partitions" {
+            busiest_thread_percent "busiest thread's share of its node's CPU, percent" AtMost(15.0);
+            cores "CPU of all nodes, cores" None;
+        }
+        "threads-bulk" "produce 64 KiB batches to 24 partitions" {
+            busiest_thread_percent "busiest thread's share of its node's CPU, percent" AtMost(15.0);
+            MB_s "throughput, MB/s" None;
+        }
+        "threads-transactions" "transactions of 10 records, 32 producers" {
+            busiest_thread_percent "busiest thread's share of its node's CPU, percent" AtMost(15.0);
+            txn_s "throughput, transactions/s" None;
+        }
+    }
+    "listing,handshake-storm" {
+        "listing" "a client lists 200,000 partitions every second" {
+            alone_p99_ms "p99 end-to-end latency without that client, ms" None;
+            p99_ms "p99 end-to-end latency with that client, ms" None;
+            p99_times "p99 latency with that client ÷ without, factor" AtMost(2.0);
+            partitions_s "rate of that client, partitions/s" None;
+        }
+        "handshake-storm" "a client opens 200 TLS connections/s" {
+            alone_p99_ms "p99 end-to-end latency without that client, ms" None;
+            p99_ms "p99 end-to-end latency with that client, ms" None;
+            p99_times "p99 latency with that client ÷ without, factor" AtMost(2.0);
+            conns_s "rate of that client, connections/s" None;
+        }
+    }
     "sustained" {
         "sustained" "five minutes at 70 percent of the disk's rate" {
             disk_MB_s "write rate of the disk, MB/s" None;

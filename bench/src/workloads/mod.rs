@@ -15,6 +15,7 @@ mod groups;
 mod load;
 mod many_partitions;
 mod monitoring;
+mod neighbors;
 mod planner;
 mod replicas;
 mod resize;
@@ -22,6 +23,7 @@ mod shares;
 mod start;
 mod steady;
 mod steal_time;
+mod threads;
 mod tiered;
 mod tls;
 mod topics;
@@ -103,7 +105,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 35] = [
+const GROUPS: [(&[&str], MeasureFn); 38] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -134,6 +136,9 @@ const GROUPS: [(&[&str], MeasureFn); 35] = [
     (&["takeover"], followers::measure_takeover),
     (&["floor"], floor::measure),
     (&["steady"], steady::measure),
+    (&["threads"], threads::measure),
+    (&["listing"], neighbors::measure_listing),
+    (&["handshake-storm"], neighbors::measure_handshakes),
     (&["sustained"], steady::measure_sustained),
     (&["idle-partitions"], many_partitions::measure_idle),
     (&["broker-million"], many_partitions::measure_million),

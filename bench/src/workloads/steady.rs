@@ -84,7 +84,11 @@ pub(super) fn measure_sustained(bench: &Bench, journal: &mut Journal, implementa
 pub(super) fn run(bench: &Bench, nodes: &[Node], workload: &'static str, seconds: u64, more: &[&str]) -> Result<Run> {
     let duration = format!("{seconds}s");
     let arguments = [&["-m", "steady", "-rf", "3", "-d", &duration], more].concat();
-    let run = bench.kload.run_on(nodes, workload, &arguments)?;
+    check_delivery(bench.kload.run_on(nodes, workload, &arguments)?)
+}
+
+/// Fails unless every record of a steady load was acknowledged and received.
+pub(super) fn check_delivery(run: Run) -> Result<Run> {
     let (acknowledged, received) = (run.figure("acked")?, run.figure("got")?);
     ensure!(
         run.figure("errs")? == 0.0 && acknowledged > 0.0 && received >= acknowledged,

@@ -9,7 +9,7 @@ use crate::journal::Journal;
 use crate::node::Node;
 use crate::workloads::Bench;
 
-const REPLICATED: [(&str, &str); 3] = [
+pub(super) const REPLICATED: [(&str, &str); 3] = [
     ("transaction.state.log.replication.factor", "3"),
     ("transaction.state.log.min.isr", "2"),
     ("min.insync.replicas", "2"),
