@@ -19,32 +19,38 @@ var trusted = flag.String("tls", "", "the server speaks TLS 1.3, and its certifi
 // encryption is nil if the server speaks no TLS. Sessions are never resumed: each connection greets in full.
 var encryption = sync.OnceValue(func() *tls.Config {
 	if *trusted == "" {
-		return nil
+		return configuredTLS()
 	}
 	pem, err := os.ReadFile(*trusted)
 	must(err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(pem)
-	return &tls.Config{RootCAs: roots, ServerName: "127.0.0.1", MinVersion: tls.VersionTLS13, DynamicRecordSizingDisabled: true}
+	return &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13, DynamicRecordSizingDisabled: true}
 })
 
 // secure has a connection speak TLS, if the server does.
-func secure(c net.Conn) net.Conn {
+func secure(c net.Conn, address string) net.Conn {
 	config := encryption()
 	if config == nil {
 		return c
 	}
+	host, _, err := net.SplitHostPort(address)
+	must(err)
+	config = config.Clone()
+	config.ServerName = host
 	s := tls.Client(c, config)
 	must(s.Handshake())
 	return s
 }
 
-func secureClient() []kgo.Opt {
-	config := encryption()
-	if config == nil {
-		return nil
+func secureClient() (opts []kgo.Opt) {
+	if config := encryption(); config != nil {
+		opts = append(opts, kgo.DialTLSConfig(config))
 	}
-	return []kgo.Opt{kgo.DialTLSConfig(config)}
+	if mechanism() != nil {
+		opts = append(opts, kgo.SASL(mechanism()))
+	}
+	return opts
 }
 
 // handshakes opens -rate connections a second, at most -c at a time; each asks ApiVersions once and closes.

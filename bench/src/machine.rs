@@ -41,6 +41,18 @@ impl Environment {
             go: Some(first_output_line("go", &["version"])),
         }
     }
+
+    /// Describes a run from this machine against another cluster, whose build and hardware are unknown.
+    pub(crate) fn for_external_cluster(bootstrap: &str, replication_factor: i16) -> Self {
+        let local = Self::detect(false);
+        let cluster = format!("the cluster at {bootstrap} with replication factor {replication_factor}");
+        Self {
+            commit: "unknown".to_owned(),
+            profile: "unknown".to_owned(),
+            hardware: format!("{cluster}, clients on {}", local.hardware),
+            ..local
+        }
+    }
 }
 
 /// Returns the steal time of all CPUs since boot: how long the hypervisor ran other guests while this one was runnable.

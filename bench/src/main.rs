@@ -26,6 +26,7 @@ mod slow_store;
 mod wire;
 mod workloads;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
@@ -38,6 +39,7 @@ use crate::machine::Environment;
 use crate::plan::{Plan, WORKLOADS};
 use crate::progress::Progress;
 use crate::workloads::Bench;
+use crate::workloads::external::ExternalCluster;
 
 #[derive(Parser)]
 #[command(
@@ -54,6 +56,15 @@ struct Arguments {
     /// Measure only this server
     #[arg(long, value_name = "SERVER", value_parser = ["kafka", "klamm"])]
     server: Option<String>,
+    /// Measure this running cluster, whose implementation --server names, instead of starting nodes
+    #[arg(long, value_name = "HOST:PORT", requires = "server", conflicts_with_all = ["render", "retries"])]
+    bootstrap_server: Option<String>,
+    /// A client properties file with the TLS and SASL settings for that cluster
+    #[arg(long, value_name = "FILE", requires = "bootstrap_server")]
+    command_config: Option<PathBuf>,
+    /// The replication factor of the topics that are created on that cluster [default: 3]
+    #[arg(long, value_name = "COUNT", requires = "bootstrap_server", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
     /// Repeat at most this many runs per workload because of steal time [default: 5, or 0 with --short]
     #[arg(long, value_name = "COUNT")]
     retries: Option<usize>,
@@ -93,11 +104,18 @@ fn run(arguments: &Arguments) -> Result<()> {
         .into_iter()
         .filter(wanted)
         .collect();
+    if let Some(bootstrap) = &arguments.bootstrap_server {
+        let cluster = ExternalCluster {
+            implementation: servers[0],
+            bootstrap: bootstrap.clone(),
+            client_properties: arguments.command_config.clone(),
+            replication_factor: arguments.replication_factor.unwrap_or(3),
+        };
+        return measure_external(arguments, &cluster);
+    }
     let progress = Progress::new(servers.len() * workloads::count(&arguments.only));
     progress.step("prepare");
-    let kload = Kload {
-        binary: prerequisites::kload()?,
-    };
+    let bench = prepare(arguments)?;
     // The `codecs` workload needs Kafka's jars even if only Klamm is measured, because it uses Kafka's Java producer.
     if servers.contains(&Implementation::Kafka) || workloads::is_selected(&arguments.only, "codecs") {
         prerequisites::apache_kafka()?;
@@ -105,25 +123,54 @@ fn run(arguments: &Arguments) -> Result<()> {
     if servers.contains(&Implementation::Klamm) {
         prerequisites::klamm()?;
     }
-    let mut plan = if arguments.short { Plan::SHORT } else { Plan::FULL };
-    plan.disturbed_runs = arguments.retries.unwrap_or(plan.disturbed_runs);
-    let bench = Bench {
-        plan,
-        only: arguments.only.clone(),
-        kload,
-    };
     let environment = Environment::detect(servers.contains(&Implementation::Kafka));
     let mut journal = Journal::new(progress);
     bench.measure(&mut journal, &servers);
-    let path = report::write_local_report(&journal, &environment)?;
-    let path = layout::relative(&path.display().to_string());
-    journal.progress.result(&format!("results written to {path}"));
+    write_results(&journal, &environment)?;
     // Publish results only if both servers ran back to back at full size, because otherwise their ratio is meaningless.
     // The page also names the build profile, which is unknown for a given binary.
     if servers.len() == 2 && !arguments.short && layout::given_binary().is_none() {
         report::publish(&journal, &environment)?;
         journal.progress.result(&format!("updated {}", report::PAGE));
     }
+    check_failures(&journal)
+}
+
+fn measure_external(arguments: &Arguments, cluster: &ExternalCluster) -> Result<()> {
+    let names = ExternalCluster::select(&arguments.only)?;
+    let mut journal = Journal::new(Progress::new(names.len()));
+    journal.progress.step("prepare");
+    let bench = prepare(arguments)?;
+    for name in names {
+        journal.progress.start_workload(name);
+        journal.attempt(name, |journal| cluster.measure(&bench, journal, name));
+    }
+    let environment = Environment::for_external_cluster(&cluster.bootstrap, cluster.replication_factor);
+    write_results(&journal, &environment)?;
+    check_failures(&journal)
+}
+
+/// Chooses the plan and builds the load generator.
+fn prepare(arguments: &Arguments) -> Result<Bench> {
+    let mut plan = if arguments.short { Plan::SHORT } else { Plan::FULL };
+    plan.disturbed_runs = arguments.retries.unwrap_or(plan.disturbed_runs);
+    Ok(Bench {
+        plan,
+        only: arguments.only.clone(),
+        kload: Kload {
+            binary: prerequisites::kload()?,
+        },
+    })
+}
+
+fn write_results(journal: &Journal, environment: &Environment) -> Result<()> {
+    let path = report::write_local_report(journal, environment)?;
+    let path = layout::relative(&path.display().to_string());
+    journal.progress.result(&format!("results written to {path}"));
+    Ok(())
+}
+
+fn check_failures(journal: &Journal) -> Result<()> {
     ensure!(
         journal.failures.is_empty(),
         "{} failed:\n{}",

@@ -1,5 +1,5 @@
 //! `cargo xtask bench`: builds the release binary, then benchmarks both the node and Apache Kafka. A short run only checks
-//! that every workload works. With `--render` or `KLAMM_BINARY`, only the benchmark harness is built.
+//! that every workload works. With `--render`, `--bootstrap-server` or `KLAMM_BINARY`, only the benchmark harness is built.
 
 use anyhow::Result;
 
@@ -26,7 +26,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 pub(crate) fn measure(arguments: &[&str]) -> Result<()> {
-    if !arguments.contains(&"--render") && std::env::var_os("KLAMM_BINARY").is_none() {
+    let is_external = arguments.iter().any(|word| word.starts_with("--bootstrap-server"));
+    if !is_external && !arguments.contains(&"--render") && std::env::var_os("KLAMM_BINARY").is_none() {
         let build = ["build", "--release"];
         command::execute(command::cargo().args(build).args(["--package", "klamm"]))?;
         command::execute(command::cargo().args(build).args(EXAMPLES))?;

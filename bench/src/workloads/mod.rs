@@ -7,6 +7,7 @@ mod commits;
 mod compaction;
 mod console;
 mod controller_scale;
+pub(crate) mod external;
 mod failover;
 mod floor;
 mod followers;

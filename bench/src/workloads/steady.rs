@@ -10,6 +10,7 @@ use super::{Bench, replicas};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
 use crate::node::Node;
+use crate::plan::Plan;
 use crate::{layout, machine};
 
 const MIN_IN_SYNC: (&str, &str) = ("min.insync.replicas", "2");
@@ -85,6 +86,12 @@ pub(super) fn run(bench: &Bench, nodes: &[Node], workload: &'static str, seconds
     let duration = format!("{seconds}s");
     let arguments = [&["-m", "steady", "-rf", "3", "-d", &duration], more].concat();
     check_delivery(bench.kload.run_on(nodes, workload, &arguments)?)
+}
+
+/// Returns the load generator's arguments, separated by spaces, for `rate` records per second on few partitions.
+pub(super) fn format_arguments(plan: &Plan, rate: usize) -> String {
+    let (partitions, seconds) = (plan.steady_partitions[0], plan.steady_seconds);
+    format!("-m steady -p {partitions} -rate {rate} -d {seconds}s")
 }
 
 /// Fails unless every record of a steady load was acknowledged and received.
