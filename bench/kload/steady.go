@@ -28,12 +28,7 @@ func steady() {
 	}
 
 	var readers sync.WaitGroup
-	for i := 0; i < *conns; i++ {
-		mine := map[int32]kgo.Offset{}
-		for p := i; p < len(pl); p += *conns {
-			mine[int32(p)] = kgo.NewOffset().AtEnd()
-		}
-		cons := client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{*topic: mine}), kgo.FetchMaxWait(500*time.Millisecond))
+	for _, cons := range startConsumers(len(pl)) {
 		readers.Add(1)
 		go func() {
 			defer readers.Done()
@@ -97,14 +92,15 @@ func steady() {
 	took := time.Since(from).Seconds()
 	c1, _ := cpu()
 	threadsAfter := sampleThreads()
-	for wait := 0; got.Load() < int64(len(publish)) && wait < 200; wait++ {
+	expected := len(publish) * max(*fanOut, 1)
+	for wait := 0; got.Load() < int64(expected) && wait < 200; wait++ {
 		time.Sleep(50 * time.Millisecond)
 	}
 	cancel()
 	readers.Wait()
 	sort.Float64s(publish)
 	sort.Float64s(endToEnd)
-	report(withBusiestThread(threadsBefore, threadsAfter, map[string]any{"acked": len(publish), "got": len(endToEnd), "errs": errs.Load(), "rec_s": float64(len(publish)) / took, "cores": (c1 - c0) / took,
+	report(withBusiestThread(threadsBefore, threadsAfter, map[string]any{"acked": len(publish), "expected": expected, "got": len(endToEnd), "errs": errs.Load(), "rec_s": float64(len(publish)) / took, "cores": (c1 - c0) / took,
 		"publish_p50_ms": pct(publish, .5), "publish_p99_ms": pct(publish, .99),
 		"p50_ms": pct(endToEnd, .5), "p99_ms": pct(endToEnd, .99), "p999_ms": pct(endToEnd, .999)}))
 }

@@ -48,7 +48,8 @@ impl Kload {
             &ids.collect::<Result<Vec<_>>>()?.join(","),
         ]);
         if let Some(listener) = nodes.first().and_then(|node| node.tls.as_ref()) {
-            command.arg("-tls").arg(&listener.certificate);
+            let (option, path) = &listener.client_option;
+            command.arg(option).arg(path);
         }
         command.args(arguments);
         Ok(command)

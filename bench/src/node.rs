@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use klamm_testkit::Process;
+use klamm_testkit::{Process, properties_text};
 use klamm_types::ErrorCode;
 
 use crate::implementation::Implementation;
@@ -20,6 +20,10 @@ use crate::wire::{self, Connection};
 const START_TIMEOUT: Duration = Duration::from_secs(240);
 /// The resolution of startup time measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The file under `target/bench` with the node's key and self-signed certificate.
+const KEYSTORE: &str = "node.pem";
+/// The user as which the load authenticates to a node from [`Node::format_with_sasl`].
+pub(crate) const SASL_USER: &str = "bench";
 
 /// A broker under test, which has its own working directory.
 #[derive(Debug)]
@@ -34,8 +38,8 @@ pub(crate) struct Node {
 #[derive(Debug)]
 pub(crate) struct TlsListener {
     pub(crate) address: String,
-    /// The file with the node's self-signed certificate.
-    pub(crate) certificate: PathBuf,
+    /// The load generator's option and file: `-tls` with the node's certificate, or `-config` with client properties.
+    pub(crate) client_option: (&'static str, PathBuf),
 }
 
 impl Node {
@@ -50,26 +54,61 @@ impl Node {
 
     /// Like [`Self::format`], with an additional TLS 1.3 listener for the load.
     pub(crate) fn format_with_tls(implementation: Implementation, workload: &str) -> Result<Self> {
+        let client_option = ("-tls", layout::scratch(KEYSTORE));
+        Self::format_encrypted(implementation, workload, "SSL", client_option, &[])
+    }
+
+    /// Like [`Self::format_with_tls`], but the listener also requires SASL/PLAIN.
+    pub(crate) fn format_with_sasl(
+        implementation: Implementation,
+        workload: &str,
+        extra_properties: &[(&str, &str)],
+    ) -> Result<Self> {
+        let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+        let client_jaas = format!("{module} username=\"{SASL_USER}\" password=\"secret\";");
+        let server_jaas = format!("{module} user_{SASL_USER}=\"secret\";");
+        let truststore = layout::scratch(KEYSTORE).display().to_string();
+        let client = [
+            ("security.protocol", "SASL_SSL"),
+            ("ssl.truststore.location", truststore.as_str()),
+            ("sasl.mechanism", "PLAIN"),
+            ("sasl.jaas.config", client_jaas.as_str()),
+        ];
+        let path = layout::scratch("sasl-client.properties");
+        fs::write(&path, properties_text(client))?;
+        let sasl = [
+            ("sasl.enabled.mechanisms", "PLAIN"),
+            ("listener.name.sasl_ssl.plain.sasl.jaas.config", server_jaas.as_str()),
+        ];
+        let properties = [&sasl[..], extra_properties].concat();
+        Self::format_encrypted(implementation, workload, "SASL_SSL", ("-config", path), &properties)
+    }
+
+    fn format_encrypted(
+        implementation: Implementation,
+        workload: &str,
+        protocol: &str,
+        client_option: (&'static str, PathBuf),
+        extra_properties: &[(&str, &str)],
+    ) -> Result<Self> {
         let address = format!("127.0.0.1:{}", free_port()?);
         let key = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
-        let certificate = layout::scratch("node.pem");
-        fs::write(&certificate, key.signing_key.serialize_pem() + &key.cert.pem())?;
-        let extra_properties = [
-            (
-                "listener.security.protocol.map",
-                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
-            ),
+        let keystore = layout::scratch(KEYSTORE).display().to_string();
+        fs::write(&keystore, key.signing_key.serialize_pem() + &key.cert.pem())?;
+        let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,{protocol}:{protocol}");
+        let tls_properties = [
+            ("listener.security.protocol.map", protocols.as_str()),
             ("ssl.enabled.protocols", "TLSv1.3"),
             ("ssl.keystore.type", "PEM"),
-            ("ssl.keystore.location", &certificate.display().to_string()),
+            ("ssl.keystore.location", keystore.as_str()),
         ];
         let node = Self::format_combined(
             implementation,
             workload,
-            &format!(",SSL://{address}"),
-            &extra_properties,
+            &format!(",{protocol}://{address}"),
+            &[&tls_properties[..], extra_properties].concat(),
         )?;
-        let tls = Some(TlsListener { address, certificate });
+        let tls = Some(TlsListener { address, client_option });
         Ok(Self { tls, ..node })
     }
 

@@ -38,6 +38,10 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "takeover",
     "floor",
     "steady",
+    "steady-single",
+    "fan-out",
+    "max-rate",
+    "secured",
     "threads",
     "listing",
     "handshake-storm",
@@ -147,6 +151,10 @@ pub(crate) struct Plan {
     pub(crate) jvm_warm_seconds: u64,
     /// The number of topics with `topic_partitions` partitions that a client lists every second.
     pub(crate) listed_topics: usize,
+    /// The larger of the two partition counts of the steady load on one node.
+    pub(crate) single_node_partitions: usize,
+    /// The maximum number of rates that one search for the highest rate tries.
+    pub(crate) rate_steps_max: usize,
     pub(crate) sustained_seconds: u64,
     /// The number of idle topics with `topic_partitions` partitions and replication factor 3.
     pub(crate) idle_topics: usize,
@@ -225,6 +233,8 @@ impl Plan {
         light_rate: 2000,
         jvm_warm_seconds: 60,
         listed_topics: 200,
+        single_node_partitions: 2000,
+        rate_steps_max: 16,
         sustained_seconds: 300,
         idle_topics: 100,
         planner_replicas: 500_000,
@@ -298,6 +308,8 @@ impl Plan {
         light_rate: 200,
         jvm_warm_seconds: 1,
         listed_topics: 2,
+        single_node_partitions: 50,
+        rate_steps_max: 2,
         sustained_seconds: 1,
         idle_topics: 2,
         planner_replicas: 20_000,

@@ -262,6 +262,35 @@ pub(super) const TABLES: &[Table] = tables! {
             p99_ms "p99 end-to-end latency, ms" None because "starved-jvms";
         }
     }
+    "steady-single,fan-out,max-rate,secured" {
+        "single-few" "10,000 records/s on 100 partitions" {
+            cores "CPU, cores" RatioAtMost(1.0 / 3.0);
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "single-many" "10,000 records/s on 2,000 partitions" {
+            cores "CPU, cores" RatioAtMost(1.0 / 3.0);
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "secured" "10,000 records/s with TLS, SASL and ACLs" {
+            cores "CPU, cores" None;
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "fan-out" "2,000 records/s to each of ten consumer groups" {
+            cores "CPU, cores" None;
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "max-rate" "highest rate with a p99 end-to-end latency of at most 20 ms" {
+            rec_s "throughput, records/s" None;
+        }
+    }
     "threads" {
         "threads-steady" "4,000 records/s from 16 producers on 96 partitions" {
             busiest_thread_percent "busiest thread's share of its node's CPU, percent" AtMost(15.0);

@@ -8,13 +8,13 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use super::{Bench, is_selected, steady};
+use super::{Bench, is_selected, max_rate, steady};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run};
 use crate::kload;
 
 /// The workloads that need no access to a node's process, files or configuration.
-const WORKLOADS: &[&str] = &["produce", "fetch", "small", "e2e", "steady"];
+const WORKLOADS: &[&str] = &["produce", "fetch", "small", "e2e", "steady", "fan-out", "max-rate"];
 
 /// A running cluster, with the client's settings for it.
 #[derive(Debug)]
@@ -61,6 +61,8 @@ impl ExternalCluster {
                     ensure!(run.figure("got")? > 0.0, "e2e received nothing");
                     run
                 }
+                "fan-out" => steady::check_delivery(load(name, &steady::format_fan_out_arguments(plan))?)?,
+                "max-rate" => max_rate::measure(plan, journal, self.implementation, |arguments| load(name, arguments))?,
                 _ => steady::check_delivery(load("steady-few", &steady::format_arguments(plan, plan.steady_rate))?)?,
             };
             journal.add(kload::check_errors(run)?);

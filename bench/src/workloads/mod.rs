@@ -15,12 +15,14 @@ mod fsync;
 mod groups;
 mod load;
 mod many_partitions;
+mod max_rate;
 mod monitoring;
 mod neighbors;
 mod planner;
 mod replicas;
 mod resize;
 mod shares;
+mod single_node;
 mod start;
 mod steady;
 mod steal_time;
@@ -106,7 +108,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 38] = [
+const GROUPS: [(&[&str], MeasureFn); 40] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -137,6 +139,8 @@ const GROUPS: [(&[&str], MeasureFn); 38] = [
     (&["takeover"], followers::measure_takeover),
     (&["floor"], floor::measure),
     (&["steady"], steady::measure),
+    (&["steady-single", "fan-out", "max-rate"], single_node::measure),
+    (&["secured"], single_node::measure_secured),
     (&["threads"], threads::measure),
     (&["listing"], neighbors::measure_listing),
     (&["handshake-storm"], neighbors::measure_handshakes),

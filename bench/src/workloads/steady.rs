@@ -94,11 +94,16 @@ pub(super) fn format_arguments(plan: &Plan, rate: usize) -> String {
     format!("-m steady -p {partitions} -rate {rate} -d {seconds}s")
 }
 
+/// Like [`format_arguments`], for ten consumer groups that each read all records.
+pub(super) fn format_fan_out_arguments(plan: &Plan) -> String {
+    format_arguments(plan, plan.light_rate) + " -fanout 10"
+}
+
 /// Fails unless every record of a steady load was acknowledged and received.
 pub(super) fn check_delivery(run: Run) -> Result<Run> {
-    let (acknowledged, received) = (run.figure("acked")?, run.figure("got")?);
+    let (expected, received) = (run.figure("expected")?, run.figure("got")?);
     ensure!(
-        run.figure("errs")? == 0.0 && acknowledged > 0.0 && received >= acknowledged,
+        run.figure("errs")? == 0.0 && expected > 0.0 && received >= expected,
         "records failed or did not arrive: {run:?}"
     );
     Ok(run)
