@@ -19,7 +19,6 @@ mod program;
 mod progress;
 mod quorum;
 mod registrations;
-mod relay;
 mod report;
 mod server;
 mod slow_store;
@@ -71,13 +70,7 @@ struct Arguments {
     /// Measure nothing; regenerate the tables in docs/performance.md and the README from bench/results.jsonl
     #[arg(long, conflicts_with_all = ["short", "only", "server", "retries"])]
     render: bool,
-    /// Run one process of the floor probe, with its own port and the ports of its followers
-    #[arg(long, hide = true, value_delimiter = ',')]
-    relay: Vec<u16>,
 }
-
-/// The directory under `target/bench` to which the floor probe writes.
-const RELAY_DIRECTORY: &str = "relay";
 
 fn main() -> ExitCode {
     match run(&Arguments::parse()) {
@@ -90,9 +83,6 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> Result<()> {
-    if !arguments.relay.is_empty() {
-        return relay::serve(&arguments.relay, &layout::scratch(RELAY_DIRECTORY));
-    }
     if arguments.render {
         return report::regenerate();
     }

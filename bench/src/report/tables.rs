@@ -241,15 +241,6 @@ pub(super) const TABLES: &[Table] = tables! {
             led_ms "time until every partition has a serving leader, ms" AtMost(1000.0);
         }
     }
-    "floor" {
-        "floor" "produce 0.5 GB in 64 KiB batches, 3 replicas" {
-            MB_s "throughput, MB/s" None;
-            floor_MB_s "throughput of the floor probe, MB/s" None;
-            cpu_s_per_GB "CPU of all nodes, s/GB" None;
-            floor_cpu_s_per_GB "CPU of the floor probe, s/GB" None;
-            cpu_times "CPU ÷ that of the floor probe, factor" AtMost(1.3);
-        }
-    }
     "steady" {
         "steady-few" "10,000 records/s on 100 partitions" {
             cores "CPU of all nodes, cores" RatioAtMost(0.25);

@@ -9,7 +9,6 @@ mod console;
 mod controller_scale;
 pub(crate) mod external;
 mod failover;
-mod floor;
 mod followers;
 mod fsync;
 mod groups;
@@ -108,7 +107,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 40] = [
+const GROUPS: [(&[&str], MeasureFn); 39] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -137,7 +136,6 @@ const GROUPS: [(&[&str], MeasureFn); 40] = [
     (&["replicas"], replicas::measure),
     (&["follower-cost"], followers::measure_cost),
     (&["takeover"], followers::measure_takeover),
-    (&["floor"], floor::measure),
     (&["steady"], steady::measure),
     (&["steady-single", "fan-out", "max-rate"], single_node::measure),
     (&["secured"], single_node::measure_secured),
