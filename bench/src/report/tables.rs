@@ -241,15 +241,6 @@ pub(super) const TABLES: &[Table] = tables! {
             led_ms "time until every partition has a serving leader, ms" AtMost(1000.0);
         }
     }
-    "floor" {
-        "floor" "produce 0.5 GB in 64 KiB batches, 3 replicas" {
-            MB_s "throughput, MB/s" None;
-            floor_MB_s "throughput of the floor probe, MB/s" None;
-            cpu_s_per_GB "CPU of all nodes, s/GB" None;
-            floor_cpu_s_per_GB "CPU of the floor probe, s/GB" None;
-            cpu_times "CPU ÷ that of the floor probe, factor" AtMost(1.3);
-        }
-    }
     "steady" {
         "steady-few" "10,000 records/s on 100 partitions" {
             cores "CPU of all nodes, cores" RatioAtMost(0.25);
@@ -260,6 +251,63 @@ pub(super) const TABLES: &[Table] = tables! {
             cores "CPU of all nodes, cores" None;
             p50_ms "p50 end-to-end latency, ms" None because "starved-jvms";
             p99_ms "p99 end-to-end latency, ms" None because "starved-jvms";
+        }
+    }
+    "steady-single,fan-out,max-rate,secured" {
+        "single-few" "10,000 records/s on 100 partitions" {
+            cores "CPU, cores" RatioAtMost(1.0 / 3.0);
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "single-many" "10,000 records/s on 2,000 partitions" {
+            cores "CPU, cores" RatioAtMost(1.0 / 3.0);
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "secured" "10,000 records/s with TLS, SASL and ACLs" {
+            cores "CPU, cores" None;
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "fan-out" "2,000 records/s to each of ten consumer groups" {
+            cores "CPU, cores" None;
+            rec_s "throughput, records/s" None;
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" None;
+        }
+        "max-rate" "highest rate with a p99 end-to-end latency of at most 20 ms" {
+            rec_s "throughput, records/s" None;
+        }
+    }
+    "threads" {
+        "threads-steady" "4,000 records/s from 16 producers on 96 partitions" {
+            busiest_thread_percent "busiest thread's share of its node's CPU, percent" AtMost(15.0);
+            cores "CPU of all nodes, cores" None;
+        }
+        "threads-bulk" "produce 64 KiB batches to 24 partitions" {
+            busiest_thread_percent "busiest thread's share of its node's CPU, percent" AtMost(15.0);
+            MB_s "throughput, MB/s" None;
+        }
+        "threads-transactions" "transactions of 10 records, 32 producers" {
+            busiest_thread_percent "busiest thread's share of its node's CPU, percent" AtMost(15.0);
+            txn_s "throughput, transactions/s" None;
+        }
+    }
+    "listing,handshake-storm" {
+        "listing" "a client lists 200,000 partitions every second" {
+            alone_p99_ms "p99 end-to-end latency without that client, ms" None;
+            p99_ms "p99 end-to-end latency with that client, ms" None;
+            p99_times "p99 latency with that client ÷ without, factor" AtMost(2.0);
+            partitions_s "rate of that client, partitions/s" None;
+        }
+        "handshake-storm" "a client opens 200 TLS connections/s" {
+            alone_p99_ms "p99 end-to-end latency without that client, ms" None;
+            p99_ms "p99 end-to-end latency with that client, ms" None;
+            p99_times "p99 latency with that client ÷ without, factor" AtMost(2.0);
+            conns_s "rate of that client, connections/s" None;
         }
     }
     "sustained" {

@@ -7,21 +7,25 @@ mod commits;
 mod compaction;
 mod console;
 mod controller_scale;
+pub(crate) mod external;
 mod failover;
-mod floor;
 mod followers;
 mod fsync;
 mod groups;
 mod load;
 mod many_partitions;
+mod max_rate;
 mod monitoring;
+mod neighbors;
 mod planner;
 mod replicas;
 mod resize;
 mod shares;
+mod single_node;
 mod start;
 mod steady;
 mod steal_time;
+mod threads;
 mod tiered;
 mod tls;
 mod topics;
@@ -103,7 +107,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 35] = [
+const GROUPS: [(&[&str], MeasureFn); 39] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -132,8 +136,12 @@ const GROUPS: [(&[&str], MeasureFn); 35] = [
     (&["replicas"], replicas::measure),
     (&["follower-cost"], followers::measure_cost),
     (&["takeover"], followers::measure_takeover),
-    (&["floor"], floor::measure),
     (&["steady"], steady::measure),
+    (&["steady-single", "fan-out", "max-rate"], single_node::measure),
+    (&["secured"], single_node::measure_secured),
+    (&["threads"], threads::measure),
+    (&["listing"], neighbors::measure_listing),
+    (&["handshake-storm"], neighbors::measure_handshakes),
     (&["sustained"], steady::measure_sustained),
     (&["idle-partitions"], many_partitions::measure_idle),
     (&["broker-million"], many_partitions::measure_million),

@@ -10,6 +10,7 @@ use super::{Bench, replicas};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
 use crate::node::Node;
+use crate::plan::Plan;
 use crate::{layout, machine};
 
 const MIN_IN_SYNC: (&str, &str) = ("min.insync.replicas", "2");
@@ -84,10 +85,25 @@ pub(super) fn measure_sustained(bench: &Bench, journal: &mut Journal, implementa
 pub(super) fn run(bench: &Bench, nodes: &[Node], workload: &'static str, seconds: u64, more: &[&str]) -> Result<Run> {
     let duration = format!("{seconds}s");
     let arguments = [&["-m", "steady", "-rf", "3", "-d", &duration], more].concat();
-    let run = bench.kload.run_on(nodes, workload, &arguments)?;
-    let (acknowledged, received) = (run.figure("acked")?, run.figure("got")?);
+    check_delivery(bench.kload.run_on(nodes, workload, &arguments)?)
+}
+
+/// Returns the load generator's arguments, separated by spaces, for `rate` records per second on few partitions.
+pub(super) fn format_arguments(plan: &Plan, rate: usize) -> String {
+    let (partitions, seconds) = (plan.steady_partitions[0], plan.steady_seconds);
+    format!("-m steady -p {partitions} -rate {rate} -d {seconds}s")
+}
+
+/// Like [`format_arguments`], for ten consumer groups that each read all records.
+pub(super) fn format_fan_out_arguments(plan: &Plan) -> String {
+    format_arguments(plan, plan.light_rate) + " -fanout 10"
+}
+
+/// Fails unless every record of a steady load was acknowledged and received.
+pub(super) fn check_delivery(run: Run) -> Result<Run> {
+    let (expected, received) = (run.figure("expected")?, run.figure("got")?);
     ensure!(
-        run.figure("errs")? == 0.0 && acknowledged > 0.0 && received >= acknowledged,
+        run.figure("errs")? == 0.0 && expected > 0.0 && received >= expected,
         "records failed or did not arrive: {run:?}"
     );
     Ok(run)
