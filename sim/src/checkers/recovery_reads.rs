@@ -30,8 +30,14 @@ pub fn sealed(server: &Server, log_dirs: &[String]) -> BTreeMap<PathBuf, u64> {
 
 pub fn check(world: &World, sealed: &BTreeMap<PathBuf, u64>, reads: &BTreeMap<PathBuf, u64>) {
     let size: u64 = sealed.values().sum();
-    let read: u64 = sealed.keys().filter_map(|segment| reads.get(segment)).sum();
+    let (mut read, mut previous_log) = (0, None);
+    for segment in sealed.keys() {
+        let is_first = std::mem::replace(&mut previous_log, segment.parent()) != segment.parent();
+        let allowance = if is_first { FIRST_HEADER_BYTES } else { 0 };
+        read += reads.get(segment).map_or(0, |bytes| bytes.saturating_sub(allowance));
+    }
     if read > size / READ_FRACTION_DIVISOR {
+        world.verdict.trace(|| format!("bytes read: {reads:#?}"));
         let message = format!("startup read {read} of the {size} bytes in sealed segments that were already flushed");
         world.verdict.report("recovery reads", message);
     }
@@ -39,6 +45,8 @@ pub fn check(world: &World, sealed: &BTreeMap<PathBuf, u64>, reads: &BTreeMap<Pa
 
 /// The time after which a rolled segment must be flushed. It exceeds the interval between recovery point checkpoints.
 pub const FLUSHED_AFTER: Duration = Duration::from_secs(12);
+/// The size of the one read with which startup checks the first batch of each log.
+const FIRST_HEADER_BYTES: u64 = 2048;
 /// Startup may read at most the total size of the flushed segments divided by this number. The allowance covers reads of
 /// the start and end of each segment.
 const READ_FRACTION_DIVISOR: u64 = 4;
