@@ -46,16 +46,20 @@ pub struct Bound {
 /// until it has truncated its log to the new leader's. The earlier observation of each record is still checked. `facts`
 /// must be ordered by request time.
 fn drop_stale_reads(facts: &mut Vec<Fact>, losses: &PermittedLosses) {
-    let mut committed_since: BTreeMap<(i64, ValueId), Fact> = BTreeMap::new();
+    let mut first_facts: BTreeMap<(i64, ValueId), Fact> = BTreeMap::new();
     facts.retain(|fact| {
-        if fact.durability.acks != Acks::All {
+        let first = first_facts.entry((fact.offset, fact.value)).or_insert(*fact);
+        if fact.is_acked {
             return true;
         }
-        let first = committed_since.entry((fact.offset, fact.value)).or_insert(*fact);
-        let is_follower_read =
-            || !fact.is_acked && !losses.led_throughout(fact.durability.leader, &(fact.since..fact.until));
+        // The read shows that the record was committed, even if it was acknowledged with acks=1.
+        let durability = Durability {
+            acks: Acks::All,
+            ..first.durability
+        };
+        let is_follower_read = || !losses.led_throughout(fact.durability.leader, &(fact.since..fact.until));
         let may_be_lost =
-            first.since < fact.since && fact.offset >= losses.lost_from(first.durability, &(first.since..fact.since));
+            first.since < fact.since && fact.offset >= losses.lost_from(durability, &(first.since..fact.since));
         !(may_be_lost && is_follower_read())
     });
 }
