@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
-use klamm_io::time;
+use klamm_io::sim::BucketBehavior;
+use klamm_io::{Disk, time};
 
-use super::cluster::{SimulatedCluster, with_cluster};
+use super::cluster::{SimulatedCluster, with_cluster, with_properties};
 
 const RECORDS: usize = 200;
 
@@ -35,6 +36,32 @@ fn corrupt_segments_are_repaired_from_other_replicas() {
         }
         let counts = cluster.output("get-offsets --topic t").await;
         assert_eq!(counts, format!("t:0:{}\n", 4 * RECORDS));
+    });
+}
+
+#[test]
+fn a_repair_waits_for_a_replica_that_reads_from_slow_remote_storage() {
+    let tiered = "klamm.remote.storage.url=s3://bucket/prefix\nremote.log.manager.task.interval.ms=500\n\
+                  rlmm.config.remote.log.metadata.topic.num.partitions=1\nlog.retention.check.interval.ms=1000";
+    with_properties(tiered, |cluster| async move {
+        cluster
+            .output("configs --alter --entity-type brokers --entity-name 2 --add-config log.local.retention.bytes=1")
+            .await;
+        let create = "topics --create --topic t --replica-assignment 1:2 --config remote.storage.enable=true \
+                      --config internal.segment.bytes=10000";
+        cluster.output(create).await;
+        produce(&cluster).await;
+        time::sleep(Duration::from_secs(60)).await;
+        let first = Path::new("/log/t-0/00000000000000000000.log");
+        assert!(!cluster.host(2).disk.exists(first).unwrap());
+        cluster.net.bucket("bucket").set_behavior(BucketBehavior {
+            latency: Duration::from_secs(2),
+            ..BucketBehavior::default()
+        });
+        let intact = cluster.read(1, first);
+        cluster.corrupt(1, first, 100);
+        time::sleep(Duration::from_secs(90)).await;
+        assert!(cluster.read(1, first) == intact);
     });
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_io::LogRateLimiter;
+use klamm_io::{LogRateLimiter, time};
 use klamm_log::{Corruption, LogError, OpenTransactions, PartitionLog, Repair};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -263,8 +263,30 @@ impl SegmentRepairer {
             .map_err(|error| error.to_string())
     }
 
-    /// Fetches records starting at `from`. The result is empty if compaction left none before `end`.
+    /// Fetches records starting at `from`. The result is empty only if `from` has reached `end`.
+    ///
+    /// An empty response does not prove a compaction gap, because a replica also sends one while it waits for remote storage.
+    /// After a real gap, it returns the next batch.
     async fn read_from(
+        &self,
+        connection: &Connection,
+        partition: &Partition,
+        from: Offset,
+        end: Offset,
+    ) -> Result<Vec<u8>, RepairError> {
+        let clock = &self.context.io.clock;
+        let deadline = clock.monotonic().plus(RESPONSE_TIMEOUT);
+        while clock.monotonic() < deadline {
+            let records = self.fetch(connection, partition, from, end).await?;
+            if !records.is_empty() || from >= end {
+                return Ok(records);
+            }
+            time::sleep(EMPTY_RESPONSE_BACKOFF).await;
+        }
+        Err(format!("the replica returns no records at offset {from}"))
+    }
+
+    async fn fetch(
         &self,
         connection: &Connection,
         partition: &Partition,
@@ -337,3 +359,4 @@ impl Step {
 }
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const EMPTY_RESPONSE_BACKOFF: Duration = Duration::from_millis(100);
