@@ -246,6 +246,20 @@ fn records_before_a_corrupt_batch_are_served() {
 }
 
 #[test]
+fn a_repair_of_an_uncompacted_log_detects_that_the_other_replica_lacks_the_segment() {
+    let replica = Replica::new();
+    let log = &replica.log;
+    for is_missing in [false, true] {
+        let mut repair = log.start_repair(Offset::ZERO).unwrap().unwrap();
+        let from = if is_missing { repair.end() } else { Offset::ZERO };
+        let read = log.read(from, 1 << 20, FetchIsolation::LogEnd, true).unwrap();
+        assert!(repair.add(&read.region.unwrap().read(Path::new(DIR)).unwrap()).unwrap());
+        assert_eq!(repair.loses_records(log), is_missing);
+        repair.abandon().unwrap();
+    }
+}
+
+#[test]
 fn a_repair_rejects_batches_from_another_log() {
     let replica = Replica::new();
     let mut repair = replica.log.start_repair(Offset::ZERO).unwrap().unwrap();

@@ -85,6 +85,16 @@ impl Repair {
         log.sealed().iter().map(|segment| segment.base_offset()).collect()
     }
 
+    /// Returns whether the complete segment lacks records of the original, although the log is not compacted. The original
+    /// may then have their only copy.
+    pub fn loses_records(&self, log: &PartitionLog) -> bool {
+        let may_shrink = log.config().is_compact
+            || log.cleaned_to().is_some()
+            || self.corrupt.base_offset() < log.log_start_offset();
+        let has_gaps = self.has_gaps || self.next_offset() < self.end();
+        !may_shrink && has_gaps && self.size_bytes < u64::from(self.corrupt.size())
+    }
+
     /// Returns whether the complete segment may replace the original while the log's other segments stay.
     pub fn fits_into(&self, log: &PartitionLog) -> bool {
         let has_same_size = self.size_bytes == u64::from(self.corrupt.size());

@@ -140,6 +140,10 @@ impl SegmentRepairer {
         let Some(repair) = self.copy_segment(&connection, partition, damage.segment, None).await? else {
             return Ok(false);
         };
+        if partition.inspect_log(|log| repair.loses_records(log)) == Some(true) {
+            self.on_disk(move || repair.abandon()).await?;
+            return Err("the replica lacks some records of the segment".to_owned());
+        }
         if partition.inspect_log(|log| repair.fits_into(log)) == Some(true) {
             return self.swap_in(partition, repair).await;
         }
