@@ -27,6 +27,8 @@ pub struct LogEnd {
 /// The end of a log with its last batch, by which another replica's log can be compared with it.
 #[derive(Clone, Copy, Debug)]
 pub struct LogTail {
+    /// The base offset of the oldest segment.
+    pub start: Offset,
     pub end: LogEnd,
     pub last_batch: Option<BatchHeader>,
     /// Whether bytes that are not a batch follow the end. A corrupt header hides all later records of its segment.
@@ -65,6 +67,7 @@ impl LogTail {
             }
         }
         segments.sort_unstable();
+        let start = segments.first().map_or(Offset::ZERO, |(base, _)| *base);
         let newest_base = segments.last().map_or(Offset::ZERO, |(base, _)| *base);
         let (mut last_batch, mut has_unreadable_bytes) = (None, false);
         for (base, len) in segments.into_iter().rev().filter(|(_, len)| *len > 0) {
@@ -88,6 +91,7 @@ impl LogTail {
             }
         }
         Ok(Self {
+            start,
             end: LogEnd {
                 offset: last_batch.map_or(newest_base, |last| newest_base.max(last.next_offset())),
                 epoch: last_batch.as_ref().map(BatchHeader::leader_epoch),

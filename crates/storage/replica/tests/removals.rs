@@ -61,6 +61,25 @@ fn a_stray_with_other_records_in_the_same_epoch_or_with_a_corrupt_header_is_kept
     }
 }
 
+#[test]
+fn a_stray_is_kept_if_an_earlier_batch_of_the_leader_is_corrupt() {
+    for is_corrupt in [false, true] {
+        sim::run(1, |simulation| async move {
+            let cluster = Cluster::new(&simulation, 2, "").await;
+            cluster.append_and_commit(1, &["first"]).await;
+            cluster.append_and_commit(1, &["last"]).await;
+            if is_corrupt {
+                let path = directory(0).join("orders-0/00000000000000000000.log");
+                cluster.brokers[&2].host.disk.flip_bits(&path, 68, 1).unwrap();
+            }
+            assert_eq!(
+                strays_after_replacement(cluster, &[2], &[2]).await,
+                usize::from(is_corrupt)
+            );
+        });
+    }
+}
+
 async fn broker_after_retention(simulation: &sim::Simulation, topic: &str) -> TestBroker {
     let mut broker = TestBroker::with_properties(simulation, 1, "log.retention.bytes=1\n");
     broker.create_topic(topic, topic_id(1), 1).await;

@@ -2,7 +2,7 @@
 //!
 //! A full ISR alone is no proof: after an unclean election, or with metadata from a backup, the stray may have the only copy
 //! of some records. Equal leader epochs and offsets are no proof either, because a restored backup reuses them. The leader must
-//! return the stray's last batch.
+//! return the stray's last batch, and intact batches for all its earlier offsets, because the leader's copy may be corrupt.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,8 +15,9 @@ use klamm_io::{Disk, TaskKind, Tasks, time};
 use klamm_log::{DirName, LogTail, partition_metadata};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_records::{BatchHeader, Batches};
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition, Uuid};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::LogDeleter;
@@ -51,6 +52,16 @@ struct Stray {
     /// The topic ID and the end of the log, or `None` if the stray must be kept because they are unreadable or the leader
     /// lacks some of its records.
     log: Option<(Uuid, LogTail)>,
+    /// The offset below which a leader has served the stray's offsets.
+    verified_to: Offset,
+}
+
+/// Reads the committed records of one partition from its leader.
+struct LeaderLog<'a> {
+    connection: Connection,
+    name: &'a TopicPartition,
+    topic_id: Uuid,
+    leader_epoch: LeaderEpoch,
 }
 
 impl StrayCollector {
@@ -134,8 +145,16 @@ impl StrayCollector {
         let name = DirName::parse(path.file_name()?.to_str()?)?.topic_partition;
         let (leader, leader_epoch) = self.leader_with_full_isr(&name, topic_id)?;
         if let Some(batch) = &tail.last_batch {
-            let connection = self.cluster.connect(leader, "strays").await.ok()?;
-            if !has_committed_batch(&connection, &name, topic_id, leader_epoch, batch).await? {
+            let log = LeaderLog {
+                connection: self.cluster.connect(leader, "strays").await.ok()?,
+                name: &name,
+                topic_id,
+                leader_epoch,
+            };
+            let mut verified_to = self.strays.lock().get(&path)?.verified_to;
+            let is_replicated = log.has_records(&mut verified_to, batch).await;
+            self.strays.lock().get_mut(&path)?.verified_to = verified_to;
+            if !is_replicated? {
                 tracing::warn!(
                     dir = %path.display(), %leader,
                     "keeping a stray directory, because it may have records that the leader lacks; remove it if they are not needed"
@@ -178,45 +197,76 @@ impl Stray {
         Ok(Self {
             bytes: disk.list(path)?.iter().map(|file| file.len).sum(),
             log: topic_id.filter(|_| !tail.has_unreadable_bytes).map(|id| (id, tail)),
+            verified_to: tail.start,
         })
     }
 }
 
-/// Returns whether the leader serves a batch with the same header, which includes the checksum of the records. Returns `None`
-/// if the request must be repeated.
-async fn has_committed_batch(
-    connection: &Connection,
-    name: &TopicPartition,
-    topic_id: Uuid,
-    leader_epoch: LeaderEpoch,
-    batch: &BatchHeader,
-) -> Option<bool> {
-    let request = FetchRequest {
-        topics: vec![FetchTopic {
-            topic: name.topic.to_string(),
-            topic_id,
-            partitions: vec![FetchPartition {
-                partition: name.partition.0,
-                current_leader_epoch: leader_epoch.0,
-                fetch_offset: batch.last_offset().0,
-                // The first batch of a response is always complete.
-                partition_max_bytes: 1,
-                ..FetchPartition::default()
-            }],
-            ..FetchTopic::default()
-        }],
-        ..FetchRequest::default()
-    };
-    let response = connection.send(&request).await.ok()?;
-    let data = response.responses.first()?.partitions.first()?;
-    match ErrorCode(data.error_code) {
-        ErrorCode::NONE => {
-            let records = data.records.as_ref().map_or(&[][..], Records::bytes);
-            Some(Batches::new(records).next()?.ok()?.header() == batch)
+impl LeaderLog<'_> {
+    /// Returns whether the leader serves a batch with the header `last`, which includes the checksum of the records, and
+    /// intact batches without a gap from `next` to it. Returns `None` if the check must continue later from the new `next`.
+    async fn has_records(&self, next: &mut Offset, last: &BatchHeader) -> Option<bool> {
+        // The first batch of a response is always complete.
+        let data = self.fetch(last.last_offset(), 1).await?;
+        let is_unavailable = matches!(
+            ErrorCode(data.error_code),
+            ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        );
+        if is_unavailable || batches(&data).next()?.ok()?.header() != last {
+            return Some(false);
         }
-        ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::TOPIC_AUTHORIZATION_FAILED => Some(false),
-        _ => None,
+        *next = Offset(data.log_start_offset).max(*next);
+        for _ in 0..FETCHES_PER_CHECK_MAX {
+            let from = *next;
+            let data = self.fetch(from, FETCH_BYTES).await?;
+            for batch in batches(&data) {
+                match batch {
+                    Ok(batch) if batch.verify_crc().is_ok() && batch.first_offset() <= *next => {
+                        if batch.last_offset() >= last.last_offset() {
+                            return Some(true);
+                        }
+                        *next = batch.next_offset();
+                    }
+                    _ => return Some(false),
+                }
+            }
+            if *next == from {
+                break;
+            }
+            time::sleep(FETCH_INTERVAL).await;
+        }
+        None
+    }
+
+    async fn fetch(&self, offset: Offset, max_bytes: i32) -> Option<PartitionData> {
+        let request = FetchRequest {
+            topics: vec![FetchTopic {
+                topic: self.name.topic.to_string(),
+                topic_id: self.topic_id,
+                partitions: vec![FetchPartition {
+                    partition: self.name.partition.0,
+                    current_leader_epoch: self.leader_epoch.0,
+                    fetch_offset: offset.0,
+                    partition_max_bytes: max_bytes,
+                    ..FetchPartition::default()
+                }],
+                ..FetchTopic::default()
+            }],
+            ..FetchRequest::default()
+        };
+        let response = self.connection.send(&request).await.ok()?;
+        response.responses.into_iter().next()?.partitions.into_iter().next()
     }
 }
 
+/// Returns the fetched batches. An error response has none.
+fn batches(data: &PartitionData) -> Batches<'_> {
+    Batches::new(data.records.as_ref().map_or(&[][..], Records::bytes))
+}
+
 const INTERVAL: Duration = Duration::from_secs(10);
+const FETCH_BYTES: i32 = 1 << 20;
+/// Limits the reads from leaders to 20 MiB per second.
+const FETCH_INTERVAL: Duration = Duration::from_millis(50);
+/// A large stray takes several checks, each of which requires a full ISR.
+const FETCHES_PER_CHECK_MAX: usize = 200;
