@@ -1,10 +1,10 @@
-//! Reports a broker's stray data and the problems of its remote storage, for which Kafka's protocol has no fields.
+//! Reports a broker's stray data, corrupt segments and remote storage problems, for which Kafka's protocol has no fields.
 //!
 //! A tool requests the report with an empty tagged field of DescribeLogDirs (KIP-482), which Apache Kafka ignores. The
 //! response's field is big-endian, and each text is UTF-8 after its length (4):
 //!
 //! ```text
-//! remote problems, one per line │ per log directory: path, stray directories (8), stray bytes (8)
+//! remote problems, one per line │ corrupt segments (8) │ per log directory: path, stray directories (8), stray bytes (8)
 //! ```
 
 use std::collections::BTreeMap;
@@ -16,6 +16,8 @@ use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 pub struct StorageReport {
     /// One line for each current problem of remote storage, such as an outage.
     pub remote_problems: Vec<String>,
+    /// The number of segments that are known to be corrupt and are not repaired yet.
+    pub corrupt_segments: u64,
     /// The stray data by log directory. The paths are those of the response's results.
     pub strays: BTreeMap<String, StrayData>,
 }
@@ -42,7 +44,8 @@ impl StorageReport {
     /// Returns the report in a response, or `None` if the broker sent none or an invalid one.
     pub fn of(response: &DescribeLogDirsResponse) -> Option<Self> {
         let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
-        let (problems, mut rest) = split_text(field)?;
+        let (problems, rest) = split_text(field)?;
+        let (corrupt_segments, mut rest) = rest.split_first_chunk()?;
         let mut strays = BTreeMap::new();
         while !rest.is_empty() {
             let (path, entry) = split_text(rest)?;
@@ -55,6 +58,7 @@ impl StorageReport {
         let remote_problems = problems.lines().map(str::to_owned).collect();
         Some(Self {
             remote_problems,
+            corrupt_segments: u64::from_be_bytes(*corrupt_segments),
             strays,
         })
     }
@@ -66,6 +70,7 @@ impl StorageReport {
     pub fn to_tagged_field(&self) -> (u32, Bytes) {
         let mut field = Vec::new();
         push_text(&mut field, &self.remote_problems.join("\n"));
+        field.extend(self.corrupt_segments.to_be_bytes());
         for (path, strays) in &self.strays {
             push_text(&mut field, path);
             field.extend(strays.directories.to_be_bytes());
@@ -98,6 +103,7 @@ mod tests {
         let (directories, bytes) = (2, 1 << 40);
         let report = StorageReport {
             remote_problems: vec!["a".to_owned(), "bc".to_owned()],
+            corrupt_segments: 3,
             strays: [("/data".to_owned(), StrayData { directories, bytes })].into(),
         };
         let (tag, field) = report.to_tagged_field();
@@ -108,6 +114,6 @@ mod tests {
             })
         };
         assert_eq!(parse(field.len()), Some(report));
-        assert!((0..field.len()).all(|length| parse(length).is_some() == (length == 8)));
+        assert!((0..field.len()).all(|length| parse(length).is_some() == (length == 16)));
     }
 }

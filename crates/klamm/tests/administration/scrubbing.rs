@@ -65,6 +65,21 @@ fn a_repair_waits_for_a_replica_that_reads_from_slow_remote_storage() {
     });
 }
 
+#[test]
+fn a_cluster_with_an_unrepaired_segment_is_not_healthy() {
+    with_cluster(|cluster| async move {
+        cluster
+            .output("topics --create --topic t --replica-assignment 1 --config internal.segment.bytes=10000")
+            .await;
+        produce(&cluster).await;
+        cluster.corrupt(1, Path::new("/log/t-0/00000000000000000000.log"), 100);
+        time::sleep(Duration::from_secs(90)).await;
+        let status = cluster.run("status").await;
+        assert_eq!(status.code, 2, "{}", status.out);
+        assert!(status.out.contains("Broker 1 has corrupt segments (1)"));
+    });
+}
+
 async fn produce(cluster: &SimulatedCluster) {
     let bootstrap = vec![Endpoint::new("n1", 9092)];
     let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));

@@ -38,6 +38,8 @@ pub(super) struct BrokerStatus {
     pub(super) remote_storage_problems: Option<Vec<String>>,
     /// Whether the broker may use remote storage, but does not report its health.
     pub(super) remote_storage_unknown: bool,
+    /// The number of unrepaired corrupt segments, or `None` if the broker does not report it.
+    pub(super) corrupt_segments: Option<u64>,
     #[serde(flatten)]
     pub(super) load: ReplicaCounts,
     /// The finalized feature levels as this broker reports them.
@@ -150,6 +152,7 @@ async fn read_version_and_disks(
     ClientError::check(response.error_code, None)?;
     let report = StorageReport::of(&response);
     broker.remote_storage_problems = report.as_ref().map(|report| report.remote_problems.clone());
+    broker.corrupt_segments = report.as_ref().map(|report| report.corrupt_segments);
     let disks = response.results.into_iter().map(|directory| {
         let total_bytes = u64::try_from(directory.total_bytes).ok().filter(|total| *total > 0);
         let report = report.as_ref().filter(|_| directory.error_code == 0);

@@ -259,7 +259,19 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     });
     let remote = broker.remote_storage_problems.iter().flatten();
     let remote = remote.map(|problem| format!("Tiered storage on broker {id}: {problem}"));
-    state.into_iter().chain(stale).chain(offline).chain(remote).collect()
+    let corrupt = broker.corrupt_segments.filter(|count| *count > 0).map(|count| {
+        format!(
+            "Broker {id} has corrupt segments ({count}), which its log names. If no replica can repair them, \
+             kafka-delete-records.sh discards them together with all earlier records"
+        )
+    });
+    state
+        .into_iter()
+        .chain(stale)
+        .chain(offline)
+        .chain(corrupt)
+        .chain(remote)
+        .collect()
 }
 
 #[cfg(test)]

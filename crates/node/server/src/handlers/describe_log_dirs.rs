@@ -90,6 +90,7 @@ fn storage_report(broker: &Broker, replicas: &ReplicaManager) -> StorageReport {
     });
     StorageReport {
         remote_problems: replicas.remote_tier().map(|tier| tier.problems()).unwrap_or_default(),
+        corrupt_segments: replicas.corrupt_segment_count() as u64,
         strays: strays.collect(),
     }
 }

@@ -163,6 +163,11 @@ impl ReplicaManager {
         self.maintenance.stray_collector.usage()
     }
 
+    /// Returns the number of segments that are known to be corrupt and are not repaired yet.
+    pub fn corrupt_segment_count(&self) -> usize {
+        self.maintenance.scrubber.damaged_count()
+    }
+
     pub fn isr(&self) -> &IsrTracker {
         &self.isr
     }
