@@ -82,9 +82,9 @@ async fn interrupt_restore(cluster: &Cluster) {
 }
 
 #[test]
-fn a_read_only_tiered_topic_is_exported() {
+fn a_read_only_tiered_topic_is_exported_and_restored() {
     sim::run(4, |simulation| async move {
-        let cluster = Cluster::start(&simulation, 1, "").await;
+        let mut cluster = Cluster::start(&simulation, 1, "").await;
         cluster.tier(&[1]).await;
         let read_only = [
             ("max.message.bytes", "0"),
@@ -99,6 +99,17 @@ fn a_read_only_tiered_topic_is_exported() {
         write(&cluster, &backup);
         check(&cluster, "import /backup", 0, "topics: 0 applied, 1 unchanged").await;
         assert_eq!(cluster.verify().await.problem_count(), 0);
+
+        cluster.kill(1).await;
+        cluster.kill(0).await;
+        let second = Cluster::start_named(&simulation, "second", 1, "").await;
+        write(&second, &backup);
+        for line in ["import /backup", "import /backup --only topics --overwrite"] {
+            restore(&second).await;
+            check(&second, line, 0, "0 failed").await;
+            assert_eq!(export(&second).await["topics"][0]["configs"]["max.message.bytes"], "1");
+        }
+        assert_eq!(second.verify().await.problem_count(), 0);
     });
 }
 

@@ -44,7 +44,7 @@ pub(super) struct Backup {
     pub(super) fingerprints: Vec<Fingerprint>,
 }
 
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TopicEntry {
     pub(super) name: String,

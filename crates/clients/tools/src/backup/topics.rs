@@ -62,7 +62,12 @@ pub(super) async fn import(
     let (mut planned, mut missing) = (PartitionCounts::new(), Vec::new());
     // An exported tiered topic has records in a bucket, whose offsets producers would reuse in an empty topic.
     let expects_restore = !backup.exported_at.is_empty() && !importer.options.creates_tiered_topics;
-    for topic in &backup.topics {
+    let topics: Vec<_> = backup
+        .topics
+        .iter()
+        .map(|topic| distinguish_from_restore(importer, topic))
+        .collect();
+    for topic in &topics {
         let name = &topic.name;
         match importer.inventory.topics.get(name) {
             Some(current) if current.origin == Origin::Restoring => {
@@ -87,6 +92,20 @@ pub(super) async fn import(
         }
     }
     Ok(planned)
+}
+
+/// Returns the entry to import. A read-only topic may have the overrides of an unfinished restore, and its replacement has no
+/// upload that distinguishes the two. It gets a size limit of one byte, which also rejects every batch.
+fn distinguish_from_restore(importer: &Importer, topic: &TopicEntry) -> TopicEntry {
+    let (mut topic, existing) = (topic.clone(), importer.inventory.topics.get(&topic.name));
+    if existing.is_none_or(|existing| existing.origin != Origin::Original)
+        && is_tiered(&topic)
+        && let Some(limit) = topic.configs.get_mut(keys::topic::MAX_MESSAGE_BYTES.name())
+        && limit.as_str() == "0"
+    {
+        "1".clone_into(limit);
+    }
+    topic
 }
 
 /// Applies the file's entry to an existing topic, as far as the options allow. Returns the topic's partition count.
