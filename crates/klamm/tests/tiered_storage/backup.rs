@@ -113,6 +113,21 @@ fn a_read_only_tiered_topic_is_exported_and_restored() {
     });
 }
 
+#[test]
+fn an_export_directly_after_a_restart_has_the_end_of_the_uploads() {
+    sim::run(7, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.tier(&[1]).await;
+        commit(&cluster, "g", 7).await;
+        cluster.stop(1).await;
+        cluster.extra = "remote.log.manager.task.interval.ms=30000".to_owned();
+        cluster.start_node(1).await.unwrap();
+        assert_eq!(cluster.offset("t", LATEST).await, 40);
+        let end = export(&cluster).await["fingerprints"][0]["uploaded_end"].as_i64();
+        assert!(end.is_some_and(|end| (30..40).contains(&end)), "{end:?}");
+    });
+}
+
 async fn export_and_lose_cluster(simulation: &Simulation) -> Value {
     let mut lost = Cluster::start(simulation, 1, "").await;
     lost.tier(&[1]).await;

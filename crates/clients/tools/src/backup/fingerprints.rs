@@ -4,9 +4,9 @@
 //! epochs. A log counts as the exported one only up to a record whose offset, timestamp and leader epoch are all unchanged.
 //! ListOffsets returns these, so an export needs no permission to read records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Admin, ListedOffset};
+use klamm_client::{Admin, EARLIEST_TIMESTAMP, ListedOffset};
 use klamm_types::TopicPartition;
 use serde::{Deserialize, Serialize};
 
@@ -42,13 +42,7 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
         pending.extend(consumed.map(|(index, _)| TopicPartition::new(&entry.topic, *index)));
     }
     let (now, mut unavailable) = (admin.client.io().clock.wall().0, 0_usize);
-    let uploads = list_offsets(admin, &pending, LATEST_TIERED_TIMESTAMP)
-        .await
-        .unwrap_or_default();
-    let uploaded_end = |partition: &TopicPartition| {
-        let last = uploads.get(partition)?.as_ref().ok()?.offset;
-        (last >= 0).then(|| last.saturating_add(1))
-    };
+    let uploaded_ends = read_uploaded_ends(admin, &pending).await;
     // The first lookup finds no record in a busy partition, whose newest one is above the high watermark.
     for timestamp in [MAX_TIMESTAMP, now, (now - REPLICATION_LAG_MS).max(0)] {
         let listed = list_offsets(admin, &pending, timestamp).await.unwrap_or_default();
@@ -61,7 +55,7 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
                     offset: found.offset,
                     timestamp: found.timestamp,
                     leader_epoch: found.leader_epoch,
-                    uploaded_end: uploaded_end(partition),
+                    uploaded_end: uploaded_ends.get(partition).copied(),
                 }),
                 Some(Err(_)) | None => unavailable += 1,
             }
@@ -78,8 +72,38 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
     }
 }
 
+/// Returns the offset up to which each partition is known to be in the bucket.
+async fn read_uploaded_ends(admin: &Admin, partitions: &BTreeSet<TopicPartition>) -> BTreeMap<TopicPartition, i64> {
+    let (mut ends, mut unknown) = (BTreeMap::new(), BTreeSet::new());
+    let uploads = list_offsets(admin, partitions, LATEST_TIERED_TIMESTAMP).await;
+    for (partition, last) in uploads.unwrap_or_default() {
+        let Ok(last) = last else { continue };
+        if last.offset >= 0 {
+            ends.insert(partition, last.offset.saturating_add(1));
+        } else {
+            unknown.insert(partition);
+        }
+    }
+    // A restarted leader reports no upload until it has loaded the remote metadata, but the records below its local start are
+    // in the bucket. The log start is read last, so that a concurrent deletion is not taken for an upload.
+    let local_starts = list_offsets(admin, &unknown, EARLIEST_LOCAL_TIMESTAMP).await;
+    let starts = list_offsets(admin, &unknown, EARLIEST_TIMESTAMP)
+        .await
+        .unwrap_or_default();
+    for (partition, local_start) in local_starts.unwrap_or_default() {
+        if let (Ok(local_start), Some(Ok(start))) = (local_start, starts.get(&partition))
+            && local_start.offset > start.offset
+        {
+            ends.insert(partition, local_start.offset);
+        }
+    }
+    ends
+}
+
 /// The ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
+/// The ListOffsets timestamp that selects the first record on the leader's disk (KIP-405).
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 /// The ListOffsets timestamp that selects the last record in remote storage (KIP-1005).
 const LATEST_TIERED_TIMESTAMP: i64 = -5;
 /// The age at which a record is usually below the high watermark.
