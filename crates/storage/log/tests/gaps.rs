@@ -200,6 +200,24 @@ fn a_follower_rejects_batches_whose_offsets_run_backward() {
 
 /// Tests a restored backup that combines a clean-shutdown marker with the files of a log that was in use.
 #[test]
+fn a_stale_clean_shutdown_marker_does_not_hide_a_torn_batch() {
+    let disk = disk_with(&[(0, 0), (1, 0)]);
+    let files = disk.list(Path::new(DIR)).unwrap();
+    let last = files
+        .iter()
+        .filter(|file| file.name.contains(".log"))
+        .max_by_key(|file| &file.name)
+        .unwrap();
+    disk.flip_bits(&Path::new(DIR).join(&last.name), last.len - 9, 1)
+        .unwrap();
+    let state = OpenState {
+        is_clean: true,
+        ..unclean(1)
+    };
+    assert_eq!(open(&disk, state).unwrap().log_end_offset(), Offset(1));
+}
+
+#[test]
 fn a_stale_clean_shutdown_marker_loses_no_leader_epoch() {
     let (old, new) = (disk_with(&[(0, 0)]), disk_with(&[(0, 0), (1, 2), (2, 2), (3, 5)]));
     let checkpoint = Path::new(DIR).join("leader-epoch-checkpoint");

@@ -306,7 +306,7 @@ impl PartitionLog {
             self.transaction_checksums = TransactionChecksums::read(&self.dir)?.into();
         }
         self.recover_bad_transaction_indexes(first_recovered)?;
-        let end = match self.active.next_offset(&self.dir) {
+        let end = match self.verified_end(state, is_clean) {
             Err(LogError::Corrupt { path, reason }) if is_clean => {
                 tracing::error!(
                     path = %path.display(), reason,
@@ -349,6 +349,23 @@ impl PartitionLog {
                 .binary_search_by_key(&offset, |segment| segment.base_offset());
             sealed.is_ok() || offset == self.active.base_offset()
         })
+    }
+
+    /// Returns the end of the active segment. Records past the recovery point show that the log was written after its clean
+    /// shutdown, so a power loss may have torn them.
+    fn verified_end(&self, state: &OpenState, is_clean: bool) -> Result<Offset> {
+        let end = self.active.next_offset(&self.dir)?;
+        if is_clean && state.is_recovery_point_known && end > state.recovery_point && self.active.size() > 0 {
+            self.active
+                .for_each_batch(&self.dir, 0..self.active.size(), |_, batch| match batch.verify_crc() {
+                    Err(error) if batch.last_offset() >= state.recovery_point => Err(LogError::Corrupt {
+                        path: self.active.path(&self.dir),
+                        reason: error.to_string(),
+                    }),
+                    _ => Ok(true),
+                })?;
+        }
+        Ok(end)
     }
 
     /// Recovers the whole log, for a partition that is corrupt despite the clean shutdown marker.
