@@ -46,7 +46,7 @@ mod transaction_checksums;
 mod transaction_index;
 
 pub use clean_shutdown::CleanShutdown;
-pub use cleaning::{CleanedSegment, CleaningRound, CleaningStep};
+pub use cleaning::{CleanedSegment, CleaningRound, CleaningStep, RemovedBatchReview};
 pub use error::{LogError, Result};
 pub use file_name::{DirKind, DirName, FileKind, FileName, FileState, marked_dir_name};
 pub use leader_epochs::{EpochEndOffset, EpochEntry};

@@ -198,6 +198,49 @@ fn a_full_disk_delays_a_reconciliation_but_keeps_the_directory_online() {
     });
 }
 
+/// Returns the base offsets of the batches that a follower has removed from its log but kept.
+fn kept_batches(host: &SimHost) -> Vec<i64> {
+    let (dir, mut offsets) = (directory(0).join("orders-0"), Vec::new());
+    for entry in host.disk.list(&dir).unwrap() {
+        if entry.name.contains(".removed") {
+            let bytes = host.disk.read(&dir.join(entry.name)).unwrap();
+            offsets.extend(Batches::new(&bytes).map(|batch| batch.unwrap().base_offset().0));
+        }
+    }
+    offsets
+}
+
+#[test]
+fn a_follower_keeps_the_records_of_a_segment_that_the_leader_has_lost_but_no_superseded_ones() {
+    for is_segment_lost in [false, true] {
+        sim::run(6, |simulation| async move {
+            let mut cluster = Cluster::new(&simulation, 2, PROPERTIES).await;
+            enable_compaction(&mut cluster).await;
+            for key in 0..12 {
+                write(&cluster, BatchSpec::default(), &[(&key.to_string(), Some("1"))]);
+            }
+            write_filler(&cluster, 3).await;
+            let follower = cluster.kill(2);
+            cluster.elect(1, &[1]).await;
+            write_filler(&cluster, 20).await;
+            let leader = cluster.kill(1);
+            if is_segment_lost {
+                leader
+                    .disk
+                    .remove_file(&directory(0).join(format!("orders-0/{:020}.log", 4)))
+                    .unwrap();
+            }
+            cluster.restart(1, leader).await;
+            cluster.elect(1, &[1]).await;
+            cluster.restart(2, follower).await;
+            time::sleep(Duration::from_secs(10)).await;
+            assert_eq!(table(&cluster, 2), table(&cluster, 1));
+            let expected: &[i64] = if is_segment_lost { &[4, 5, 6, 7] } else { &[] };
+            assert_eq!(kept_batches(&cluster.brokers[&2].host), expected);
+        });
+    }
+}
+
 #[test]
 fn a_slow_comparison_finishes_although_the_leader_compacts_ahead_of_the_fetcher() {
     sim::run(4, |simulation| async move {

@@ -9,6 +9,7 @@
 
 pub(crate) mod cleaned_segment;
 mod offset_map;
+pub(crate) mod removed_batches;
 mod transactions;
 
 use std::ops::Range;
@@ -19,6 +20,7 @@ use klamm_records::{Batch, CompactionOptions, CompactionResult, DecompressionLim
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 pub use cleaned_segment::CleanedSegment;
+pub use removed_batches::RemovedBatchReview;
 
 use self::cleaned_segment::SegmentWriter;
 use self::offset_map::OffsetMap;

@@ -17,6 +17,7 @@ use super::{CompactionGaps, PartitionLog};
 use crate::batch_reader::BatchReader;
 use crate::cleaning::CleanedSegment;
 use crate::cleaning::cleaned_segment::{self, SegmentWriter};
+use crate::cleaning::removed_batches::{RemovedBatchReview, RemovedBatchWriter};
 use crate::error::{LogError, Result};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
@@ -35,6 +36,8 @@ pub struct Reconciliation {
     position: u32,
     /// The replacement of the current segment, which exists once a record was removed.
     writer: Option<SegmentWriter>,
+    /// The original batches that the replacement changes or omits.
+    removed: Option<RemovedBatchWriter>,
     leader: LeaderBatches,
     /// The leader epoch for a rewritten message of an old format.
     leader_epoch: LeaderEpoch,
@@ -78,6 +81,7 @@ impl Reconciliation {
             offsets,
             position: 0,
             writer: None,
+            removed: None,
             leader: LeaderBatches::default(),
             leader_epoch: LeaderEpoch(0),
             must_repeat: false,
@@ -130,6 +134,10 @@ impl Reconciliation {
             if self.position >= pause_at {
                 return Ok(ReconciliationStep::Progress);
             }
+        }
+        if let Some(removed) = self.removed.take() {
+            // Finishing the replacement syncs the directory.
+            removed.finish(&self.dir, &segment)?;
         }
         self.segments.pop();
         self.position = 0;
@@ -188,6 +196,11 @@ impl Reconciliation {
             segment.for_each_batch(dir, 0..self.position, |_, earlier| {
                 writer.append(dir, earlier.header(), earlier.bytes()).map(|()| true)
             })?;
+            self.removed = Some(RemovedBatchWriter::create(dir)?);
+        }
+        let is_changed = *result != CompactionResult::Unchanged && batch.last_offset() >= self.offsets.start;
+        if let Some(removed) = self.removed.as_mut().filter(|_| is_changed) {
+            removed.append(batch)?;
         }
         let retained = match result {
             CompactionResult::Unchanged => Some(*batch),
@@ -218,12 +231,28 @@ impl Reconciliation {
         Ok(true)
     }
 
+    /// Starts the review of the batches that any comparison has removed from the log. Blocks on disk I/O.
+    pub fn start_review(log: &mut PartitionLog) -> Result<Option<RemovedBatchReview>> {
+        let files = RemovedBatchReview::find_files(&log.dir)?;
+        if files.is_empty() {
+            return Ok(None);
+        }
+        log.roll()?;
+        let aborted = log.collect_aborted_txns(log.first_offset(), log.log_end_offset)?;
+        Ok(Some(RemovedBatchReview::new(
+            &log.dir,
+            files,
+            log.sealed.to_vec(),
+            &aborted,
+        )))
+    }
+
     /// Removes the files of an unfinished segment.
     pub fn abandon(&self) -> Result<()> {
-        let current = self.segments.last();
-        current.map_or(Ok(()), |segment| {
-            cleaned_segment::remove(&self.dir, segment.base_offset())
-        })
+        if let Some(segment) = self.segments.last() {
+            cleaned_segment::remove(&self.dir, segment.base_offset())?;
+        }
+        RemovedBatchWriter::abandon(&self.dir)
     }
 }
 

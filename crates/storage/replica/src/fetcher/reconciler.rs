@@ -195,6 +195,38 @@ impl<'a> Attempt<'a> {
             partition = %self.partition.name(), leader = %self.leader, removed_records, is_complete,
             "removed the records that the leader has compacted, because their tombstones or markers may have been missed"
         );
+        if is_complete {
+            self.review_removed_batches().await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Deletes the copies of the removed records that are proven obsolete. The follower can join the ISR in the meantime.
+    async fn review_removed_batches(&self) -> Result<(), AttemptError> {
+        let Some(mut review) = self
+            .on_disk(|partition| partition.with_log(Reconciliation::start_review))
+            .await?
+        else {
+            return Ok(());
+        };
+        self.partition.queue_flush_if_needed();
+        let mut has_more = true;
+        while has_more {
+            let advance = move |partition: &Partition| {
+                partition
+                    .is_online()
+                    .then(|| review.advance().map(|has_more| (review, has_more)))
+            };
+            (review, has_more) = self.on_disk(advance).await?;
+        }
+        if let Some(file) = review.kept_files().first() {
+            tracing::warn!(
+                partition = %self.partition.name(), first = %file.display(), files = review.kept_files().len(),
+                "keeping records that the leader lacks in .removed files. They were deleted or aborted while this replica was \
+                 away, unless the leader has lost a segment. Delete the files if they are not needed"
+            );
+        }
         Ok(())
     }
 
