@@ -127,9 +127,15 @@ impl Bucket {
         request: impl Fn() -> StoreFuture<'a, T>,
     ) -> Result<T, StoreError> {
         let mut backoff = Backoff::new(&self.io, RETRY_BACKOFF, RETRY_BACKOFF_MAX);
+        let started = self.io.clock.monotonic();
         for _ in 0..self.retries {
             match self.attempt(timeout, request()).await {
-                Err(error) if error.kind == StoreErrorKind::Unavailable => {}
+                Err(error) if error.kind == StoreErrorKind::Unavailable => {
+                    // The retries of a request that hangs would hide the outage for minutes.
+                    if self.io.clock.monotonic().since(started) >= timeout {
+                        let _ = self.report::<()>(operation, Err(error));
+                    }
+                }
                 outcome => return self.report(operation, outcome),
             }
             backoff.wait().await;

@@ -356,6 +356,21 @@ fn a_store_is_healthy_only_while_it_responds_to_probes() {
 }
 
 #[test]
+fn an_upload_that_hangs_is_an_outage_before_its_retries_end() {
+    sim::run(1, |simulation| async move {
+        let storage = open(&host(&simulation), &[BUCKET, "klamm.remote.request.timeout.ms=5000"]);
+        storage.update_health().await;
+        simulation.net.bucket("bucket").set_behavior(BucketBehavior {
+            hung_one_in: 1,
+            ..BucketBehavior::default()
+        });
+        let upload = storage.bucket.put("key", vec!["value".into()]);
+        assert!(time::timeout(Duration::from_secs(6), upload).await.is_err());
+        assert!(storage.outage().unwrap().contains("no response within 5000 ms"));
+    });
+}
+
+#[test]
 fn an_empty_index_is_written_to_a_real_directory() {
     let (root, io) = (tempfile::tempdir().unwrap(), klamm_io::Io::real(1).unwrap());
     let settings = parse(&LOCAL.replace("=/tier", &format!("={}", root.path().display()))).unwrap();
