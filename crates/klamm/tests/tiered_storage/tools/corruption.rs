@@ -2,7 +2,7 @@
 
 use klamm_io::sim;
 
-use super::operator::{fails, gc_line, keys_of, lose, lose_topic, succeeds, topic_id, uploaded};
+use super::operator::{fails, gc_line, interrupt, keys_of, lose, lose_topic, succeeds, topic_id, uploaded};
 use crate::tiered_storage::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds};
 
 #[test]
@@ -33,6 +33,27 @@ fn a_corrupt_segment_blocks_neither_other_topics_nor_other_offsets() {
         assert_eq!(cluster.read("a").await, first);
         succeeds(&cluster, "verify --deep", "No records are missing.").await;
         fails(&cluster, &gc_line(id), "No finished restore has copied all").await;
+    });
+}
+
+#[test]
+fn a_repeated_upload_replaces_a_segment_that_is_deleted_during_the_restore() {
+    sim::run(6, |simulation| async move {
+        let (id, records) = lose_topic(&simulation, "lost", "").await;
+        let cluster = Cluster::start(&simulation, 1, "").await;
+        interrupt(&cluster, "restore --execute", 4).await;
+        let key = keys_of(&cluster, id, ".log").pop().unwrap();
+        let first = key.strip_suffix(".log").unwrap();
+        let second = format!("{}9a4jPQ6qR7CfkYwjBGMMrw", &first[..first.len() - 22]);
+        for suffix in ["log", "indexes", "rsm-manifest"] {
+            let key = format!("{first}.{suffix}");
+            cluster
+                .bucket
+                .set_object(&format!("{second}.{suffix}"), cluster.bucket.object(&key));
+            cluster.bucket.set_object(&key, None);
+        }
+        succeeds(&cluster, "restore --execute", "Restored").await;
+        assert_eq!(cluster.read("t").await, records);
     });
 }
 

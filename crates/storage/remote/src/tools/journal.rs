@@ -13,7 +13,8 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_io::object_store::ObjectInfo;
-use klamm_types::{Offset, PartitionId, Timestamp, TopicName, Uuid};
+use klamm_remote_metadata::EpochStart;
+use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicName, Uuid};
 use serde_json::{Value, json};
 
 use super::CONCURRENT_REQUESTS;
@@ -45,6 +46,8 @@ pub(super) struct PartitionIntent {
 pub(super) struct Part {
     pub(super) segment: Uuid,
     pub(super) offsets: Range<Offset>,
+    /// The segment's leader epochs, which identify another upload of its records if it is deleted.
+    pub(super) epochs: Vec<EpochStart>,
 }
 
 /// The objects about one target topic.
@@ -161,7 +164,19 @@ impl Attempt {
 
 impl Intent {
     fn encode(&self) -> String {
-        let part = |part: &Part| json!([part.segment.to_string(), part.offsets.start.0, part.offsets.end.0]);
+        let part = |part: &Part| {
+            let epochs: Vec<_> = part
+                .epochs
+                .iter()
+                .map(|entry| (entry.epoch.0, entry.start_offset.0))
+                .collect();
+            json!([
+                part.segment.to_string(),
+                part.offsets.start.0,
+                part.offsets.end.0,
+                epochs
+            ])
+        };
         let partitions = self.partitions.iter().map(|(partition, planned)| {
             json!({
                 "partition": partition.0,
@@ -187,11 +202,20 @@ impl Intent {
             .ok()
             .filter(|json: &Value| json["version"] == 1)?;
         let id = |json: &Value| json.as_str()?.parse::<Uuid>().ok();
+        let epoch = |json: &Value| {
+            Some(EpochStart {
+                epoch: LeaderEpoch(json[0].as_i64()?.try_into().ok()?),
+                start_offset: Offset(json[1].as_i64()?),
+            })
+        };
         let part = |json: &Value| {
+            let epochs = json[3].as_array()?.iter().map(epoch).collect::<Option<_>>()?;
             let (segment, offsets) = (id(&json[0])?, Offset(json[1].as_i64()?)..Offset(json[2].as_i64()?));
-            (Offset::ZERO..offsets.end)
-                .contains(&offsets.start)
-                .then_some(Part { segment, offsets })
+            (Offset::ZERO..offsets.end).contains(&offsets.start).then_some(Part {
+                segment,
+                offsets,
+                epochs,
+            })
         };
         let partition = |json: &Value| {
             let planned = PartitionIntent {

@@ -172,18 +172,18 @@ impl PartitionCopy<'_> {
         Ok((reader, start_offset, last_epoch))
     }
 
-    /// Continues the copy of a corrupt segment as far as other uploads of its lineage have the same records.
+    /// Continues the copy of a corrupt or deleted segment as far as other uploads of its lineage have the same records.
     async fn copy_duplicates(&self, part: &Part, copy: &mut NewSegment<'_>, is_first: bool) -> Result<()> {
-        let (_, corrupt) = match self.describe(part).await {
-            Err(TieringError::Corrupt { .. }) => return Ok(()),
-            described => described?,
-        };
-        if is_first && copy.offsets.end == part.offsets.start && part.offsets.start > corrupt.start_offset {
+        let starts_inside = part
+            .epochs
+            .first()
+            .is_none_or(|first| first.start_offset < part.offsets.start);
+        if is_first && copy.offsets.end == part.offsets.start && starts_inside {
             // The log may start inside a batch, which would then start before the copy.
             return Ok(());
         }
         let log = Lineage {
-            epochs: corrupt.epochs.clone(),
+            epochs: part.epochs.clone(),
             end_offset: part.offsets.end,
         };
         for upload in self.neighbors(part) {
@@ -197,12 +197,15 @@ impl PartitionCopy<'_> {
 
     /// Returns the other uploads of the lineage that start in `part` or shortly before it, by start offset.
     fn neighbors(&self, part: &Part) -> Vec<&SegmentObjects> {
+        // A live cluster deletes an upload whose completion it did not record, and repeats it after the restore was planned.
+        let planned = self.topic.uploads.get(&part.segment);
+        let may_be_repeated = !self.has_other_lineages && planned.is_none_or(|upload| !upload.is_finished(self.source));
         let mut uploads: Vec<&SegmentObjects> = self.topic.uploads.values().collect();
         uploads.retain(|upload| {
             upload.id.id != part.segment
                 && upload.start_offset < part.offsets.end
                 && upload.is_finished(self.source)
-                && self.attempt.covers(self.partition.partition, upload.id.id)
+                && (may_be_repeated || self.attempt.covers(self.partition.partition, upload.id.id))
         });
         uploads.sort_by_key(|upload| upload.start_offset);
         let earlier = uploads.partition_point(|upload| upload.start_offset < part.offsets.start);

@@ -199,6 +199,7 @@ impl PartitionPlan {
         let parts = lineage.iter().flat_map(|lineage| &lineage.parts).map(|part| Part {
             segment: part.segment.id.id,
             offsets: part.offsets.clone(),
+            epochs: part.segment.epochs.clone(),
         });
         Ok(PartitionIntent {
             lineage: number,
