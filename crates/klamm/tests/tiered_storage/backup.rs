@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_client::{Producer, ProducerConfig, ProducerRecord};
 use klamm_io::ConnectOptions;
-use klamm_io::sim::{self, BucketBehavior, Simulation};
+use klamm_io::sim::{self, BucketBehavior, NetBehavior, Simulation};
 use klamm_tools::{Terminal, execute};
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
@@ -306,6 +306,36 @@ fn an_import_does_not_skip_restored_records_if_the_exported_lineage_was_never_up
         restore(&cluster).await;
         write(&cluster, &backup);
         check(&cluster, "import /backup --only offsets", 1, "cannot verify that t-0").await;
+    });
+}
+
+#[test]
+fn an_export_has_the_groups_of_a_coordinator_that_moves() {
+    sim::run(7, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 2, "offsets.topic.num.partitions=1").await;
+        cluster.create("t", &[1], &[]).await;
+        commit(&cluster, "g", 0).await;
+        simulation.net.set_behavior(NetBehavior {
+            latency: Duration::ZERO..=Duration::from_millis(100),
+            ..NetBehavior::default()
+        });
+        let moves = async {
+            for broker in [1, 2].into_iter().cycle() {
+                let targets = [(TopicPartition::new("__consumer_offsets", 0), Some(vec![broker]))].into();
+                cluster.admin.alter_reassignments(&targets, true).await.unwrap();
+                sleep_seconds(2).await;
+            }
+        };
+        let exports = async {
+            for _ in 0..40 {
+                check(&cluster, "export --only offsets", 0, "groups with offsets: 1").await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = moves => {}
+            () = exports => {}
+        }
     });
 }
 

@@ -9,6 +9,7 @@ use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
 use super::file::{Backup, OffsetEntry};
 use super::fingerprints;
+use super::groups::list_groups;
 use super::import::Importer;
 use super::inventory::Topics;
 use super::journal::{HAS_OTHER_VALUE, Journal};
@@ -64,24 +65,6 @@ pub(super) async fn export(admin: &Admin, existing: &Topics, backup: &mut Backup
     }
     fingerprints::export(admin, backup).await;
     Ok(())
-}
-
-/// Lists all groups. Fails if a coordinator is missing, because its groups would be left out without an error.
-async fn list_groups(admin: &Admin) -> Result<BTreeMap<String, ListedGroup>, ClientError> {
-    let groups = admin.list_groups(&[], &[]).await?;
-    let metadata = admin.client.metadata(Some(&[OFFSETS_TOPIC.to_owned()])).await?;
-    let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    if let Some(offline) = partitions.find(|partition| partition.leader_id < 0) {
-        let message = format!(
-            "{OFFSETS_TOPIC}-{} has no leader, so its groups cannot be read",
-            offline.partition_index
-        );
-        ClientError::check(ErrorCode::COORDINATOR_NOT_AVAILABLE.0, Some(&message))?;
-    }
-    Ok(groups
-        .into_iter()
-        .map(|group| (group.group_id.clone(), group))
-        .collect())
 }
 
 async fn read_positions(admin: &Admin, group: &ListedGroup) -> Result<Positions, ClientError> {
@@ -186,6 +169,13 @@ async fn import_group(
                 );
             }
             current = read_positions(&importer.admin, group).await?;
+        } else if !is_share && !importer.options.is_dry_run {
+            // The group may have committed since the listing.
+            let group = ListedGroup {
+                group_id: id.to_owned(),
+                ..ListedGroup::default()
+            };
+            current = read_positions(&importer.admin, &group).await?;
         }
         for entry in entries {
             plan.add(importer, entry, &current, translator);
@@ -302,7 +292,6 @@ impl GroupPlan {
 
 const UNVERIFIED_RECORDS: &str = "has the records that the group has read; reset the group with kafka-consumer-groups.sh, or add \
     --assume-same-records if no other records have taken their offsets";
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The states in which a group has no members.
 const INACTIVE_STATES: [&str; 2] = ["Empty", "Dead"];
 const CONCURRENT_GROUPS_MAX: usize = 32;
