@@ -45,13 +45,20 @@ fn a_repeated_upload_replaces_a_segment_that_is_deleted_during_the_restore() {
         let key = keys_of(&cluster, id, ".log").pop().unwrap();
         let first = key.strip_suffix(".log").unwrap();
         let second = format!("{}9a4jPQ6qR7CfkYwjBGMMrw", &first[..first.len() - 22]);
-        for suffix in ["log", "indexes", "rsm-manifest"] {
-            let key = format!("{first}.{suffix}");
-            cluster
-                .bucket
-                .set_object(&format!("{second}.{suffix}"), cluster.bucket.object(&key));
-            cluster.bucket.set_object(&key, None);
-        }
+        let rename = |from: &str, to: &str| {
+            for suffix in ["log", "indexes", "rsm-manifest"] {
+                let key = format!("{from}.{suffix}");
+                cluster
+                    .bucket
+                    .set_object(&format!("{to}.{suffix}"), cluster.bucket.object(&key));
+                cluster.bucket.set_object(&key, None);
+            }
+        };
+        // Another partition can have the same offsets and leader epochs.
+        let foreign = second.replace("/0/", "/1/");
+        rename(first, &foreign);
+        fails(&cluster, "restore --execute", "no longer in the bucket").await;
+        rename(&foreign, &second);
         succeeds(&cluster, "restore --execute", "Restored").await;
         assert_eq!(cluster.read("t").await, records);
     });

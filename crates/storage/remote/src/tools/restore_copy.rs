@@ -202,7 +202,8 @@ impl PartitionCopy<'_> {
         let may_be_repeated = !self.has_other_lineages && planned.is_none_or(|upload| !upload.is_finished(self.source));
         let mut uploads: Vec<&SegmentObjects> = self.topic.uploads.values().collect();
         uploads.retain(|upload| {
-            upload.id.id != part.segment
+            upload.id.partition.partition == self.partition.partition
+                && upload.id.id != part.segment
                 && upload.start_offset < part.offsets.end
                 && upload.is_finished(self.source)
                 && (may_be_repeated || self.attempt.covers(self.partition.partition, upload.id.id))
