@@ -69,7 +69,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 impl Part {
     fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
         match self {
-            Self::Tests => test::run_steps(steps, &test::Options { full: true }, seed),
+            Self::Tests => test::run_steps(
+                steps,
+                &test::Options {
+                    full: true,
+                    simulate: true,
+                },
+                seed,
+            ),
             Self::Simulators => {
                 run_simulators(steps, seed);
                 Ok(())

@@ -23,6 +23,9 @@ pub(crate) struct Options {
     /// Also run clippy and 200 seeds of the cluster simulator, which compile the tree twice more
     #[arg(long)]
     pub(crate) full: bool,
+    /// Also run the simulator's seeds, without clippy
+    #[arg(long)]
+    pub(crate) simulate: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -40,7 +43,7 @@ pub(crate) fn run_steps(steps: &mut Steps, options: &Options, seed: u64) -> Resu
         command::run("cargo", &["test", "--workspace", "--no-run"])
     })?;
     let start = || steps.require("build and start the simulator", || start_simulator(&seed));
-    let simulator = options.full.then(start).transpose()?;
+    let simulator = (options.full || options.simulate).then(start).transpose()?;
     steps.require("tests", || {
         let seeds = [("PROPTEST_RNG_SEED", seed.as_str()), ("KLAMM_RAFT_FIRST_SEED", &seed)];
         command::run_with("cargo", &["test", "--workspace", "--no-fail-fast"], &seeds)
