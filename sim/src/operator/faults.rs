@@ -118,7 +118,9 @@ async fn fail_disk(scenario: &mut Scenario, shell: &mut Shell<'_>, link: &mut Li
         context.world.counters.hit(Coverage::FailedDiskReplaced);
     }
     scenario.restart(node, StopKind::Kill, Duration::ZERO).await;
-    shell.run(&format!("{line} --cancel")).await;
+    // An emptied directory stays cordoned until this command succeeds.
+    let cancel = async || shell.run(&format!("{line} --cancel")).await.to_result();
+    context.require("failed disk", cancel).await;
 }
 
 /// Undoes the operator's changes, and waits until all replicas are in sync.
