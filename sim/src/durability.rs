@@ -95,7 +95,12 @@ impl PermittedLosses {
         // the ISR after the corruption but before the corrupt replica does.
         let has_damage = stops.iter().any(|end| end.stop_kind == StopKind::Damaged);
         let changes = registered.iter().filter(|_| has_damage).map(|entry| entry.at);
-        for at in unclean().map(|end| end.at).chain(changes) {
+        // An ISR change that was in flight at a power loss can complete a reassignment, and leave only the replica in doubt.
+        let reassignments = registered
+            .windows(2)
+            .filter(|pair| pair[1].replicas.len() < pair[0].replicas.len());
+        let reassignments = reassignments.map(|pair| pair[1].at);
+        for at in unclean().map(|end| end.at).chain(changes).chain(reassignments) {
             let known: Vec<&Registration> = registered.iter().take_while(|entry| entry.at <= at).collect();
             let in_doubt = unclean().filter(|earlier| earlier.at <= at && is_in_doubt(earlier, &known));
             let in_doubt: Vec<&NodeStop> = in_doubt.collect();
