@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::{Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Producer, ProducerConfig, ProducerRecord, Target};
 use klamm_io::ConnectOptions;
 use klamm_io::sim::{self, BucketBehavior, NetBehavior, Simulation};
+use klamm_protocol::messages::ListGroupsRequest;
 use klamm_tools::{Terminal, execute};
-use klamm_types::TopicPartition;
+use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -336,6 +337,26 @@ fn an_export_has_the_groups_of_a_coordinator_that_moves() {
             () = moves => {}
             () = exports => {}
         }
+    });
+}
+
+#[test]
+fn a_coordinator_that_may_have_been_replaced_does_not_omit_its_groups() {
+    sim::run(8, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 2, "offsets.topic.num.partitions=1").await;
+        cluster.create("t", &[1], &[]).await;
+        commit(&cluster, "g", 0).await;
+        let coordinator = cluster.admin.group_coordinator("g").await.unwrap().id;
+        cluster.kill(0).await;
+        cluster.kill(3 - coordinator as usize).await;
+        sleep_seconds(20).await;
+        let request = ListGroupsRequest::default();
+        let response = cluster
+            .client
+            .send_once(Target::Node(coordinator), &request)
+            .await
+            .unwrap();
+        assert_eq!(ErrorCode(response.error_code), ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     });
 }
 

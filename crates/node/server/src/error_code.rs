@@ -103,7 +103,7 @@ pub(crate) fn map_partition_error(error: &PartitionError) -> Failure {
 /// Maps a coordinator error (`CoordinatorOperationExceptionHelper` in Kafka).
 pub(crate) fn map_coordinator_error(error: &ShardError) -> ErrorCode {
     match error {
-        ShardError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
+        ShardError::NotCoordinator | ShardError::MayBeReplaced => ErrorCode::NOT_COORDINATOR,
         ShardError::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ShardError::TimedOut => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         ShardError::Encode(_) => ErrorCode::UNKNOWN_SERVER_ERROR,

@@ -1,6 +1,6 @@
 //! Lists all groups of a cluster, or fails.
 //!
-//! ListGroups omits the groups of a coordinator that is missing or moving, without an error. A broker's list therefore counts
+//! ListGroups omits the groups of a coordinator that is missing, moving or failed, without an error. A broker's list therefore counts
 //! only if the broker leads its partitions of the offsets topic in the same epochs before and after the request.
 
 use std::collections::BTreeMap;
@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 use klamm_client::{Admin, ClientError, EARLIEST_TIMESTAMP, Target};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use klamm_protocol::messages::{ListGroupsRequest, ListOffsetsRequest};
+use klamm_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest, ListOffsetsRequest};
 use klamm_types::ErrorCode;
+
+use crate::java;
 
 /// The partitions of the offsets topic, by their leader.
 type Coordinators = BTreeMap<i32, Vec<ListOffsetsPartition>>;
@@ -58,8 +60,10 @@ async fn find_coordinators(admin: &Admin) -> Result<Coordinators, ClientError> {
 
 async fn list_on(admin: &Admin, coordinators: &Coordinators) -> Result<Vec<ListedGroup>, ClientError> {
     let mut groups = Vec::new();
+    let count = coordinators.values().flatten().count() as i32;
     for (&node, partitions) in coordinators {
         confirm_leadership(admin, node, partitions).await?;
+        confirm_loaded(admin, node, partitions, count).await?;
         let response = admin
             .client
             .send_once(Target::Node(node), &ListGroupsRequest::default())
@@ -85,6 +89,31 @@ async fn confirm_leadership(admin: &Admin, node: i32, partitions: &[ListOffsetsP
     let message = format!("broker {node} does not confirm that it coordinates its groups");
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
     results.try_for_each(|result| ClientError::check(result.error_code, Some(&message)))
+}
+
+/// Describes an arbitrary group of each partition, which fails if the leader has not loaded that partition.
+async fn confirm_loaded(
+    admin: &Admin,
+    node: i32,
+    partitions: &[ListOffsetsPartition],
+    count: i32,
+) -> Result<(), ClientError> {
+    let group_in = |partition: &ListOffsetsPartition| {
+        // Consecutive characters give consecutive hash codes, and so reach every partition.
+        let mut ids = ('\u{100}'..'\u{d7ff}').map(|last| format!("klamm-probe-{last}"));
+        ids.find(|id| java::hash_text(id).wrapping_abs() % count == partition.partition_index)
+    };
+    let request = DescribeGroupsRequest {
+        groups: partitions.iter().filter_map(group_in).collect(),
+        ..DescribeGroupsRequest::default()
+    };
+    let response = admin.client.send_once(Target::Node(node), &request).await?;
+    let mut codes = response.groups.iter().map(|group| ErrorCode(group.error_code));
+    let code = codes.find(|code| code.is_retriable()).unwrap_or(ErrorCode::NONE);
+    ClientError::check(
+        code.0,
+        Some(&format!("broker {node} has not loaded all its groups; check its log")),
+    )
 }
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";

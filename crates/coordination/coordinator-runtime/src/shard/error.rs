@@ -10,6 +10,9 @@ pub enum ShardError {
     /// This broker does not lead the partition, lost leadership while the call waited, or failed to load the partition.
     #[error("this broker is not the coordinator for the partition")]
     NotCoordinator,
+    /// This broker may have missed an election. A listing must not assume that another broker reports the partition.
+    #[error("this broker may no longer be the coordinator for the partition")]
+    MayBeReplaced,
     /// The shard is still replaying the partition's log.
     #[error("the coordinator's partition is loading")]
     Loading,

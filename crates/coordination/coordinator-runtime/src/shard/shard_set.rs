@@ -140,7 +140,7 @@ impl<M: ShardMachine> ShardSet<M> {
     pub(super) fn on_call(&mut self, now: Now, partition: PartitionId, call: M::Call, reply: Reply<M::CallResponse>) {
         let error = match self.slots.get_mut(&partition) {
             Some(Slot::Active { shard, .. }) if !M::is_notification(&call) && shard.may_be_replaced(now) => {
-                ShardError::NotCoordinator
+                ShardError::MayBeReplaced
             }
             Some(Slot::Active { shard, .. }) => {
                 touch(&mut self.touched, partition);

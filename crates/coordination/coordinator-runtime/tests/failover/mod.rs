@@ -17,5 +17,8 @@ fn assert_timed_out<T: Debug>(result: &Result<T, ShardError>) {
 
 #[track_caller]
 fn assert_not_coordinator<T: Debug>(result: &Result<T, ShardError>) {
-    assert!(matches!(result, Err(ShardError::NotCoordinator)), "{result:?}");
+    assert!(
+        matches!(result, Err(ShardError::NotCoordinator | ShardError::MayBeReplaced)),
+        "{result:?}"
+    );
 }

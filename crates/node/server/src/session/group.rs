@@ -295,7 +295,13 @@ impl Resources {
 }
 
 fn to_response(subject: &GroupCall, result: Result<GroupResponse, ShardError>) -> GroupResponse {
-    result.unwrap_or_else(|error| error_response(subject, map_coordinator_error(&error)))
+    result.unwrap_or_else(|error| {
+        let code = match (subject, &error) {
+            (GroupCall::ListGroups(_), ShardError::MayBeReplaced) => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            _ => map_coordinator_error(&error),
+        };
+        error_response(subject, code)
+    })
 }
 
 const FIRST_VERSION_WITH_ABORTABLE: i16 = 4;

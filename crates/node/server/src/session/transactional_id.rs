@@ -140,6 +140,7 @@ impl Resources {
                 Ok(TransactionResponse::Listed(transactions)) => listed.extend(transactions),
                 // Another broker coordinates this partition.
                 Err(ShardError::NotCoordinator) => {}
+                Err(ShardError::MayBeReplaced) => return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
                 Ok(_) => return Err(ErrorCode::UNKNOWN_SERVER_ERROR),
                 Err(error) => return Err(map_coordinator_error(&error)),
             }

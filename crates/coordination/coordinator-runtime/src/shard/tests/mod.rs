@@ -24,7 +24,7 @@ use self::sum_machine::{Call, Response};
 use super::ShardError;
 
 fn is_not_coordinator(result: Result<Response, ShardError>) -> bool {
-    matches!(result, Err(ShardError::NotCoordinator))
+    matches!(result, Err(ShardError::NotCoordinator | ShardError::MayBeReplaced))
 }
 
 #[test]

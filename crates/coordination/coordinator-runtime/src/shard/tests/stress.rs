@@ -55,7 +55,7 @@ impl Bounds {
             // The call was rolled back or never handled, so the sum is unchanged.
             Err(ShardError::Append(_) | ShardError::Loading) => &counts.failed,
             // The call's record may or may not be in the log.
-            Err(ShardError::NotCoordinator) => {
+            Err(ShardError::NotCoordinator | ShardError::MayBeReplaced) => {
                 self.high += 1;
                 &counts.not_coordinator
             }
