@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::{Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Producer, ProducerConfig, ProducerRecord, Target};
 use klamm_io::ConnectOptions;
-use klamm_io::sim::{self, BucketBehavior, Simulation};
+use klamm_io::sim::{self, BucketBehavior, NetBehavior, Simulation};
+use klamm_protocol::messages::ListGroupsRequest;
 use klamm_tools::{Terminal, execute};
-use klamm_types::TopicPartition;
+use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -82,9 +83,9 @@ async fn interrupt_restore(cluster: &Cluster) {
 }
 
 #[test]
-fn a_read_only_tiered_topic_is_exported() {
+fn a_read_only_tiered_topic_is_exported_and_restored() {
     sim::run(4, |simulation| async move {
-        let cluster = Cluster::start(&simulation, 1, "").await;
+        let mut cluster = Cluster::start(&simulation, 1, "").await;
         cluster.tier(&[1]).await;
         let read_only = [
             ("max.message.bytes", "0"),
@@ -99,6 +100,32 @@ fn a_read_only_tiered_topic_is_exported() {
         write(&cluster, &backup);
         check(&cluster, "import /backup", 0, "topics: 0 applied, 1 unchanged").await;
         assert_eq!(cluster.verify().await.problem_count(), 0);
+
+        cluster.kill(1).await;
+        cluster.kill(0).await;
+        let second = Cluster::start_named(&simulation, "second", 1, "").await;
+        write(&second, &backup);
+        for line in ["import /backup", "import /backup --only topics --overwrite"] {
+            restore(&second).await;
+            check(&second, line, 0, "0 failed").await;
+            assert_eq!(export(&second).await["topics"][0]["configs"]["max.message.bytes"], "1");
+        }
+        assert_eq!(second.verify().await.problem_count(), 0);
+    });
+}
+
+#[test]
+fn an_export_directly_after_a_restart_has_the_end_of_the_uploads() {
+    sim::run(7, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 1, "").await;
+        cluster.tier(&[1]).await;
+        commit(&cluster, "g", 7).await;
+        cluster.stop(1).await;
+        cluster.extra = "remote.log.manager.task.interval.ms=30000".to_owned();
+        cluster.start_node(1).await.unwrap();
+        assert_eq!(cluster.offset("t", LATEST).await, 40);
+        let end = export(&cluster).await["fingerprints"][0]["uploaded_end"].as_i64();
+        assert!(end.is_some_and(|end| (30..40).contains(&end)), "{end:?}");
     });
 }
 
@@ -280,6 +307,56 @@ fn an_import_does_not_skip_restored_records_if_the_exported_lineage_was_never_up
         restore(&cluster).await;
         write(&cluster, &backup);
         check(&cluster, "import /backup --only offsets", 1, "cannot verify that t-0").await;
+    });
+}
+
+#[test]
+fn an_export_has_the_groups_of_a_coordinator_that_moves() {
+    sim::run(7, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 2, "offsets.topic.num.partitions=1").await;
+        cluster.create("t", &[1], &[]).await;
+        commit(&cluster, "g", 0).await;
+        simulation.net.set_behavior(NetBehavior {
+            latency: Duration::ZERO..=Duration::from_millis(100),
+            ..NetBehavior::default()
+        });
+        let moves = async {
+            for broker in [1, 2].into_iter().cycle() {
+                let targets = [(TopicPartition::new("__consumer_offsets", 0), Some(vec![broker]))].into();
+                cluster.admin.alter_reassignments(&targets, true).await.unwrap();
+                sleep_seconds(2).await;
+            }
+        };
+        let exports = async {
+            for _ in 0..40 {
+                check(&cluster, "export --only offsets", 0, "groups with offsets: 1").await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = moves => {}
+            () = exports => {}
+        }
+    });
+}
+
+#[test]
+fn a_coordinator_that_may_have_been_replaced_does_not_omit_its_groups() {
+    sim::run(8, |simulation| async move {
+        let mut cluster = Cluster::start(&simulation, 2, "offsets.topic.num.partitions=1").await;
+        cluster.create("t", &[1], &[]).await;
+        commit(&cluster, "g", 0).await;
+        let coordinator = cluster.admin.group_coordinator("g").await.unwrap().id;
+        cluster.kill(0).await;
+        cluster.kill(3 - coordinator as usize).await;
+        sleep_seconds(20).await;
+        let request = ListGroupsRequest::default();
+        let response = cluster
+            .client
+            .send_once(Target::Node(coordinator), &request)
+            .await
+            .unwrap();
+        assert_eq!(ErrorCode(response.error_code), ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     });
 }
 
