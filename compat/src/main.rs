@@ -74,6 +74,7 @@ use crate::node::Implementation;
     about = "Tests with the real Apache Kafka and real clients",
     after_help = "Environment:\n  \
         KLAMM_COMPAT_BINARY  Test this binary instead of target/release/klamm\n  \
+        KLAMM_CPU_COUNT      Run clusters with the default thread settings, and Klamm as on a host with this many cores\n  \
         KLAMM_COMPAT_SLOT    1 to 8: use separate ports and scripts, so that several runs can overlap after --install"
 )]
 pub(crate) struct Options {

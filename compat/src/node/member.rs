@@ -218,6 +218,10 @@ impl Member {
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
         );
+        // Small thread settings would limit the pools of a node that is meant to run as on a large host.
+        if std::env::var_os("KLAMM_CPU_COUNT").is_some() {
+            all.retain(|key, _| !key.ends_with(".threads"));
+        }
         properties_text(all)
     }
 
