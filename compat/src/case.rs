@@ -9,6 +9,7 @@ use crate::external_tools::Tool::{
 };
 use crate::hostile::Row;
 use crate::node::{Implementation, Node};
+use crate::replication::experiments;
 use crate::{
     Options, access, acls, browser, compacted_gaps, compaction, damage, delegation_tokens, directories,
     directory_failure, fixture_groups, group_log, half_open, hostile, internal_topics, kafka_suite, kerberos,
@@ -433,6 +434,41 @@ pub(crate) const CASES: &[Case] = &[
         name: "disk-faults",
         required_tools: &[FranzGo],
         steps: Steps::Standalone(&[Implementation::Klamm], replication::disk_faults),
+    },
+    Case {
+        name: "gray-failures",
+        required_tools: &[Tool::Nftables],
+        steps: Steps::Standalone(&[Implementation::Klamm], experiments::gray_failures),
+    },
+    Case {
+        name: "history-klamm",
+        required_tools: &[Tool::Nftables, JavaClients],
+        steps: Steps::Standalone(&[Implementation::Klamm], experiments::history),
+    },
+    Case {
+        name: "history-mixed",
+        required_tools: &[Tool::Nftables, JavaClients],
+        steps: Steps::Standalone(&[Implementation::Klamm], experiments::mixed_history),
+    },
+    Case {
+        name: "history-acks-1",
+        required_tools: &[Tool::Nftables, JavaClients],
+        steps: Steps::Standalone(&[Implementation::Klamm], experiments::lossy_history),
+    },
+    Case {
+        name: "false-alarms-cpu",
+        required_tools: &[Tool::Nftables],
+        steps: Steps::Standalone(&[Implementation::Klamm], experiments::saturated_cpu),
+    },
+    Case {
+        name: "false-alarms-disk",
+        required_tools: &[Tool::Nftables],
+        steps: Steps::Standalone(&[Implementation::Klamm], experiments::saturated_disk),
+    },
+    Case {
+        name: "false-alarms-network",
+        required_tools: &[Tool::Nftables, Tool::Wirefilter],
+        steps: Steps::Standalone(&[Implementation::Klamm], experiments::slow_network),
     },
     Case {
         name: "rolling-swap",

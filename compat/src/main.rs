@@ -67,6 +67,7 @@ use clap::{Parser, ValueEnum};
 
 use crate::external_tools::apache_kafka;
 use crate::node::Implementation;
+use crate::replication::experiments::{self, ExperimentOptions};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -108,6 +109,8 @@ pub(crate) struct Options {
     /// Only run the network faults, in this directory; the process must have its own network namespace
     #[arg(long, hide = true)]
     network_faults_in: Option<PathBuf>,
+    #[command(flatten)]
+    experiments: ExperimentOptions,
     /// Run only the cases whose name contains one of these strings
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
@@ -146,8 +149,12 @@ fn main() -> ExitCode {
             }
         };
     }
-    if let Some(directory) = &options.network_faults_in {
-        return match replication::network_faults_inside(directory, options.short) {
+    let single_task = match &options.network_faults_in {
+        Some(directory) => Some(replication::network_faults_inside(directory, options.short)),
+        None => experiments::run_requested(&options),
+    };
+    if let Some(result) = single_task {
+        return match result {
             Ok(()) => ExitCode::SUCCESS,
             Err(e) => {
                 eprintln!("{e:#}");

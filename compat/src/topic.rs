@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::node::Node;
 
-const PRODUCE_VERSION: i16 = 12;
+pub(crate) const PRODUCE_VERSION: i16 = 12;
 /// The last Produce version that allows transactional writes without involving the coordinator.
 const PRODUCE_VERSION_WITHOUT_COORDINATOR: i16 = 11;
 const FETCH_VERSION: i16 = 12;
@@ -101,7 +101,7 @@ pub(crate) fn produce_in_transaction(connection: &mut Connection, topic: &str, b
     send(connection, PRODUCE_VERSION_WITHOUT_COORDINATOR, &request).map(drop)
 }
 
-fn request(topic: &str, partition: i32, batch: Vec<u8>, acks: i16) -> ProduceRequest {
+pub(crate) fn request(topic: &str, partition: i32, batch: Vec<u8>, acks: i16) -> ProduceRequest {
     let data = PartitionProduceData {
         index: partition,
         records: Some(Records::from(batch)),

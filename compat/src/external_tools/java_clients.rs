@@ -13,11 +13,14 @@ use crate::layout;
 use crate::program::{INSTALL_TIMEOUT, Program};
 
 const NAME: &str = "java-client";
-const SOURCES: [&str; 10] = [
+const SOURCES: [&str; 13] = [
     "CertificateMatrix.java",
     "Clients.java",
     "Copy.java",
     "Der.java",
+    "History.java",
+    "HistoryConsumers.java",
+    "HistoryProducers.java",
     "MatrixCase.java",
     "Shares.java",
     "Streams.java",
@@ -91,6 +94,12 @@ impl JavaClient {
         let mut line = String::new();
         self.output.read_line(&mut line)?;
         Ok(line.trim_end().to_owned())
+    }
+
+    /// Fails if the program has exited.
+    pub(crate) fn check_alive(&mut self) -> Result<()> {
+        ensure!(self.child.try_wait()?.is_none(), "the Java client exited unexpectedly");
+        Ok(())
     }
 
     /// Sends the input line that makes the program exit, waits for the exit, and returns the program's remaining output.

@@ -53,6 +53,10 @@ pub(crate) enum Tool {
     Azurite,
     /// The remote storage manager of Apache Kafka's own tests, from Maven Central.
     LocalTieredStorage,
+    /// Debian's nftables, which drops packets.
+    Nftables,
+    /// Debian's VDE switch and wirefilter, which delay packets on kernels without netem.
+    Wirefilter,
 }
 
 impl Tool {
@@ -73,6 +77,10 @@ impl Tool {
             Self::SeaweedFs => object_stores::install_seaweedfs(),
             Self::Azurite => object_stores::install_azurite(),
             Self::LocalTieredStorage => object_stores::install_local_tiered_storage(),
+            Self::Nftables => require("nft", "nftables"),
+            Self::Wirefilter => {
+                require("vde_switch", "vde-switch").and_then(|()| require("wirefilter", "vde-wirefilter"))
+            }
         };
         installed.with_context(|| format!("cannot install {self:?}"))
     }

@@ -2,7 +2,10 @@
 //! unsynced writes. The machine's processes see a new boot ID and boot time after each boot. Requires root privileges.
 
 use std::fs;
+use std::io::Read;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
@@ -17,6 +20,14 @@ const POWER_LOSS_SCRIPT: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 /// A shell script that runs a command with a fake boot ID. The first argument is the boot ID file; the rest is the command.
 const BOOT_ID_SCRIPT: &str = r#"mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@""#;
+/// A shell script that freezes a file system, prints a line, and thaws the file system when stdin closes. It accepts only
+/// the mount point of a loop device, because `fsfreeze` on any other directory would freeze a file system of the host.
+const FREEZE_SCRIPT: &str = r#"trap '' HUP INT PIPE TERM
+findmnt --noheadings --output SOURCE --mountpoint "$0" | grep -q '^/dev/loop' || exit 1
+fsfreeze --freeze "$0" || exit 1
+echo
+read -r _
+exec fsfreeze --unfreeze "$0""#;
 
 /// A simulated machine. Its file system is unmounted on drop.
 #[derive(Debug)]
@@ -63,11 +74,32 @@ impl Machine {
         run("sync", &["--file-system"], &[&self.root])
     }
 
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Blocks all writes to the file system until the result is dropped.
+    pub(crate) fn freeze_disk(&self) -> Result<DiskFreeze> {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", FREEZE_SCRIPT]).arg(&self.root).process_group(0);
+        let mut freeze = DiskFreeze(shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+        let confirmed = freeze.0.stdout.take().context("stdout")?.read_exact(&mut [0]);
+        confirmed.with_context(|| format!("cannot freeze {}", self.root.display()))?;
+        Ok(freeze)
+    }
+
     /// Returns the command line prefix that runs a process on this machine.
     pub(crate) fn command(&self) -> Vec<String> {
         let boot_time = format!("-{}", self.started_at.saturating_sub(1));
         let boot_id = self.boot_id.display().to_string();
-        let unshare = ["unshare", "--mount", "--time", "--boottime", &boot_time];
+        let unshare = [
+            "unshare",
+            "--mount",
+            "--propagation=slave",
+            "--time",
+            "--boottime",
+            &boot_time,
+        ];
         let words = unshare.into_iter().chain(["sh", "-c", BOOT_ID_SCRIPT, &boot_id]);
         words.map(str::to_owned).collect()
     }
@@ -98,6 +130,19 @@ impl Drop for Machine {
     fn drop(&mut self) {
         // Only unmount the file system. The disk image is kept for debugging.
         let _ = run("umount", &[], &[&self.root]);
+    }
+}
+
+/// A frozen file system. A process in its own process group thaws it on drop, and also if the test is killed.
+///
+/// Drop it before killing a process that writes to the file system, because a blocked writer cannot exit.
+#[derive(Debug)]
+pub(crate) struct DiskFreeze(Child);
+
+impl Drop for DiskFreeze {
+    fn drop(&mut self) {
+        // `wait` closes stdin first. The script prints its own errors.
+        let _ = self.0.wait();
     }
 }
 

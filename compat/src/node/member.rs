@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use klamm_testkit::{Connection, NodeProcess, Signal, properties_text};
+use klamm_testkit::{Connection, NodeProcess, Process, Signal, properties_text};
 use serde_json::json;
 
-use super::machine::Machine;
+use super::machine::{DiskFreeze, Machine};
 use super::process::{self, START_TIMEOUT, STOP_TIMEOUT};
 use super::properties::COMMON_PROPERTIES;
 use super::security::{self, Security};
@@ -35,18 +35,26 @@ pub(crate) struct Member {
     /// The port of the broker listener, or of the controller listener on a dedicated controller.
     pub(crate) port: u16,
     host: Ipv4Addr,
+    /// The name that replaces `host` in listeners and quorum addresses.
+    host_name: Option<String>,
     /// An optional command line prefix that launches the process.
     launcher: Vec<String>,
     log_directories: usize,
     /// The security settings, which are present if the listeners require TLS and SASL authentication.
     security: Option<Security>,
-    /// The node's directory, which contains `server.properties`, `logs` (the log directory) and `node.log` (the output of
-    /// the process).
+    /// The node's directory, which contains `server.properties` and `logs` (the log directory).
     directory: PathBuf,
+    /// The file with the output of the process.
+    output_path: PathBuf,
     process: Option<NodeProcess>,
     /// The simulated machine, if the node can lose power. Must be dropped after the process.
     machine: Option<Machine>,
+    /// The machine's second file system, if the metadata log has its own disk.
+    metadata_disk: Option<Machine>,
 }
+
+/// A property value that removes the property, so that the node uses its default.
+pub(crate) const DEFAULT_VALUE: &str = "<default>";
 
 /// How a cluster finds its controllers.
 #[derive(Clone, Debug)]
@@ -89,12 +97,15 @@ impl Member {
             id,
             port,
             host: Ipv4Addr::LOCALHOST,
+            host_name: None,
             launcher: Vec::new(),
             log_directories: 1,
             security: None,
             directory: directory.join(id.to_string()),
+            output_path: directory.join(id.to_string()).join("node.log"),
             process: None,
             machine: None,
+            metadata_disk: None,
         }
     }
 
@@ -104,25 +115,45 @@ impl Member {
         Ok(Self { machine, ..self })
     }
 
-    /// Syncs the node's file system, if it has its own machine.
+    /// Like [`Self::on_machine`], with a second disk for the metadata log. The output of the process goes to `ID.log` on
+    /// neither disk, so that it survives their faults.
+    pub(crate) fn on_machine_with_two_disks(mut self) -> Result<Self> {
+        let root = self.directory.with_file_name(format!("{}-metadata", self.id));
+        self.metadata_disk = Some(Machine::new(&root)?);
+        self.output_path = self.directory.with_extension("log");
+        self.on_machine()
+    }
+
+    /// Returns the simulated disks, starting with the data disk.
+    pub(crate) fn disks(&self) -> impl Iterator<Item = &Machine> {
+        self.machine.iter().chain(&self.metadata_disk)
+    }
+
+    /// Blocks all writes to the first `count` of [`Self::disks`] until the result is dropped.
+    pub(crate) fn freeze_disks(&self, count: usize) -> Result<Vec<DiskFreeze>> {
+        self.disks().take(count).map(Machine::freeze_disk).collect()
+    }
+
+    /// Syncs the node's file systems, if it has its own machine.
     pub(crate) fn sync_disk(&self) -> Result<()> {
-        self.machine.as_ref().map_or(Ok(()), Machine::sync_disk)
+        self.disks().try_for_each(Machine::sync_disk)
     }
 
     /// Simulates a power loss and kills the process. The node must have its own machine and be frozen.
     pub(crate) fn lose_power(&mut self) -> Result<()> {
-        self.machine
-            .as_ref()
-            .context("the node has no simulated machine")?
-            .cut_power()?;
+        ensure!(self.machine.is_some(), "the node has no simulated machine");
+        self.disks().try_for_each(Machine::cut_power)?;
         self.kill()
     }
 
     /// Boots the node's machine, so that the node can be launched again. Returns whether the last write was lost.
     ///
     /// Call [`Self::lose_power`] on all affected nodes first, because a process keeps all file systems mounted that
-    /// existed when it started.
+    /// existed when it started, unless the mounts of the test are shared.
     pub(crate) fn restore_power(&mut self) -> Result<bool> {
+        if let Some(disk) = &mut self.metadata_disk {
+            disk.restore()?;
+        }
         self.machine
             .as_mut()
             .context("the node has no simulated machine")?
@@ -132,6 +163,12 @@ impl Member {
     /// Listens on `host` instead of the loopback address.
     pub(crate) fn on_host(self, host: Ipv4Addr) -> Self {
         Self { host, ..self }
+    }
+
+    /// Advertises `name`, which must resolve to the node's address.
+    pub(crate) fn with_host_name(mut self, name: String) -> Self {
+        self.host_name = Some(name);
+        self
     }
 
     /// Starts the process through `launcher`, a command that must `exec` the node's program.
@@ -218,6 +255,10 @@ impl Member {
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
         );
+        if let Some(directory) = self.metadata_directory() {
+            all.insert("metadata.log.dir".to_owned(), directory.display().to_string());
+        }
+        all.retain(|_, value| value != DEFAULT_VALUE);
         // Small thread settings would limit the pools of a node that is meant to run as on a large host.
         if std::env::var_os("KLAMM_CPU_COUNT").is_some() {
             all.retain(|key, _| !key.ends_with(".threads"));
@@ -228,13 +269,12 @@ impl Member {
     /// Starts the process; see [`Member::wait_until_ready`].
     pub(crate) fn launch(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "node {} is already running", self.id);
-        let log = self.directory.join("node.log");
         let mut launcher = self.machine.as_ref().map(Machine::command).unwrap_or_default();
         launcher.extend(self.launcher.iter().cloned());
         self.process = Some(process::spawn(
             self.implementation,
             &self.properties_path(),
-            &log,
+            &self.output_path,
             &launcher,
         )?);
         Ok(())
@@ -296,6 +336,10 @@ impl Member {
         self.process.take().context("the node is not running")?.kill()
     }
 
+    pub(crate) fn process(&self) -> Result<&Process> {
+        Ok(&self.process.as_ref().context("the node is not running")?.process)
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         self.process.is_some()
     }
@@ -309,7 +353,11 @@ impl Member {
     }
 
     pub(crate) fn address(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        format!("{}:{}", self.advertised_host(), self.port)
+    }
+
+    fn advertised_host(&self) -> String {
+        self.host_name.clone().unwrap_or_else(|| self.host.to_string())
     }
 
     pub(crate) fn connect(&self) -> Result<Connection> {
@@ -319,7 +367,7 @@ impl Member {
     /// Returns the address of the controller listener, if this node is a controller.
     pub(crate) fn controller_address(&self) -> String {
         match self.role {
-            Role::Combined { controller_port } => format!("{}:{controller_port}", self.host),
+            Role::Combined { controller_port } => format!("{}:{controller_port}", self.advertised_host()),
             Role::Controller | Role::Broker => self.address(),
         }
     }
@@ -332,6 +380,11 @@ impl Member {
     pub(crate) fn log_directories(&self) -> impl Iterator<Item = PathBuf> {
         let extra = (1..self.log_directories).map(|number| self.directory.join(format!("logs-{number}")));
         std::iter::once(self.log_directory()).chain(extra)
+    }
+
+    /// Returns `metadata.log.dir`, or `None` if the metadata log is in the first log directory.
+    pub(crate) fn metadata_directory(&self) -> Option<PathBuf> {
+        self.metadata_disk.as_ref().map(|disk| disk.root().join("logs"))
     }
 
     /// Reads the ID of the log directory from its `meta.properties`.

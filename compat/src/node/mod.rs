@@ -15,8 +15,8 @@ use klamm_testkit::{Connection, NodeProcess};
 use serde_json::json;
 
 pub(crate) use crate::slot::free_ports;
-pub(crate) use machine::Machine;
-pub(crate) use member::{Member, Quorum, Role};
+pub(crate) use machine::{DiskFreeze, Machine};
+pub(crate) use member::{DEFAULT_VALUE, Member, Quorum, Role};
 use process::{START_TIMEOUT, STOP_TIMEOUT};
 
 use crate::wire::WIRE;

@@ -1,6 +1,5 @@
 //! The commands and timeouts with which a node of either implementation is formatted, started and stopped.
 
-use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -26,7 +25,7 @@ pub(super) fn format(implementation: Implementation, properties_path: &Path, opt
     tool.format_storage(CLUSTER_ID, properties_path, options)
 }
 
-/// Starts a node without waiting for it. `launcher` is a command line prefix that applies only to Klamm.
+/// Starts a node without waiting for it. `launcher` is a command line prefix.
 pub(super) fn spawn(
     implementation: Implementation,
     properties_path: &Path,
@@ -36,13 +35,18 @@ pub(super) fn spawn(
     let mut command = match implementation {
         Implementation::Kafka => apache_kafka::server(properties_path)?,
         Implementation::Klamm => {
-            let klamm = layout::klamm();
-            let mut words = launcher.iter().map(OsStr::new).chain([klamm.as_os_str()]);
-            let mut command = Command::new(words.next().unwrap_or_default());
-            command.args(words).arg("server").arg(properties_path);
+            let mut command = Command::new(layout::klamm());
+            command.arg("server").arg(properties_path);
             command
         }
     };
+    if let [program, arguments @ ..] = launcher {
+        let server = std::mem::replace(&mut command, Command::new(program));
+        command
+            .args(arguments)
+            .arg(server.get_program())
+            .args(server.get_args());
+    }
     command.env("KRB5_CONFIG", kerberos::configuration());
     NodeProcess::spawn(implementation, &mut command, log_path)
 }

@@ -1,6 +1,6 @@
 //! A cluster with three replicas per partition, and a check that the replicas are identical.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -54,8 +54,17 @@ pub(super) struct Partition {
     pub(super) topic: String,
     pub(super) number: i64,
     pub(super) leader: i64,
+    pub(super) leader_epoch: i64,
     pub(super) replicas: Vec<i64>,
     isr_size: usize,
+}
+
+/// The files of a partition in a cluster that is no longer running.
+pub(super) struct StoredPartition {
+    pub(super) name: String,
+    pub(super) high_watermark: i64,
+    /// The node ID and the directory of each replica.
+    pub(super) replicas: Vec<(i32, PathBuf)>,
 }
 
 impl ReplicatedCluster {
@@ -223,11 +232,16 @@ impl ReplicatedCluster {
     /// Runs preferred leader elections until every partition is led by its first replica.
     pub(super) fn elect_preferred(&mut self) -> Result<()> {
         self.wait_for("the preferred leaders", |cluster| {
-            let request = json!({"electionType": 0, "topicPartitions": null, "timeoutMs": 10000});
-            let response = cluster.running()?.connect()?.call_json("ElectLeaders", 2, &request)?;
-            let is_success = [0, ELECTION_NOT_NEEDED].contains(&response["errorCode"].as_i64().unwrap_or(-1));
+            let is_success = cluster.request_preferred_election()?;
             Ok(is_success && cluster.all(|partition| partition.replicas.first() == Some(&partition.leader))?)
         })
+    }
+
+    /// Requests one preferred leader election for all partitions, and returns whether the controller accepted the request.
+    pub(super) fn request_preferred_election(&self) -> Result<bool> {
+        let request = json!({"electionType": 0, "topicPartitions": null, "timeoutMs": 10000});
+        let response = self.running()?.connect()?.call_json("ElectLeaders", 2, &request)?;
+        Ok([0, ELECTION_NOT_NEEDED].contains(&response["errorCode"].as_i64().unwrap_or(-1)))
     }
 
     fn all(&self, condition: impl Fn(&Partition) -> bool) -> Result<bool> {
@@ -241,6 +255,21 @@ impl ReplicatedCluster {
 
     /// Kills all nodes and compares the committed data of all replicas, including the metadata log.
     pub(super) fn kill_and_compare(mut self) -> Result<()> {
+        for partition in self.kill_when_in_sync()? {
+            let mut logs = Vec::new();
+            for (id, directory) in &partition.replicas {
+                logs.push((
+                    format!("node {id}"),
+                    partition_log::read(directory, partition.high_watermark)?,
+                ));
+            }
+            partition_log::compare(&logs).context(partition.name)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for all replicas to be in sync, kills all nodes, and returns all partitions, including the metadata log.
+    pub(super) fn kill_when_in_sync(&mut self) -> Result<Vec<StoredPartition>> {
         self.wait_for_full_isr()?;
         let mut ends = Vec::new();
         let partitions = list_partitions(self.brokers().next().context("no broker")?)?;
@@ -257,18 +286,26 @@ impl ReplicatedCluster {
         // Kill the nodes instead of stopping them, because the last node would have no quorum and its controlled shutdown
         // would block.
         self.nodes.iter_mut().try_for_each(Member::kill)?;
-        for (partition, end, replicas) in ends {
-            let mut logs = Vec::new();
+        let mut stored = Vec::new();
+        for (name, high_watermark, replica_count) in ends {
+            let mut replicas = Vec::new();
             for node in &self.nodes {
-                let candidates = node.log_directories().map(|directory| directory.join(&partition));
-                for directory in candidates.filter(|candidate| candidate.is_dir()) {
-                    logs.push((format!("node {}", node.id), partition_log::read(&directory, end)?));
-                }
+                let parents = node.log_directories().chain(node.metadata_directory());
+                let candidates = parents.map(|parent| (node.id, parent.join(&name)));
+                replicas.extend(candidates.filter(|(_, directory)| directory.is_dir()));
             }
-            ensure!(logs.len() == replicas, "{partition} has {} replicas", logs.len());
-            partition_log::compare(&logs).with_context(|| partition.clone())?;
+            ensure!(
+                replicas.len() == replica_count,
+                "{name} has {} replicas",
+                replicas.len()
+            );
+            stored.push(StoredPartition {
+                name,
+                high_watermark,
+                replicas,
+            });
         }
-        Ok(())
+        Ok(stored)
     }
 
     /// Waits until every node has replicated the metadata log up to a recent high watermark, and returns that high
@@ -307,7 +344,8 @@ impl ReplicatedCluster {
             .try_into()?)
     }
 
-    fn quorum(&self) -> Result<Value> {
+    /// Returns the metadata partition of a DescribeQuorum response.
+    pub(super) fn quorum(&self) -> Result<Value> {
         let request = json!({"topics": [{"topicName": METADATA, "partitions": [{"partitionIndex": 0}]}]});
         let response = self.running()?.connect()?.call_json("DescribeQuorum", 2, &request)?;
         Ok(response["topics"][0]["partitions"][0].clone())
@@ -377,6 +415,7 @@ fn list_partitions(broker: &Member) -> Result<Vec<Partition>> {
                 topic: topic["name"].as_str().context("no topic name")?.to_owned(),
                 number: partition["partitionIndex"].as_i64().context("no partition index")?,
                 leader: partition["leaderId"].as_i64().context("no leader ID")?,
+                leader_epoch: partition["leaderEpoch"].as_i64().context("no leader epoch")?,
                 replicas: ids(&partition["replicaNodes"]),
                 isr_size: isr.len(),
             });

@@ -5,11 +5,13 @@
 //! Acknowledged records must be present exactly once and in order, and committed data must be byte-identical on every replica.
 
 mod cluster;
+pub(crate) mod experiments;
 mod faults;
 mod kills;
 mod load;
 mod mixed_replicas;
 mod mixed_transactions;
+mod namespaces;
 mod power_loss;
 mod resizing;
 mod rolling_replacement;

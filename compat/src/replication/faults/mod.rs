@@ -3,7 +3,6 @@
 //! throughput, and all replicas must be in sync soon after each fault.
 
 mod disk;
-mod namespaces;
 mod network;
 
 use std::path::Path;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::namespaces::{Namespaces, address};
 use super::{FaultTest, PROPERTIES};
 use crate::case::CaseContext;
 use crate::node::{Implementation::Klamm, Member, Role};
 use crate::program::Program;
 use crate::replication::cluster::{Partition, ReplicatedCluster};
+use crate::replication::namespaces::{Namespaces, address};
 
 const NODES: i32 = 3;
 const LOSS_PERCENT: u32 = 30;

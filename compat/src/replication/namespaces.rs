@@ -13,7 +13,7 @@ use klamm_testkit::Process;
 use crate::program::Program;
 
 /// The node number of the test process, which is attached to the network like a node.
-const TEST: i32 = 0;
+pub(super) const TEST: i32 = 0;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -86,24 +86,34 @@ impl Namespaces {
             self.run(from, &format!("tc qdisc add dev to{to} clsact"))?;
         }
         for (from, to) in [(node, other), (other, node)] {
-            let [own_address, peer] = [from, to].map(address);
-            self.run(from, &format!("ip route add {peer}/32 dev to{to} src {own_address}"))?;
+            self.route(from, to, &format!("to{to}"))?;
         }
         Ok(())
     }
 
-    fn process(&self, node: i32) -> u32 {
+    /// Sends the packets from one node to another through `device`.
+    pub(super) fn route(&self, from: i32, to: i32, device: &str) -> Result<()> {
+        let [own_address, peer] = [from, to].map(address);
+        self.run(
+            from,
+            &format!("ip route replace {peer}/32 dev {device} src {own_address}"),
+        )
+    }
+
+    /// Returns the ID of a process in the node's namespace.
+    pub(super) fn process(&self, node: i32) -> u32 {
         match usize::try_from(node - 1) {
             Ok(index) => self.holders[index].id(),
             Err(_) => std::process::id(),
         }
     }
 
-    fn run(&self, node: i32, line: &str) -> Result<()> {
+    /// Runs a command, whose words are separated by single spaces, in the node's namespace.
+    pub(super) fn run(&self, node: i32, line: &str) -> Result<()> {
         self.run_words(node, &line.split(' ').collect::<Vec<_>>())
     }
 
-    fn run_words(&self, node: i32, words: &[&str]) -> Result<()> {
+    pub(super) fn run_words(&self, node: i32, words: &[&str]) -> Result<()> {
         let [program, network] = self.launcher(node);
         Program::new(program, &[&network]).arguments(words).run_checked()?;
         Ok(())

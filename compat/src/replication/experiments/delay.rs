@@ -1,0 +1,72 @@
+//! Delays the packets between two nodes with VDE's `wirefilter`, because some kernels lack netem.
+//!
+//! The nodes' routes move from their veth link to two tap devices, which a hub and the filter connect.
+
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use klamm_testkit::Process;
+use tempfile::TempDir;
+
+use crate::replication::namespaces::{Namespaces, TEST};
+
+/// The delay in each direction.
+const DELAY_MS: &str = "50";
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct DelayedLink {
+    directions: [(i32, i32); 2],
+    /// The filter and the hub. Each removes its tap device when it exits.
+    _processes: [Process; 2],
+    _sockets: TempDir,
+}
+
+impl DelayedLink {
+    pub(super) fn create(network: &Namespaces, one: i32, other: i32) -> Result<Self> {
+        let sockets = tempfile::tempdir()?;
+        let socket = sockets.path().join("hub").display().to_string();
+        let directions = [(one, other), (other, one)];
+        let taps = directions.map(|(from, to)| format!("tap{from}to{to}"));
+        let exists = |tap: &str| network.run(TEST, &format!("ip link show {tap}")).is_ok();
+        let hub = start("vde_switch", &["--hub", "--tap", &taps[0], "--sock", &socket], || {
+            sockets.path().join("hub/ctl").exists() && exists(&taps[0])
+        })?;
+        let plugs = format!("{socket}:tap://{}", taps[1]);
+        let filter = start("wirefilter", &["-v", &plugs, "-d", DELAY_MS], || exists(&taps[1]))?;
+        for ((from, _), tap) in directions.into_iter().zip(&taps) {
+            network.run(TEST, &format!("ip link set {tap} netns {}", network.process(from)))?;
+            network.run(from, &format!("ip link set {tap} up"))?;
+        }
+        for ((from, to), tap) in directions.into_iter().zip(&taps) {
+            network.route(from, to, tap)?;
+        }
+        Ok(Self {
+            directions,
+            _processes: [filter, hub],
+            _sockets: sockets,
+        })
+    }
+
+    /// Moves the routes back to the veth link.
+    pub(super) fn remove(self, network: &Namespaces) -> Result<()> {
+        for (from, to) in self.directions {
+            network.route(from, to, &format!("to{to}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Starts a VDE program, which runs until its stdin closes.
+fn start(program: &str, arguments: &[&str], is_ready: impl Fn() -> bool) -> Result<Process> {
+    let mut command = Command::new(program);
+    let process = Process::spawn(command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()))?;
+    let deadline = Instant::now() + START_TIMEOUT;
+    while !is_ready() {
+        ensure!(Instant::now() < deadline, "{program} did not create its tap device");
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(process)
+}
