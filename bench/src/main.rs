@@ -37,8 +37,8 @@ use crate::kload::Kload;
 use crate::machine::Environment;
 use crate::plan::{Plan, WORKLOADS};
 use crate::progress::Progress;
-use crate::workloads::Bench;
 use crate::workloads::external::ExternalCluster;
+use crate::workloads::{Bench, gray_failures};
 
 #[derive(Parser)]
 #[command(
@@ -52,6 +52,9 @@ struct Arguments {
     /// Run only these workloads
     #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = clap::builder::PossibleValuesParser::new(WORKLOADS))]
     only: Vec<String>,
+    /// Measure only these faults in the `gray-failures` workload
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = clap::builder::PossibleValuesParser::new(gray_failures::FAULTS))]
+    faults: Vec<String>,
     /// Measure only this server
     #[arg(long, value_name = "SERVER", value_parser = ["kafka", "klamm"])]
     server: Option<String>,
@@ -68,7 +71,7 @@ struct Arguments {
     #[arg(long, value_name = "COUNT")]
     retries: Option<usize>,
     /// Measure nothing; regenerate the tables in docs/performance.md and the README from bench/results.jsonl
-    #[arg(long, conflicts_with_all = ["short", "only", "server", "retries"])]
+    #[arg(long, conflicts_with_all = ["short", "only", "faults", "server", "retries"])]
     render: bool,
 }
 
@@ -147,6 +150,7 @@ fn prepare(arguments: &Arguments) -> Result<Bench> {
     Ok(Bench {
         plan,
         only: arguments.only.clone(),
+        faults: gray_failures::select(&arguments.faults, arguments.short),
         kload: Kload {
             binary: prerequisites::kload()?,
         },

@@ -36,6 +36,7 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "replicas",
     "follower-cost",
     "takeover",
+    "gray-failures",
     "steady",
     "steady-single",
     "fan-out",

@@ -36,8 +36,9 @@ pub(crate) fn measure(arguments: &[&str]) -> Result<()> {
     command::execute(command::new(target().join("debug/klamm-bench")).args(arguments))
 }
 
-/// Builds the benchmark harness with the same features as the tests, so that their compiled libraries are reused.
+/// Builds the benchmark harness with the same features as the tests, so that their compiled libraries are reused. The
+/// `gray-failures` workload also runs the compatibility harness.
 fn build_harness() -> Result<()> {
-    let build = ["build", "--quiet", "--bin", "klamm-bench"];
+    let build = ["build", "--quiet", "--bin", "klamm-bench", "--bin", "klamm-compat"];
     command::execute(command::cargo().args(build).args(test::TEST_FEATURES))
 }

@@ -230,6 +230,50 @@ pub(super) const TABLES: &[Table] = tables! {
             gap_ms "longest time without an acknowledgement, ms" AtMost(50.0) because "starved-jvms";
         }
     }
+    "gray-failures" {
+        "slow-lookups" "name lookups take 5 s, then the active controller is killed" {
+            outage_s "time without writes, s" AtMost(3.0) because "gray-failures";
+        }
+        "hung-data-disk" "a data disk hangs" {
+            outage_s "time without writes, s" AtMost(10.0) because "gray-failures";
+        }
+        "hung-disks" "the data disk and the metadata disk hang" {
+            outage_s "time without writes, s" AtMost(10.0) because "gray-failures";
+        }
+        "inbound-dropped" "connections to a node are dropped, but its heartbeats pass" {
+            outage_s "time without writes, s" AtMost(10.0) because "gray-failures";
+        }
+        "peers-rejected" "the other nodes' connections to a broker are reset" {
+            outage_s "time without writes, s" AtMost(10.0) because "gray-failures";
+        }
+        "large-packets-lost" "packets above 1,400 bytes between a node and its peers are lost" {
+            outage_s "time without writes, s" AtMost(10.0) because "gray-failures";
+        }
+        "broken-link" "the link between two brokers is down" {
+            outage_s "time without writes, s" AtMost(10.0) because "gray-failures";
+        }
+        "firewall-state-lost" "a firewall drops a node's established connections" {
+            outage_s "time without writes, s" AtMost(10.0) because "gray-failures";
+        }
+        "packet-loss" "30 percent packet loss at one node for 50 s" {
+            outage_s "time without writes, s" AtMost(15.0) because "gray-failures";
+        }
+        "flapping-link" "a node's link goes down or up every 3 s for 50 s" {
+            outage_s "time without writes, s" AtMost(15.0) because "gray-failures";
+        }
+        "lost-host" "a host disappears" {
+            outage_s "time without writes, s" AtMost(3.0) because "gray-failures";
+        }
+        "frozen-process" "a process is frozen" {
+            outage_s "time without writes, s" AtMost(3.0) because "gray-failures";
+        }
+        "lost-controller" "the active controller's host disappears" {
+            outage_s "time without writes, s" AtMost(5.0) because "gray-failures";
+        }
+        "frozen-controller" "the active controller's process is frozen" {
+            outage_s "time without writes, s" AtMost(5.0) because "gray-failures";
+        }
+    }
     "follower-cost,takeover" {
         "followed-small" "produce one record per request, `acks=1`" {
             cpu_times "leader's CPU with a follower ÷ without, factor" AtMost(1.3);

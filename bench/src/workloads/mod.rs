@@ -11,6 +11,7 @@ pub(crate) mod external;
 mod failover;
 mod followers;
 mod fsync;
+pub(crate) mod gray_failures;
 mod groups;
 mod load;
 mod many_partitions;
@@ -48,6 +49,8 @@ pub(crate) struct Bench {
     pub(crate) plan: Plan,
     /// The names of the selected workloads, from [`crate::plan::WORKLOADS`]. An empty list selects all workloads.
     pub(crate) only: Vec<String>,
+    /// The faults that the `gray-failures` workload measures.
+    pub(crate) faults: Vec<&'static str>,
     pub(crate) kload: Kload,
 }
 
@@ -107,7 +110,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 39] = [
+const GROUPS: [(&[&str], MeasureFn); 40] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -136,6 +139,7 @@ const GROUPS: [(&[&str], MeasureFn); 39] = [
     (&["replicas"], replicas::measure),
     (&["follower-cost"], followers::measure_cost),
     (&["takeover"], followers::measure_takeover),
+    (&["gray-failures"], gray_failures::measure),
     (&["steady"], steady::measure),
     (&["steady-single", "fan-out", "max-rate"], single_node::measure),
     (&["secured"], single_node::measure_secured),
