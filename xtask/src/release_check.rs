@@ -9,12 +9,18 @@ use clap::ValueEnum;
 
 use crate::steps::Steps;
 use crate::system_test::{self, Against};
-use crate::{command, dist, kubernetes_check, package_tests, raft_sim, sim, test};
+use crate::{command, compat, dist, kubernetes_check, package_tests, raft_sim, sim, test};
 
 const SIMULATOR_SEEDS: &str = "2000";
 /// The maximum value of the first seed. The limit prevents an overflow when the simulators derive consecutive seeds from
 /// the first seed.
 const SEED_MAX: u64 = 1_000_000_000_000;
+/// The compatibility cases that run for a long time, each with its duration in seconds.
+const SOAK_CASES: [(&str, &str); 3] = [
+    ("history-klamm", "5400"),
+    ("history-mixed", "1800"),
+    ("false-alarms", "1200"),
+];
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -43,6 +49,10 @@ enum Part {
     Compat,
     /// Every compatibility case with Apache Kafka nodes, which tests the recorded expectations and Klamm's tools
     Reference,
+    /// The damage matrix and the rolling swap with the threads of a 16-core host
+    Threads,
+    /// Two hours of histories under random faults, and an hour of overload that must move no leader
+    Soak,
     /// Build the packages, and test them in containers and on Kubernetes
     Packages,
 }
@@ -84,6 +94,8 @@ impl Part {
             Self::System => system_test::run_for_release(steps),
             Self::Compat => system_test::run_all_cases(steps, Against::Klamm),
             Self::Reference => system_test::run_all_cases(steps, Against::Kafka),
+            Self::Threads => run_with_many_threads(steps),
+            Self::Soak => run_soak_cases(steps, seed),
             Self::Packages => build_and_test_packages(steps),
         }
     }
@@ -95,6 +107,32 @@ fn run_simulators(steps: &mut Steps, seed: u64) {
         command::execute(sim::command().args(["--seed", &first, "--seeds", SIMULATOR_SEEDS]))
     });
     steps.attempt("quorum simulator", || raft_sim::run(&["--first".to_owned(), first]));
+}
+
+fn run_with_many_threads(steps: &mut Steps) -> Result<()> {
+    build_for_cases(steps)?;
+    steps.attempt("compat: damage and rolling-swap with the threads of 16 cores", || {
+        let arguments = ["--against", "klamm", "damage", "rolling-swap"];
+        command::execute(compat::harness().args(arguments).env("KLAMM_CPU_COUNT", "16"))
+    });
+    Ok(())
+}
+
+fn run_soak_cases(steps: &mut Steps, seed: u64) -> Result<()> {
+    build_for_cases(steps)?;
+    let seed = seed.to_string();
+    for (filter, seconds) in SOAK_CASES {
+        steps.attempt(&format!("compat: {filter} for {seconds} s"), || {
+            let arguments = ["--against", "klamm", "--seed", &seed, "--duration", seconds, filter];
+            command::execute(compat::harness().args(arguments))
+        });
+    }
+    Ok(())
+}
+
+fn build_for_cases(steps: &mut Steps) -> Result<()> {
+    steps.require("build the node", compat::build_node)?;
+    steps.require("build the compat harness", compat::build_harness)
 }
 
 fn build_and_test_packages(steps: &mut Steps) -> Result<()> {

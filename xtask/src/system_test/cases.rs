@@ -115,6 +115,10 @@ const VERSION_INDEPENDENT: &[&str] = &[
     "tiered-s3",
     "tiered-azure",
     "resize-klamm",
+    "gray-failures",
+    "false-alarms-cpu",
+    "false-alarms-disk",
+    "false-alarms-network",
 ];
 
 /// The implementation that the nodes of a case run.
