@@ -54,6 +54,9 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
             node.process()?.cpu_seconds()? - cpu_before,
             started.elapsed().as_secs_f64(),
         );
+        // An upload may leave the page cache, so read the bucket once before the measured read.
+        rustix::fs::sync();
+        bench.kload.run(&node, "warm", &READ)?;
         let read = bench.kload.run(&node, "tiered-read", &READ)?;
         let (alone, beside) = (produce(&node, phase)?, produce_beside_reader(bench, &node, phase)?);
         let (alone, beside) = (percentile(&alone, 0.99), percentile(&beside, 0.99));
