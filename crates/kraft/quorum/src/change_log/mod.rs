@@ -165,8 +165,11 @@ impl ChangeLog {
         // A record repeats the recovery state only if the state changes, so a second unclean election does not contain it.
         let leader = NodeId(record.leader);
         let is_in_sync = leader == NodeId::NONE || before.isr.contains(&leader) || before.elr.contains(&leader);
+        // A single replica reports its recovery only with its next ISR change, which can also complete a reassignment.
+        let is_still_recovering = before.leader_recovery_state == LeaderRecoveryState::Recovering
+            && record.leader_recovery_state != LeaderRecoveryState::Recovered.value();
         let is_unclean = record.leader_recovery_state == LeaderRecoveryState::Recovering.value()
-            || (before.leader_recovery_state == LeaderRecoveryState::Recovering && !is_in_sync);
+            || (is_still_recovering && !is_in_sync);
         let (category, verb) = if record.leader == LEADER_UNCHANGED || leader == before.leader {
             (Category::ReplicaChange, "Changed partition")
         } else if is_unclean {

@@ -329,3 +329,19 @@ fn the_summary_lists_the_dynamic_configs_of_this_node() {
         expected
     );
 }
+
+#[test]
+fn a_move_that_completes_a_recovery_is_a_clean_election() {
+    for (state, expected) in [(0, "INFO Changed the leader"), (-1, "WARN Unclean leader election")] {
+        let elect = |leader: i32, state: i8| {
+            change(0, |record| {
+                (record.leader, record.isr, record.leader_recovery_state) = (leader, Some(vec![leader]), state);
+            })
+        };
+        let mut fixture = Fixture::new(9, true);
+        fixture.create_topic(1, Vec::new());
+        fixture.apply([elect(2, 1)]);
+        let lines = fixture.apply([elect(1, state)]);
+        assert!(lines[0].starts_with(expected), "{lines:?}");
+    }
+}
