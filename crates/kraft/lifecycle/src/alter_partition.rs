@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use klamm_client::ClientError;
 use klamm_io::{TaskKind, Tasks, time};
-use klamm_protocol::ApiKey;
 use klamm_protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
 use klamm_protocol::messages::alter_partition_response::AlterPartitionResponse;
+use klamm_protocol::{ApiKey, EncodeError};
 use klamm_quorum::MetadataCache;
 use klamm_replica::{IsrChange, ReplicaManager};
 use klamm_types::{ErrorCode, PartitionEpoch, PartitionId, Uuid};
@@ -117,6 +117,9 @@ fn handle_response(
             let code = ErrorCode(response.error_code);
             return warn!(target: TARGET, "Failed to alter partitions: {code}. Retrying.");
         }
+        Err(ClientError::Encode { error, .. }) if needs_older_format(&error) => {
+            return debug!(target: TARGET, "the controller does not accept broker epochs; retrying without them");
+        }
         Err(error) => return warn!(target: TARGET, "Failed to alter partitions: {error}. Retrying."),
     };
     pending.retain(|key, change| match results.get(key) {
@@ -128,6 +131,11 @@ fn handle_response(
         }
         _ => true,
     });
+}
+
+/// Returns whether a request was built before [`supports_broker_epochs`] knew the controller's versions.
+fn needs_older_format(error: &EncodeError) -> bool {
+    matches!(error, EncodeError::UnsupportedField { version: 2, .. })
 }
 
 fn partition_results(response: &AlterPartitionResponse) -> PartitionResults {
@@ -192,6 +200,11 @@ mod tests {
             assert!(
                 request.encode(&mut Encoder::new(), version).is_ok(),
                 "version {version}"
+            );
+            let for_old_controller = request.encode(&mut Encoder::new(), 2);
+            assert_eq!(
+                for_old_controller.is_err_and(|error| needs_older_format(&error)),
+                supports_broker_epochs
             );
         }
     }
