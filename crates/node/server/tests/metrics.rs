@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_io::metrics::Reading;
-use klamm_io::time;
+use klamm_io::{ConnectOptions, Part, time};
 use klamm_protocol::Records;
 use klamm_protocol::messages::delete_topics_request::DeleteTopicState;
 use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -173,5 +173,21 @@ fn the_isr_counts_of_a_topic_follow_its_changes() {
         check(Some(5.0));
         delete_topic(&node, "t").await;
         check(None);
+    });
+}
+
+#[test]
+fn a_request_in_a_removed_version_is_counted() {
+    with_node(WITH_METRICS, |node| async move {
+        let io = node.io();
+        let address = io.net.resolve("node", CLIENT_PORT).await.unwrap()[0];
+        for (key, name) in [(0_u8, "Produce"), (1, "Fetch")] {
+            let mut stream = io.net.connect(address, &ConnectOptions::default()).await.unwrap();
+            // The frame has only a header: the API key, version 2, a correlation ID and a client ID.
+            let frame = [0, 0, 0, 11, 0, key, 0, 2, 0, 0, 0, 7, 0, 1, b'a'];
+            stream.send(&[Part::Bytes(&frame)]).await.unwrap();
+            time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(error_count(&node, name, "UNSUPPORTED_VERSION"), Some(1.0));
+        }
     });
 }

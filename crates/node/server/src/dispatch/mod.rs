@@ -24,6 +24,7 @@ use klamm_protocol::frame::range_within;
 use klamm_protocol::header::decode_request_header;
 use klamm_protocol::{ApiKey, Decoder};
 use klamm_sasl::{ScramCredential, ScramMechanism};
+use klamm_types::ErrorCode;
 
 use crate::audit::{Audit, TLS_MECHANISM};
 use crate::authorization::{Authorization, Operation, Principal, Resource};
@@ -33,7 +34,7 @@ use crate::handlers;
 use crate::quota::Stopwatch;
 use crate::request::{
     Call, Client, HandlerOutcome, IncomingRequest, LoggedRequest, Origin, ReplyTo, RequestError, ResponseBuffer,
-    log_when_complete, peek_api_key,
+    log_when_complete, loggable_client_id, peek_api_key,
 };
 use crate::session::{Session, visits_many_entries, visits_many_entries_on_broker};
 
@@ -321,6 +322,27 @@ impl Apis {
         }
     }
 
+    /// Returns the error for a request that the listener does not offer, and counts a request in a removed version.
+    #[cold]
+    fn reject_version(&self, api: ApiKey, version: i16, client_id: Option<&[u8]>) -> RequestError {
+        if !(0..*api.valid_versions().start()).contains(&version) {
+            return RequestError::NotOffered { api, version };
+        }
+        match self {
+            Self::Broker(broker) => broker
+                .metrics
+                .requests
+                .count_error(api, ErrorCode::UNSUPPORTED_VERSION, 1),
+            Self::Controller(node) => node.requests.count_error(api, ErrorCode::UNSUPPORTED_VERSION, 1),
+        }
+        let client_id = loggable_client_id(client_id);
+        RequestError::RemovedVersion {
+            api,
+            version,
+            client_id,
+        }
+    }
+
     /// Parses the request header. Returns `None` if a response has already been written.
     pub(crate) fn parse<'a>(
         &self,
@@ -352,7 +374,7 @@ impl Apis {
                 out.reply(to, &handlers::api_versions::unsupported())?;
                 return Ok(None);
             }
-            return Err(RequestError::NotOffered { api, version });
+            return Err(self.reject_version(api, version, header.client_id));
         }
         match self {
             Self::Broker(broker) => broker.metrics.requests.count(api),

@@ -107,7 +107,9 @@ fn error_response(code: ErrorCode) -> EnvelopeResponse {
 fn map_request_error(error: &RequestError) -> ErrorCode {
     match error {
         RequestError::NotController => ErrorCode::NOT_CONTROLLER,
-        RequestError::Malformed(_) | RequestError::NotOffered { .. } => ErrorCode::UNSUPPORTED_VERSION,
+        RequestError::Malformed(_) | RequestError::NotOffered { .. } | RequestError::RemovedVersion { .. } => {
+            ErrorCode::UNSUPPORTED_VERSION
+        }
         RequestError::Response(_) | RequestError::ByHandler(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }

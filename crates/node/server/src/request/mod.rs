@@ -23,7 +23,7 @@ pub(crate) use client::{Client, ClientSoftware, ConnectionId};
 pub(crate) use connected_clients::ConnectedClients;
 pub use connected_clients::{ClientList, ClientSummary};
 pub(crate) use duplicates::{keep_first_two, keep_last_records, keep_last_requests, merge_by_key};
-pub(crate) use error::RequestError;
+pub(crate) use error::{RequestError, loggable_client_id};
 pub(crate) use failure_log::{FailureLog, Repetition};
 pub(crate) use frame::{InvalidFrame, peek_api_key};
 pub(crate) use gate::{ClusterAccess, ClusterGate, Gate, OpenGate};
