@@ -234,7 +234,10 @@ fn layered_synonyms(configs: &BrokerConfigs, name: &str, definition: Option<&Def
     add(ConfigSource::StaticBroker, &|name| {
         configs.node().properties().get(name).map(str::to_owned)
     });
-    add(ConfigSource::Default, &|name| default_text(Scope::Broker.find(name)?));
+    add(ConfigSource::Default, &|name| {
+        let old_default = crate::kafka_3::broker_default(configs.current(), name).map(str::to_owned);
+        old_default.or_else(|| default_text(Scope::Broker.find(name)?))
+    });
     let first = found
         .iter()
         .position(|synonym| synonym.name == name)

@@ -84,6 +84,12 @@ impl BrokerConfigs {
         }
     }
 
+    /// Selects the defaults of Kafka 3.x or the current ones. See [`NodeConfig::has_kafka_3_behavior`].
+    pub fn set_kafka_3_behavior(&mut self, is_enabled: bool) {
+        self.node.set_kafka_3_behavior(is_enabled);
+        self.current.set_kafka_3_behavior(is_enabled);
+    }
+
     /// Returns the effective configuration.
     pub fn current(&self) -> &NodeConfig {
         &self.current
@@ -319,7 +325,9 @@ impl BrokerConfigs {
         override_properties(&mut properties, default);
         override_properties(&mut properties, broker);
         clamp_assignment_intervals(&mut properties);
-        NodeConfig::from_properties(&properties, &[])
+        let mut merged = NodeConfig::from_properties(&properties, &[])?;
+        merged.set_kafka_3_behavior(self.node.has_kafka_3_behavior());
+        Ok(merged)
     }
 
     /// Rejects config provider variables that would not be resolved, because their literal text could become a password.

@@ -54,6 +54,10 @@ pub(crate) fn node_warnings(config: &NodeConfig) -> Vec<String> {
             warnings.push(format!(
                 "The configuration '{name}' applies only to a JVM and has no effect."
             ));
+        } else if name == crate::kafka_3::LOG_TIMESTAMP_DIFFERENCE {
+            warnings.push(format!(
+                "The configuration '{name}' applies only below metadata.version 4.0."
+            ));
         } else if config.strimzi().has_key(name) {
             continue;
         } else if let Some(definition) = definition {

@@ -21,6 +21,7 @@ mod http_listeners;
 mod ignored_keys;
 mod jaas_file;
 mod jvm_options;
+pub mod kafka_3;
 pub mod keys;
 mod kubernetes_providers;
 mod listeners;

@@ -34,6 +34,7 @@ pub struct NodeConfig {
     console_listeners: Vec<ConsoleListener>,
     strimzi: StrimziPlugins,
     warnings: Vec<String>,
+    has_kafka_3_behavior: bool,
 }
 
 impl NodeConfig {
@@ -84,6 +85,7 @@ impl NodeConfig {
             console_listeners,
             strimzi,
             warnings: Vec::new(),
+            has_kafka_3_behavior: false,
         };
         let mut errors = classes::unknown_classes(&config.properties);
         errors.extend(ignored_keys::unknown_algorithms(&config.properties));
@@ -133,6 +135,26 @@ impl NodeConfig {
     /// Returns the warnings to log at startup. Warnings do not prevent the node from running.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// Returns whether the cluster's `metadata.version` is below 4.0, so that clients may rely on the rules of Kafka 3.x.
+    pub fn has_kafka_3_behavior(&self) -> bool {
+        self.has_kafka_3_behavior
+    }
+
+    pub(crate) fn set_kafka_3_behavior(&mut self, is_enabled: bool) {
+        if std::mem::replace(&mut self.has_kafka_3_behavior, is_enabled) == is_enabled {
+            return;
+        }
+        let node = &*self;
+        let values = Values::parse(Scope::Broker, |definition| {
+            let configured = node.properties.get(definition.name);
+            configured.or_else(|| crate::kafka_3::broker_default(node, definition.name))
+        });
+        match values {
+            Ok(values) => self.values = values,
+            Err(errors) => panic!("validated broker configs failed to parse: {errors}"),
+        }
     }
 
     pub fn node_id(&self) -> NodeId {

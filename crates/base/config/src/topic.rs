@@ -99,7 +99,13 @@ impl TopicConfig {
         for (name, definition) in Scope::Topic.definitions() {
             let overridden = overrides.get(*name).map(String::as_str);
             let fallback = overridden.and_then(|text| substitute(name, text));
-            let candidates = [overridden, fallback, defaults.get(*name).map(String::as_str)];
+            let old_default = crate::kafka_3::topic_default(overrides, node, name);
+            let candidates = [
+                overridden,
+                fallback,
+                old_default,
+                defaults.get(*name).map(String::as_str),
+            ];
             for text in candidates.into_iter().flatten() {
                 match definition.parse(Some(text)) {
                     Ok(_) => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use klamm_config::{BrokerConfigs, NodeConfig, Overrides, keys, overridden_file_settings};
-use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, ResourceType};
+use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataVersion, ResourceType};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
@@ -38,6 +38,9 @@ impl DynamicConfigs {
     pub fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) -> Option<Arc<NodeConfig>> {
         let (this_broker, default) = (ConfigResource::broker(self.node_id), ConfigResource::default_broker());
         let mut changed = delta.changed_configs();
+        if has_kafka_3_level(delta.base()) != has_kafka_3_level(image) {
+            return Some(self.load(image));
+        }
         if !changed.any(|resource| *resource == this_broker || *resource == default) {
             return None;
         }
@@ -51,6 +54,7 @@ impl DynamicConfigs {
     pub fn load(&self, image: &MetadataImage) -> Arc<NodeConfig> {
         let (this_broker, default) = (ConfigResource::broker(self.node_id), ConfigResource::default_broker());
         let mut layers = BrokerConfigs::clone(&self.layers.load());
+        layers.set_kafka_3_behavior(has_kafka_3_level(image));
         let warnings = layers.set_all_overrides(&overrides(image, &default), &overrides(image, &this_broker));
         let mut warnings: BTreeSet<String> = warnings.into_iter().collect();
         warnings.extend(overridden_file_settings(&layers));
@@ -79,6 +83,11 @@ impl DynamicConfigs {
     pub fn node(&self) -> Arc<NodeConfig> {
         self.effective.load_full()
     }
+}
+
+fn has_kafka_3_level(image: &MetadataImage) -> bool {
+    let version = image.features.metadata_version;
+    version.is_some_and(|version| version < MetadataVersion::V4_0_IV0)
 }
 
 /// Returns a warning for each config that has lost its resource type and has not been set again.
@@ -122,9 +131,10 @@ fn overrides(image: &MetadataImage, resource: &ConfigResource) -> Overrides {
 
 #[cfg(test)]
 mod tests {
-    use klamm_config::Properties;
+    use klamm_config::kafka_3::{LOG_TIMESTAMP_DIFFERENCE, TIMESTAMP_DIFFERENCE};
+    use klamm_config::{Properties, TopicConfig};
     use klamm_protocol::MetadataRecord;
-    use klamm_protocol::messages::ConfigRecord;
+    use klamm_protocol::messages::{ConfigRecord, FeatureLevelRecord};
 
     use super::*;
 
@@ -160,5 +170,43 @@ mod tests {
         check(set("1", "log.retention.ms", None), Some(6000));
         check(set("", "log.retention.ms", None), Some(5000));
         assert_eq!(configs.node().get(keys::NODE_ID), 1);
+    }
+
+    #[test]
+    fn the_timestamp_limits_of_kafka_3_apply_until_the_level_is_raised() {
+        let text = "process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
+                    controller.listener.names=CONTROLLER\n";
+        let properties = Properties::parse(text.as_bytes()).unwrap();
+        let configs = DynamicConfigs::new(Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap()));
+        let level = |feature_level: i16| {
+            MetadataRecord::FeatureLevel(FeatureLevelRecord {
+                name: "metadata.version".to_owned(),
+                feature_level,
+                ..Default::default()
+            })
+        };
+        let topics = [
+            Overrides::new(),
+            Overrides::from([(TIMESTAMP_DIFFERENCE.to_owned(), "5".to_owned())]),
+        ];
+        let mut image = MetadataImage::default();
+        for (record, expected) in [
+            (level(21), [i64::MAX, 5]),
+            (set("", LOG_TIMESTAMP_DIFFERENCE, Some("invalid")), [i64::MAX, 5]),
+            (set("", LOG_TIMESTAMP_DIFFERENCE, Some("7")), [7, 5]),
+            (set("", "log.message.timestamp.after.max.ms", Some("9")), [9, 9]),
+            (set("", "log.message.timestamp.after.max.ms", None), [7, 5]),
+            (level(22), [3_600_000; 2]),
+        ] {
+            let mut delta = MetadataDelta::new(image);
+            delta.replay(&record).unwrap();
+            image = delta.image().clone();
+            let node = configs.apply(&delta, &image).unwrap();
+            let limits = topics.each_ref().map(|overrides| {
+                let (topic, _) = TopicConfig::resolve_lenient(overrides, &node);
+                topic.get(keys::topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS)
+            });
+            assert_eq!(limits, expected, "{record:?}");
+        }
     }
 }
