@@ -43,6 +43,9 @@ pub enum ExchangeError {
     Undisclosed(String),
 }
 
+/// The reason for rejecting a client that needs [`ServerExchange::allow_repeated_nonce`].
+pub const REPEATED_NONCE: &str = "the client repeats its SCRAM nonce; upgrade its librdkafka to 2.6.1 or later";
+
 impl ServerExchange {
     /// Starts an exchange. `nonce` is a single-use value for SCRAM: see [`crate::nonce`].
     pub fn new(mechanism: Mechanism, nonce: String) -> Self {
@@ -52,6 +55,14 @@ impl ServerExchange {
             Mechanism::OAuthBearer => State::Bearer(BearerServer::default()),
             Mechanism::Gssapi => State::Kerberos(None),
         })
+    }
+
+    /// Accepts the final SCRAM message of librdkafka before 2.6.1, which repeats the client's nonce, as Kafka 3.9 does. The
+    /// message must still contain the server's whole nonce, so it cannot be replayed.
+    pub fn allow_repeated_nonce(&mut self) {
+        if let State::Scram(server) = &mut self.0 {
+            server.allows_repeated_nonce = true;
+        }
     }
 
     /// Processes a PLAIN or SCRAM token. `users` are the PLAIN users, `scram` looks up a user's SCRAM credential, and

@@ -21,7 +21,7 @@ mod scram;
 pub use client::{ClientExchange, ClientSasl};
 pub use delegation_token::{DelegationTokenCredential, TokenKey};
 pub use error::SaslError;
-pub use exchange::{ExchangeError, ServerExchange, Step};
+pub use exchange::{ExchangeError, REPEATED_NONCE, ServerExchange, Step};
 pub use jaas::JaasConfiguration;
 pub use kerberos::{
     ContextError, ContextStep, KerberosLogin, KerberosStep, SecurityContext, ShortNamer, library_variables,

@@ -24,7 +24,7 @@ use super::error::AuthenticationError;
 use super::sasl_listener::SaslListener;
 use crate::authorization::Principal;
 use crate::dispatch::Apis;
-use crate::request::{Client, IncomingRequest, ReplyTo, ResponseBuffer, peek_api_key};
+use crate::request::{Client, IncomingRequest, ReplyTo, ResponseBuffer, loggable_client_id, peek_api_key};
 
 #[derive(Debug)]
 pub(crate) struct Authenticator {
@@ -273,7 +273,14 @@ impl Authenticator {
             }
             // A transient error is not reported as an authentication failure, so that the client retries.
             Err(error @ AuthenticationError::Unexpected(_)) => Err(error),
-            Err(error) => {
+            Err(mut error) => {
+                if let AuthenticationError::Denied {
+                    reason: Some(reason), ..
+                } = &mut error
+                    && reason.contains(klamm_sasl::REPEATED_NONCE)
+                {
+                    *reason = format!("{reason} (client '{}')", loggable_client_id(call.client_id));
+                }
                 write_failure(to, &error, out)?;
                 Err(error)
             }
@@ -329,6 +336,9 @@ impl Authenticator {
             owner = Some(delegated.owner.clone());
             Some(delegated)
         };
+        if apis.has_kafka_3_behavior() {
+            tokens.exchange.allow_repeated_nonce();
+        }
         let step = tokens
             .exchange
             .evaluate(token, &mechanism_settings.users, find, find_delegated);

@@ -306,6 +306,14 @@ impl Apis {
         Ok(response.error_code == 0)
     }
 
+    /// Returns whether the cluster's `metadata.version` is below 4.0.
+    pub(crate) fn has_kafka_3_behavior(&self) -> bool {
+        match self {
+            Self::Broker(broker) => broker.configs.node().has_kafka_3_behavior(),
+            Self::Controller(node) => node.configs.node().has_kafka_3_behavior(),
+        }
+    }
+
     /// Looks up a user's SCRAM credential for authentication.
     pub(crate) fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
         match self {

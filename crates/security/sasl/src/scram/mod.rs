@@ -260,4 +260,35 @@ mod tests {
             Ok(None)
         );
     }
+
+    #[test]
+    fn a_repeated_client_nonce_is_accepted_only_if_allowed() {
+        let mechanism = ScramMechanism::Sha256;
+        let salted = mechanism.salt_password("wonder", b"salt", ITERATIONS_MIN);
+        let find = |_: ScramMechanism, _: &str| Some(mechanism.credential(b"salt".to_vec(), &salted, ITERATIONS_MIN));
+        let invalid = Some("Invalid client nonce in the final client message.");
+        for (nonce, is_allowed, expected) in [
+            ("abcdef", true, None),
+            ("abcabcdef", true, None),
+            ("abcabcdef", false, Some(crate::REPEATED_NONCE)),
+            ("xyzabcdef", true, invalid),
+            ("abcabcxyz", true, invalid),
+        ] {
+            let mut server = ScramServer::new(mechanism, "def".to_owned());
+            server.allows_repeated_nonce = is_allowed;
+            let Ok(Step::Challenge(challenge)) = server.evaluate(b"n,,n=u,r=abc", find, no_token) else {
+                panic!("the server sent no challenge");
+            };
+            let signed = format!("n=u,r=abc,{},c=biws,r={nonce}", String::from_utf8_lossy(&challenge));
+            let key = mechanism.client_key(&salted);
+            let proof = xor(&key, &mechanism.hmac(&mechanism.hash(&key), signed.as_bytes()));
+            let last = format!("c=biws,r={nonce},p={}", STANDARD.encode(proof));
+            let expected = expected.map(|reason| ExchangeError::Undisclosed(reason.to_owned()));
+            assert_eq!(
+                server.evaluate(last.as_bytes(), find, no_token).err(),
+                expected,
+                "{nonce}"
+            );
+        }
+    }
 }

@@ -5,7 +5,7 @@ use subtle::ConstantTimeEq;
 use super::message::{ClientFinal, ClientFirst, ServerFirst, server_final};
 use super::{ITERATIONS_MIN, ScramCredential, ScramMechanism, xor};
 use crate::delegation_token::DelegationTokenCredential;
-use crate::exchange::{ExchangeError, Step};
+use crate::exchange::{ExchangeError, REPEATED_NONCE, Step};
 
 #[derive(Debug)]
 pub(crate) struct ScramServer {
@@ -13,6 +13,8 @@ pub(crate) struct ScramServer {
     state: State,
     /// The expiry time of the client's delegation token, if it uses one.
     token_expires_at_ms: Option<i64>,
+    /// Whether the final message may have the client's nonce before the complete nonce.
+    pub(crate) allows_repeated_nonce: bool,
 }
 
 #[derive(Debug)]
@@ -28,6 +30,7 @@ enum State {
 struct PendingChallenge {
     user: String,
     credential: ScramCredential,
+    client_nonce: String,
     nonce: String,
     /// The part of the signed text (the RFC's `AuthMessage`) that precedes the client-final message.
     signed: String,
@@ -39,6 +42,7 @@ impl ScramServer {
             mechanism,
             state: State::First(nonce),
             token_expires_at_ms: None,
+            allows_repeated_nonce: false,
         }
     }
 
@@ -93,10 +97,16 @@ impl ScramServer {
         let PendingChallenge {
             user,
             credential,
+            client_nonce,
             nonce,
             signed,
         } = pending;
-        if !bool::from(last.nonce.as_bytes().ct_eq(nonce.as_bytes())) {
+        let is_nonce = |text: &str| bool::from(text.as_bytes().ct_eq(nonce.as_bytes()));
+        let is_repeated = last.nonce.strip_prefix(client_nonce.as_str()).is_some_and(is_nonce);
+        if is_repeated && !self.allows_repeated_nonce {
+            return Err(undisclosed(REPEATED_NONCE));
+        }
+        if !is_repeated && !is_nonce(&last.nonce) {
             return Err(undisclosed("Invalid client nonce in the final client message."));
         }
         let signed = format!("{signed},{}", last.without_proof);
@@ -129,7 +139,7 @@ fn challenge(
         return Err(undisclosed("the credential has too few iterations"));
     }
     let server_first = ServerFirst {
-        nonce: first.nonce + &server_nonce,
+        nonce: format!("{}{server_nonce}", first.nonce),
         salt: credential.salt.to_vec(),
         iterations: credential.iterations,
     };
@@ -137,6 +147,7 @@ fn challenge(
     let pending = PendingChallenge {
         user,
         credential,
+        client_nonce: first.nonce,
         nonce: server_first.nonce,
         signed: format!("{},{challenge}", first.bare),
     };
