@@ -433,3 +433,29 @@ fn values_are_compared_as_the_broker_parses_them() {
         import(&cluster, "", 0, &["topics: 0 applied, 1 unchanged, 0 skipped"]).await;
     });
 }
+
+#[test]
+fn the_topics_of_kafka_3_are_created_without_their_outdated_configs() {
+    with_cluster(|cluster| async move {
+        let mut backup = json!({"version": 1, "topics": [topic("old", 1, 1)]});
+        backup["topics"][0]["configs"] = json!({
+            "message.format.version": "2.8",
+            "message.timestamp.difference.max.ms": "5",
+            "message.timestamp.after.max.ms": "7",
+            "segment.bytes": "16384",
+        });
+        cluster.write("/backup.json", &backup.to_string());
+        let lines = [
+            "skipped  message.format.version=2.8 of topic old",
+            "topics: 1 applied, 0 unchanged, 3 skipped",
+        ];
+        import(&cluster, "--only topics", 0, &lines).await;
+        let expected = json!({
+            "message.timestamp.before.max.ms": "5",
+            "message.timestamp.after.max.ms": "7",
+            "segment.bytes": "1048576",
+        });
+        assert_eq!(export(&cluster).await["topics"][0]["configs"], expected);
+        import(&cluster, "--only topics", 0, &["topics: 0 applied, 1 unchanged"]).await;
+    });
+}

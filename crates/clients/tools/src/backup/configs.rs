@@ -8,7 +8,9 @@ use klamm_config::{Scope, broker_synonyms, hide_secrets, is_hidden, is_secret_ke
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use klamm_protocol::messages::{DescribeUserScramCredentialsRequest, IncrementalAlterConfigsResponse};
+use klamm_protocol::messages::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, IncrementalAlterConfigsResponse,
+};
 use klamm_types::ErrorCode;
 
 use super::file::{Backup, ConfigEntry, ConfigKind};
@@ -46,13 +48,21 @@ pub(super) async fn export_cluster_wide(admin: &Admin, backup: &mut Backup) -> R
     let response = admin.call("describeUserScramCredentials", Target::Any, &request, |_| {
         ErrorCode::NONE
     });
-    let response = response.await?;
-    ClientError::check(response.error_code, response.error_message.as_deref())?;
-    let users = response.results.into_iter().map(|result| result.user);
+    let users = scram_users(response.await)?.into_iter();
     backup
         .not_exported
         .extend(users.map(|user| format!("the SCRAM credentials of user {user}")));
     Ok(())
+}
+
+fn scram_users(result: Result<DescribeUserScramCredentialsResponse, ClientError>) -> Result<Vec<String>, ClientError> {
+    let response = match result {
+        // A KRaft cluster before Kafka 3.5 has neither the API nor SCRAM users.
+        Err(ClientError::UnsupportedVersion { .. }) => return Ok(Vec::new()),
+        result => result?,
+    };
+    ClientError::check(response.error_code, response.error_message.as_deref())?;
+    Ok(response.results.into_iter().map(|result| result.user).collect())
 }
 
 pub(super) async fn export_per_broker(admin: &Admin, backup: &mut Backup) -> Result<(), ClientError> {
@@ -335,5 +345,13 @@ mod tests {
                 "{url}"
             );
         }
+    }
+
+    #[test]
+    fn a_broker_without_the_scram_api_has_no_users() {
+        let api = klamm_protocol::ApiKey::DescribeUserScramCredentials;
+        let unsupported = ClientError::UnsupportedVersion { api, offered: None };
+        assert!(scram_users(Err(unsupported)).unwrap().is_empty());
+        assert!(scram_users(Err(ClientError::Closed)).is_err());
     }
 }

@@ -15,7 +15,8 @@ use super::inventory::Inventory;
 use super::journal::Journal;
 use super::section::Section;
 use super::{
-    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets, quotas, topics,
+    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets, old_configs, quotas,
+    topics,
 };
 use crate::failure::{Failure, Outcome};
 use crate::java;
@@ -115,7 +116,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let mut signals = terminal.listen_for_signals()?;
     let mut journal = Journal::new(terminal, is_dry_run, import.count_entries(&backup));
     let result = signals
-        .run_until_signal(Box::pin(apply(admin, import, &backup, &mut journal)))
+        .run_until_signal(Box::pin(apply(admin, import, &mut backup, &mut journal)))
         .await;
     let has_failures = journal.finish()?;
     print_not_exported(&backup, terminal)?;
@@ -142,9 +143,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     })
 }
 
-async fn apply(admin: Admin, options: ImportOptions, backup: &Backup, journal: &mut Journal<'_, '_>) -> Outcome {
+async fn apply(admin: Admin, options: ImportOptions, backup: &mut Backup, journal: &mut Journal<'_, '_>) -> Outcome {
     let view = super::find_view(&admin, options.is_unverified).await?;
     let admin = view.as_ref().map_or(admin, ClusterView::admin);
+    old_configs::upgrade(&admin, &options.sections, backup, journal).await?;
+    let backup = &*backup;
     let is_same_cluster = admin.describe_cluster(false).await?.cluster_id == backup.cluster_id;
     let inventory = Inventory::read(&admin, view.as_ref(), backup).await?;
     let importer = &Importer {

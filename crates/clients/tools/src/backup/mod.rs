@@ -18,6 +18,7 @@ mod inventory;
 mod journal;
 mod offset_translation;
 mod offsets;
+mod old_configs;
 mod quotas;
 mod section;
 mod topics;
