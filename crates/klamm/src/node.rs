@@ -223,7 +223,12 @@ async fn startup_failure(io: &Io) -> StartError {
 
 /// Returns an error for each setting that is valid in Kafka's configuration but prevents this node from starting.
 pub(crate) fn unsupported_settings(config: &NodeConfig) -> Vec<StartError> {
-    Vec::from_iter(Authorization::configured(config).err().map(StartError::from))
+    let mut errors = Vec::from_iter(Authorization::configured(config).err().map(StartError::from));
+    let migration = config.properties().get("zookeeper.metadata.migration.enable");
+    if config.is_controller() && migration.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        errors.push(StartError::ZooKeeperMigration);
+    }
+    errors
 }
 
 async fn bind(

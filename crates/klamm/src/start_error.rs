@@ -22,6 +22,11 @@ pub enum StartError {
     )]
     Locked(PathBuf),
     #[error(
+        "zookeeper.metadata.migration.enable is true, but Klamm cannot migrate a cluster from ZooKeeper. Finalize the \
+         migration with Kafka 3.9, which includes removing this key."
+    )]
+    ZooKeeperMigration,
+    #[error(
         "No `meta.properties` found in {} (have you run `kafka-storage.sh` to format the directory?) The directory {}. Check \
          the path in log.dirs and metadata.log.dir. If its disk is not mounted, mount it. If it is new, run: {format}",
         .path.display(), if *.exists { "exists, but does not contain that file" } else { "does not exist" }

@@ -12,6 +12,7 @@ use std::time::SystemTime;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::config_record::ConfigRecord;
 use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
+use klamm_protocol::messages::zk_migration_state_record::ZkMigrationStateRecord;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::Timestamp;
 use serde_json::Value;
@@ -90,13 +91,6 @@ impl TestNode {
 
     /// Like [`Self::write_metadata`], for configs that are given as resource type, resource name, key and value.
     fn write_configs(&self, share_version: i16, configs: &[(i8, &str, &str, &str)]) {
-        let feature = |name: &str, feature_level| {
-            MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                name: name.to_owned(),
-                feature_level,
-                ..Default::default()
-            })
-        };
         let configs = configs.iter().map(|&(resource_type, resource, key, value)| {
             MetadataRecord::Config(ConfigRecord {
                 resource_type,
@@ -106,9 +100,13 @@ impl TestNode {
                 ..Default::default()
             })
         });
-        let mut batch = BatchBuilder::new(BatchSpec::default());
         let features = [feature("metadata.version", 30), feature("share.version", share_version)];
-        for record in features.into_iter().chain(configs) {
+        self.write_records(features.into_iter().chain(configs));
+    }
+
+    fn write_records(&self, records: impl IntoIterator<Item = MetadataRecord>) {
+        let mut batch = BatchBuilder::new(BatchSpec::default());
+        for record in records {
             batch.push(Timestamp(0), None, Some(&record.encode(0).unwrap()));
         }
         fs::create_dir_all(self.path("a/__cluster_metadata-0")).unwrap();
@@ -124,6 +122,14 @@ impl TestNode {
         command.arg("check").arg(self.file());
         command
     }
+}
+
+fn feature(name: &str, feature_level: i16) -> MetadataRecord {
+    MetadataRecord::FeatureLevel(FeatureLevelRecord {
+        name: name.to_owned(),
+        feature_level,
+        ..Default::default()
+    })
 }
 
 /// Runs a check, and returns its output. The exit code must match the obstacles, and no secret may appear.
@@ -223,6 +229,7 @@ fn the_check_reports_the_error_with_which_the_node_would_exit() {
     let dir = node.dir.path().display();
     for extra in [
         "num.network.threads=many".to_owned(),
+        "zookeeper.metadata.migration.enable=true".to_owned(),
         "replica.fetch.wait.max.ms=99999\nreplica.lag.time.max.ms=99999".to_owned(),
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=admin".to_owned(),
         "config.providers=v\nconfig.providers.v.class=com.example.Vault".to_owned(),
@@ -493,4 +500,24 @@ fn redirected_output_is_complete_or_reported_as_failed() {
     );
     assert!(fs::read_to_string(&log).unwrap().starts_with("earlier\n{"));
     running.stop_cleanly();
+}
+
+#[test]
+fn an_unfinished_migration_or_an_old_level_in_the_log_is_an_obstacle() {
+    let node = TestNode::formatted();
+    let level = |level: i16| feature("metadata.version", level);
+    let state = |zk_migration_state: i8| {
+        MetadataRecord::ZkMigrationState(ZkMigrationStateRecord {
+            zk_migration_state,
+            ..Default::default()
+        })
+    };
+    for unfinished in [1, 2] {
+        node.write_records([level(21), state(unfinished)]);
+        report(&mut node.check(), &["ZooKeeper is not finalized"]);
+    }
+    node.write_records([level(21), state(2), state(1), state(3)]);
+    report(&mut node.check(), &[]);
+    node.write_records([level(4), level(21)]);
+    report(&mut node.check(), &["still contains metadata.version level 4"]);
 }

@@ -206,11 +206,13 @@ fn zookeeper_settings_are_rejected_with_their_replacements() {
         "broker.id=0\nzookeeper.connect=localhost:2181\nlog.dirs=/tmp/kafka-logs\n",
     )
     .unwrap();
-    let expected = "zookeeper.connect is for versions before Kafka 4.0, which has no ZooKeeper; set process.roles, node.id, \
+    let expected = "zookeeper.connect is for versions before Kafka 4.0, which has no ZooKeeper. Migrate an existing \
+                    cluster to KRaft with Kafka 3.9 first. For a new cluster, set process.roles, node.id, \
                     controller.listener.names and controller.quorum.bootstrap.servers instead.";
     check_rejected(&["server", &file.display().to_string()], expected);
     let expected = "KAFKA_ZOOKEEPER_CONNECT is for versions before Kafka 4.0, which has no ZooKeeper; set KAFKA_PROCESS_ROLES, \
-                    KAFKA_NODE_ID, KAFKA_CONTROLLER_LISTENER_NAMES and KAFKA_CONTROLLER_QUORUM_VOTERS instead.";
+                    KAFKA_NODE_ID, KAFKA_CONTROLLER_LISTENER_NAMES and KAFKA_CONTROLLER_QUORUM_VOTERS instead. \
+                    If the cluster has data, migrate it to KRaft with Kafka 3.9 first.";
     let mut container = klamm();
     let output = container
         .arg("server")

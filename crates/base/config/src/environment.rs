@@ -137,7 +137,8 @@ impl Environment {
         }
         Err(ConfigError::new(
             "KAFKA_ZOOKEEPER_CONNECT is for versions before Kafka 4.0, which has no ZooKeeper; set KAFKA_PROCESS_ROLES, \
-             KAFKA_NODE_ID, KAFKA_CONTROLLER_LISTENER_NAMES and KAFKA_CONTROLLER_QUORUM_VOTERS instead.",
+             KAFKA_NODE_ID, KAFKA_CONTROLLER_LISTENER_NAMES and KAFKA_CONTROLLER_QUORUM_VOTERS instead. \
+             If the cluster has data, migrate it to KRaft with Kafka 3.9 first.",
         ))
     }
 

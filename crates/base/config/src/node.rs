@@ -300,7 +300,8 @@ fn reject_zookeeper(properties: &Properties) -> Result<(), ConfigError> {
         return Ok(());
     }
     Err(ConfigError::new(
-        "zookeeper.connect is for versions before Kafka 4.0, which has no ZooKeeper; set process.roles, node.id, \
+        "zookeeper.connect is for versions before Kafka 4.0, which has no ZooKeeper. Migrate an existing \
+         cluster to KRaft with Kafka 3.9 first. For a new cluster, set process.roles, node.id, \
          controller.listener.names and controller.quorum.bootstrap.servers instead.",
     ))
 }

@@ -180,7 +180,11 @@ fn report_with_advice(report: &mut Report, area: Area, message: &str, default_re
 }
 
 /// The phrases after which the node's messages give advice.
-const ADVICE_PREFIXES: [&str; 2] = ["could weaken security. ", "Klamm loads no Java classes: "];
+const ADVICE_PREFIXES: [&str; 3] = [
+    "which has no ZooKeeper. ",
+    "could weaken security. ",
+    "Klamm loads no Java classes: ",
+];
 const IDENTITY_KEYS: [&str; 13] = [
     "advertised.listeners",
     "controller.listener.names",

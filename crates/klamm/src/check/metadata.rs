@@ -46,6 +46,15 @@ pub(super) fn read_stored(io: &Io, config: &NodeConfig, report: &mut Report) -> 
             );
         }
     }
+    if settings.is_migrating {
+        let remedy = "Finalize it with Kafka 3.9: move every broker to KRaft, then restart the controllers without \
+                      zookeeper.metadata.migration.enable.";
+        report.obstacle(
+            Area::MetadataLog,
+            "The migration from ZooKeeper is not finalized.",
+            remedy,
+        );
+    }
     report.finish(Area::MetadataLog);
     settings
 }
@@ -109,9 +118,22 @@ pub(super) fn check_features(settings: &StoredSettings, report: &mut Report) {
             remedy,
         );
     }
+    let mut replayed = settings.replayed_versions.iter();
+    if metadata_version(settings).is_some()
+        && let Some(level) = replayed.find(|level| MetadataVersion::from_level(**level).is_none())
+    {
+        let problem =
+            format!("The metadata log still contains metadata.version level {level}, which Klamm cannot replay.");
+        report.obstacle(Area::Features, problem, SNAPSHOT_REMEDY);
+    }
     if !settings.features.is_empty() {
         report.finish(Area::Features);
     }
+}
+
+/// Returns the finalized `metadata.version`, or `None` if it is unknown or unsupported.
+pub(super) fn metadata_version(settings: &StoredSettings) -> Option<MetadataVersion> {
+    MetadataVersion::from_level(*settings.features.get(METADATA_VERSION)?)
 }
 
 /// Applies the dynamic configs as a starting node does, and returns the effective configuration.
@@ -206,13 +228,13 @@ fn name_topics(mut topics: Vec<&str>) -> String {
     }
 }
 
+pub(super) const SNAPSHOT_REMEDY: &str = "Keep the node running until it has written its next metadata snapshot. To get one \
+    sooner, restart it with a small metadata.log.max.record.bytes.between.snapshots.";
 const TOPICS_NAMED_MAX: usize = 5;
 const TOPIC_WARNINGS_MAX: usize = 20;
 
 #[cfg(test)]
 mod tests {
-    use klamm_metadata::MetadataImage;
-
     use super::super::host::tests::config;
     use super::*;
 
@@ -222,8 +244,7 @@ mod tests {
                 .iter()
                 .map(|(name, level)| ((*name).to_owned(), *level))
                 .collect(),
-            image: MetadataImage::default(),
-            error: None,
+            ..StoredSettings::default()
         }
     }
 

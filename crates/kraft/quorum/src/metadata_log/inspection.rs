@@ -3,13 +3,13 @@
 //! No file is written or locked. Every record is decoded, but partitions are not kept, so memory use does not grow with
 //! their number. The result may include records that are not committed yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
 use klamm_io::Disk;
-use klamm_metadata::{MetadataImage, MetadataLoader, ReplayError};
+use klamm_metadata::{METADATA_VERSION, MetadataImage, MetadataLoader, ReplayError};
 use klamm_protocol::MetadataRecord;
 use klamm_types::Offset;
 
@@ -22,10 +22,14 @@ use crate::records::metadata_batch::MetadataBatch;
 use crate::snapshot::SnapshotFile;
 
 /// The settings that a node's copy of the metadata log holds.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct StoredSettings {
     /// The finalized feature levels, including those that this node does not support.
     pub features: BTreeMap<String, i16>,
+    /// Every level of `metadata.version` that a starting node replays, including those that later records replace.
+    pub replayed_versions: BTreeSet<i16>,
+    /// Whether a migration from ZooKeeper has started and is not finalized (KIP-866).
+    pub is_migrating: bool,
     /// An image that has only the configs, and the topics without their partitions.
     pub image: MetadataImage,
     /// The error that stopped the reading. The other fields then describe the records before the error.
@@ -40,7 +44,7 @@ impl StoredSettings {
         let mut attempts = 1;
         loop {
             let mut reader = SettingsReader {
-                features: BTreeMap::new(),
+                settings: Self::default(),
                 loader: MetadataLoader::new(MetadataImage::default()),
             };
             match reader.read_directory(disk, &dir, may_vote) {
@@ -50,9 +54,9 @@ impl StoredSettings {
                 }
                 result => {
                     return Self {
-                        features: reader.features,
                         image: reader.loader.image().clone(),
                         error: crate::recovery::check_finished(&**disk, metadata_dir).and(result).err(),
+                        ..reader.settings
                     };
                 }
             }
@@ -61,7 +65,7 @@ impl StoredSettings {
 }
 
 struct SettingsReader {
-    features: BTreeMap<String, i16>,
+    settings: StoredSettings,
     loader: MetadataLoader,
 }
 
@@ -91,7 +95,14 @@ impl SettingsReader {
         match record {
             // Feature levels bypass the image, because the image rejects an unsupported `metadata.version`.
             MetadataRecord::FeatureLevel(feature) => {
-                self.features.insert(feature.name, feature.feature_level);
+                if feature.name == METADATA_VERSION {
+                    self.settings.replayed_versions.insert(feature.feature_level);
+                }
+                self.settings.features.insert(feature.name, feature.feature_level);
+                Ok(())
+            }
+            MetadataRecord::ZkMigrationState(record) => {
+                self.settings.is_migrating = UNFINISHED_MIGRATION_STATES.contains(&record.zk_migration_state);
                 Ok(())
             }
             MetadataRecord::Config(_)
@@ -105,12 +116,14 @@ impl SettingsReader {
     }
 }
 
+/// Kafka's `MIGRATION` and `PRE_MIGRATION`.
+const UNFINISHED_MIGRATION_STATES: [i8; 2] = [1, 2];
 const ATTEMPTS_MAX: usize = 3;
 
 #[cfg(test)]
 mod tests {
     use klamm_io::RealDisk;
-    use klamm_metadata::{ConfigResource, METADATA_VERSION};
+    use klamm_metadata::ConfigResource;
     use klamm_protocol::messages::config_record::ConfigRecord;
     use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
     use klamm_raft::{KRaftVersion, OffsetAndEpoch};
