@@ -521,3 +521,21 @@ fn an_unfinished_migration_or_an_old_level_in_the_log_is_an_obstacle() {
     node.write_records([level(4), level(21)]);
     report(&mut node.check(), &["still contains metadata.version level 4"]);
 }
+
+#[test]
+fn a_rollback_is_checked_against_the_given_release() {
+    let node = TestNode::formatted();
+    let check = |release: &str, obstacles: &[&str]| report(node.check().args(["--rollback-to", release]), obstacles);
+    let level = |level: i16| feature("metadata.version", level);
+    node.write_records([level(21)]);
+    assert!(check("3.9.1", &[]).contains("warning   upgrade notes: "));
+    assert!(check("3.8", &["at most 3.8-IV0"]).contains("metadata.version=20"));
+    assert!(check("3.6", &["at most 3.6-IV2"]).contains("cannot be lowered"));
+    node.write_records([level(21), level(20), feature("group.version", 1)]);
+    check("3.8", &["still contains", "group.version is 1"]);
+    node.write_records([level(7)]);
+    fs::create_dir(node.path("b/t-0.0-stray")).unwrap();
+    check("3.3", &["directory.id", "-stray", "directory.id"]);
+    fs::create_dir(node.path("b/t-1.0-future")).unwrap();
+    check("3.7", &["is in progress"]);
+}

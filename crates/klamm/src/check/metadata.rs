@@ -219,7 +219,7 @@ fn check_state_topic(name: &str, overrides: &Overrides, report: &mut Report) {
     }
 }
 
-fn name_topics(mut topics: Vec<&str>) -> String {
+pub(super) fn name_topics(mut topics: Vec<&str>) -> String {
     topics.sort_unstable();
     match topics.split_at_checked(TOPICS_NAMED_MAX) {
         Some((named, rest)) if !rest.is_empty() => format!("the topics {} and {} more", named.join(", "), rest.len()),

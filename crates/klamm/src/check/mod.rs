@@ -10,14 +10,17 @@ mod host;
 mod metadata;
 mod remote_storage;
 mod report;
+mod rollback;
 mod security;
 mod storage;
+mod upgrade_notes;
 
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use klamm_io::{Io, block_on};
+use klamm_metadata::MetadataVersion;
 use klamm_tools::ClusterProbe;
 
 use self::captured_log::CapturedLog;
@@ -42,6 +45,9 @@ pub(crate) struct CheckOptions {
     /// A properties file for the connection to the cluster
     #[arg(long, value_name = "FILE", requires = "bootstrap_server")]
     command_config: Option<String>,
+    /// Also check that this Kafka release, such as 3.9, can take the node back
+    #[arg(long, value_name = "RELEASE", value_parser = rollback::parse_release)]
+    rollback_to: Option<MetadataVersion>,
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
@@ -100,6 +106,10 @@ async fn check_node(io: &Io, options: &CheckOptions, report: &mut Report) {
     }
     metadata::check_features(&settings, report);
     let effective = metadata::check_dynamic_configs(config, &settings, report);
+    upgrade_notes::check(&effective, &settings, report);
+    if let Some(release) = options.rollback_to {
+        rollback::check(io, &effective, &settings, release, report);
+    }
     security::check(io, config, &effective, client_uses_kerberos, report).await;
     host::check_addresses(io, &effective, report).await;
     host::check_ports(&effective, report);

@@ -18,6 +18,9 @@ pub(super) enum Area {
     MetadataLog,
     Features,
     DynamicConfigs,
+    UpgradeNotes,
+    /// Appears only if a rollback was checked.
+    Rollback,
     Limits,
     Cluster,
 }
@@ -71,9 +74,15 @@ impl Report {
         !self.obstacles.is_empty()
     }
 
+    fn areas(&self) -> impl Iterator<Item = Area> {
+        AREAS
+            .into_iter()
+            .filter(move |area| *area != Area::Rollback || self.checked.contains(area))
+    }
+
     pub(super) fn to_text(&self) -> String {
         let mut lines = Vec::new();
-        for area in AREAS {
+        for area in self.areas() {
             let obstacles = in_area(&self.obstacles, area).map(|finding| ("OBSTACLE", finding));
             let warnings = in_area(&self.warnings, area).map(|finding| ("warning", finding));
             let count = lines.len();
@@ -113,7 +122,7 @@ impl Report {
                 .map(|found| json!({"area": found.area.name(), "problem": found.problem, "remedy": found.remedy}))
                 .collect()
         };
-        let skipped = AREAS.into_iter().filter(|area| !self.checked.contains(area));
+        let skipped = self.areas().filter(|area| !self.checked.contains(area));
         json!({
             "obstacles": list(&self.obstacles),
             "warnings": list(&self.warnings),
@@ -133,6 +142,8 @@ impl Area {
             Self::MetadataLog => "metadata log",
             Self::Features => "feature levels",
             Self::DynamicConfigs => "dynamic configs",
+            Self::UpgradeNotes => "upgrade notes",
+            Self::Rollback => "rollback",
             Self::Limits => "OS limits",
             Self::Cluster => "running cluster",
         }
@@ -158,7 +169,7 @@ fn count(findings: &[Finding], noun: &str) -> String {
     )
 }
 
-const AREAS: [Area; 10] = [
+const AREAS: [Area; 12] = [
     Area::JvmOptions,
     Area::Configuration,
     Area::Security,
@@ -167,6 +178,8 @@ const AREAS: [Area; 10] = [
     Area::MetadataLog,
     Area::Features,
     Area::DynamicConfigs,
+    Area::UpgradeNotes,
+    Area::Rollback,
     Area::Limits,
     Area::Cluster,
 ];
