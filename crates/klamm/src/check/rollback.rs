@@ -1,5 +1,6 @@
 //! Checks whether a given Kafka release can take over the node's configuration, directories and metadata.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use klamm_config::{NodeConfig, keys};
@@ -27,7 +28,8 @@ pub(super) fn check(
 ) {
     check_features(settings, release, report);
     check_configs(config, settings, release, report);
-    for directory in config.log_dirs() {
+    let log_dirs = config.log_dirs().into_iter().filter(|_| config.is_broker());
+    for directory in BTreeSet::from_iter(log_dirs.chain([config.metadata_log_dir()])) {
         if let Err(error) = check_directory(io, config, Path::new(&directory), release, report) {
             let remedy = "Repair the directory or its permissions.";
             report.obstacle(Area::Rollback, format!("Cannot examine {directory}: {error}"), remedy);
