@@ -63,6 +63,9 @@ class Broker:
         self._resources = contextlib.ExitStack()
         self._directory = Path(self._resources.enter_context(tempfile.TemporaryDirectory(prefix="klamm-")))
         self.data_dir = Path(data_dir).absolute() if data_dir is not None else self._directory / "data"
+        if "," in str(self.data_dir):
+            self._resources.close()
+            raise ValueError(f"{self.data_dir} contains a comma, which separates log.dirs. Choose another data_dir.")
         self.port = self._reserve_port()
         self.bootstrap_servers = f"{_HOST}:{self.port}"
         controller = f"{_HOST}:{self._reserve_port()}"

@@ -57,6 +57,11 @@ def test_only_a_temporary_data_directory_is_removed(tmp_path: Path) -> None:
         temporary.start()
 
 
+def test_a_data_directory_with_a_comma_is_rejected(tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match="one,two contains a comma"):
+        Broker(data_dir=tmp_path / "one,two")
+
+
 def test_a_failed_start_reports_the_brokers_message() -> None:
     with pytest.raises(KlammError, match="Invalid value many for configuration num.partitions"):
         Broker({"num.partitions": "many"}).__enter__()
