@@ -124,10 +124,11 @@ impl Endpoint {
         }
     }
 
-    /// Parses `host:port`. An IPv6 address is enclosed in brackets.
+    /// Parses `host:port`. An IPv6 address is enclosed in brackets. As in Kafka, a prefix such as `PLAINTEXT://` is ignored.
     pub fn parse(text: &str) -> Result<Self, ClientError> {
         let invalid = || ClientError::InvalidEndpoint(text.to_owned());
-        let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
+        let address = text.split_once("://").map_or(text, |(_, address)| address);
+        let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
         let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
         if host.is_empty() {
             return Err(invalid());
@@ -454,6 +455,9 @@ mod tests {
         };
         check("localhost:9092", Some(("localhost", 9092)));
         check("[::1]:9092", Some(("::1", 9092)));
+        check("PLAINTEXT://localhost:9092", Some(("localhost", 9092)));
+        check("SASL_SSL://[::1]:9092", Some(("::1", 9092)));
+        check("PLAINTEXT://:9092", None);
         check("localhost", None);
         check(":1", None);
         check("a:b", None);
