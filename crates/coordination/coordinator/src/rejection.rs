@@ -161,9 +161,16 @@ pub(crate) fn join_error(error: ErrorCode) -> JoinGroupResponse {
     }
 }
 
+/// Builds a failed SyncGroup response. Classic clients do not handle `COORDINATOR_LOAD_IN_PROGRESS` in this response, so
+/// they receive `REBALANCE_IN_PROGRESS` and rejoin (KAFKA-21468).
 pub(crate) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
+    let is_loading = error == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
     SyncGroupResponse {
-        error_code: error.0,
+        error_code: if is_loading {
+            ErrorCode::REBALANCE_IN_PROGRESS.0
+        } else {
+            error.0
+        },
         ..Default::default()
     }
 }
@@ -208,4 +215,22 @@ pub(crate) fn txn_commit_error(request: &TxnOffsetCommitRequest, error: ErrorCod
 
 fn default_error<R: ErrorResponder>(request: &R, error: ErrorCode) -> R::Response {
     request.error_response(*R::VALID_VERSIONS.end(), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_syncs_with_a_loading_coordinator_rejoins() {
+        for (error, expected) in [
+            (
+                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+                ErrorCode::REBALANCE_IN_PROGRESS,
+            ),
+            (ErrorCode::NOT_COORDINATOR, ErrorCode::NOT_COORDINATOR),
+        ] {
+            assert_eq!(sync_error(error).error_code, expected.0);
+        }
+    }
 }
