@@ -62,7 +62,7 @@ fn render_bytes(payload: &Payload, style: PayloadStyle) -> Markup {
     };
     let (kind, body) = match content {
         Content::Json(text) => ("JSON", json(text, style)),
-        Content::Text(text) => ("text", html! { (text) }),
+        Content::Text(text) => ("text", html! { (text.replace(ESCAPE, "␛")) }),
         Content::Binary => ("binary", html! { (hex(&payload.bytes[..shown_bytes], style)) }),
     };
     let (is_truncated, size) = (shown_bytes < payload.len, bytes(payload.len as f64));
@@ -91,7 +91,12 @@ fn content_of(payload: &Payload) -> Content<'_> {
     };
     let is_hidden =
         |character: char| character.is_control() && !"\n\r\t".contains(character) || is_bidi_control(character);
-    if text.contains(is_hidden) {
+    // Colored log lines are text. Each ANSI control sequence starts with `ESC [`, which truncation may have split.
+    let complete = text
+        .strip_suffix(ESCAPE)
+        .filter(|_| payload.is_truncated())
+        .unwrap_or(text);
+    if complete.split("\x1b[").any(|part| part.contains(is_hidden)) {
         return Content::Binary;
     }
     let is_json = text.trim_start().starts_with(['{', '[', '"'])
@@ -196,6 +201,7 @@ const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ':', ','];
 const DEPTH_MAX: usize = 12;
 const HEX_LINE_BYTES: usize = 32;
 const HEX_BLOCK_BYTES: usize = 16 << 10;
+const ESCAPE: char = '\x1b';
 
 #[cfg(test)]
 mod tests {
@@ -256,5 +262,12 @@ mod tests {
                 .len()
                 < 2 << 20
         );
+    }
+
+    #[test]
+    fn text_with_ansi_colors_is_shown_as_text() {
+        check(b"\x1b[31mred\x1b[0m", 100, PayloadStyle::Line, "␛[31mred␛[0m");
+        check(b"red\x1b[0m", 4, PayloadStyle::Line, "red␛…");
+        check(b"a\x1b", 100, PayloadStyle::Line, "61 1b");
     }
 }
