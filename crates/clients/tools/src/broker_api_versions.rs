@@ -82,8 +82,7 @@ pub(crate) async fn print_nodes(admin: &Admin, is_json: bool, terminal: &mut Ter
         let ClusterNode { id, endpoint, rack } = &node;
         let rack = rack.as_deref().unwrap_or("null");
         terminal.line(format!(
-            "{}:{} (id: {id} rack: {rack} isFenced: false) -> {formatted}",
-            endpoint.host, endpoint.port
+            "{endpoint} (id: {id} rack: {rack} isFenced: false) -> {formatted}"
         ))?;
     }
     if is_json {

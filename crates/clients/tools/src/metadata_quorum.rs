@@ -239,7 +239,7 @@ fn format_replicas(replicas: &[ReplicaState], nodes: &[Node]) -> String {
             .map_or(&[][..], |n| &n.listeners);
         let endpoints: Vec<String> = listeners
             .iter()
-            .map(|l| format!("\"{}://{}:{}\"", l.name, l.host, l.port))
+            .map(|l| format!("\"{}://{}\"", l.name, Endpoint::new(&l.host, l.port)))
             .collect();
         if !endpoints.is_empty() {
             text += &format!(", \"endpoints\": [{}]", endpoints.join(", "));
@@ -286,4 +286,34 @@ async fn print_replication(admin: &Admin, is_human_readable: bool, terminal: &mu
     rows.extend(followers.map(|voter| row(voter, "Follower")));
     rows.extend(quorum.observers.iter().map(|observer| row(observer, "Observer")));
     Ok(terminal.table(&rows)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_protocol::messages::describe_quorum_response::Listener;
+
+    use super::*;
+
+    #[test]
+    fn an_ipv6_endpoint_is_printed_in_brackets() {
+        let listener = Listener {
+            name: "CONTROLLER".into(),
+            host: "::1".into(),
+            port: 9093,
+            ..Default::default()
+        };
+        let node = Node {
+            node_id: 1,
+            listeners: vec![listener],
+            ..Default::default()
+        };
+        let voter = ReplicaState {
+            replica_id: 1,
+            ..Default::default()
+        };
+        assert_eq!(
+            format_replicas(&[voter], &[node]),
+            r#"[{"id": 1, "endpoints": ["CONTROLLER://[::1]:9093"]}]"#
+        );
+    }
 }

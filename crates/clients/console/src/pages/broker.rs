@@ -16,7 +16,9 @@ use super::{ConsoleState, Page, PageResult, Section, Tab, TabbedPage, acl_note, 
 use crate::cluster::Cluster;
 use crate::cluster::broker::{self, ReplicaStorage};
 use crate::failure::Failure;
-use crate::render::{Paging, bytes, count, figure, freshness, list, name, or_dash, plural, table, topic_link};
+use crate::render::{
+    Paging, bytes, count, endpoint_host, figure, freshness, list, name, or_dash, plural, table, topic_link,
+};
 use crate::visitor::{Permission, Visitor, VisitorExtension};
 
 #[derive(Default, Deserialize)]
@@ -204,7 +206,7 @@ fn summary(visitor: &Visitor, broker: &BrokerRegistration, unresponsive: &[NodeI
     html! {
         p.faint {
             (overview::broker_state(broker, unresponsive))
-            @for listener in broker.listeners.iter().filter(|_| visitor.sees_listeners()) { " " (name(&listener.name)) "://" (name(&listener.host)) ":" (listener.port) }
+            @for listener in broker.listeners.iter().filter(|_| visitor.sees_listeners()) { " " (name(&listener.name)) "://" (endpoint_host(&listener.host)) ":" (listener.port) }
             @if let Some(rack) = &broker.rack { " · rack " (name(rack)) }
         }
         dl.figures {

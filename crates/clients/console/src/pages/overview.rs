@@ -16,8 +16,8 @@ use crate::cluster::disks::{BrokerDirectories, Directory};
 use crate::cluster::quorum::{Quorum, Replica};
 use crate::cluster::traffic::Traffic;
 use crate::render::{
-    Chart, Series, broker_link, bytes, count, duration, figure, freshness, list, name, or_dash, plural, rate, table,
-    topic_link,
+    Chart, Series, broker_link, bytes, count, duration, endpoint_host, figure, freshness, list, name, or_dash, plural,
+    rate, table, topic_link,
 };
 use crate::visitor::{Permission, Visitor, VisitorExtension};
 
@@ -155,7 +155,7 @@ fn brokers(
             tr {
                 td { (broker_link(broker.id)) }
                 td { (broker_state(broker, unresponsive)) }
-                td { (or_dash(address.map(|address| html! { (name(&address.host)) ":" (address.port) }))) }
+                td { (or_dash(address.map(|address| html! { (endpoint_host(&address.host)) ":" (address.port) }))) }
                 td { (or_dash(broker.rack.as_deref().map(name))) }
                 td.n { (count(leaders)) }
                 td.n { (count(replicas)) }

@@ -6,7 +6,7 @@ use klamm_protocol::messages::streams_group_describe_response::{
 use maud::{Markup, html};
 
 use crate::cluster::groups::Group;
-use crate::render::{Paging, count, first_few, name, plural, table, topic_link};
+use crate::render::{Paging, count, endpoint_host, first_few, name, plural, table, topic_link};
 
 /// Renders the tasks of one page of members, and one page of subtopologies.
 pub(super) fn sections(group: &Group, members_page: &str, topology_page: &str) -> Markup {
@@ -50,7 +50,7 @@ fn task_row(member: &Member, topology_epoch: Option<i32>) -> Markup {
             }
             td.name {
                 (name(&member.process_id))
-                @if let Some(endpoint) = &member.user_endpoint { div.faint { (name(&endpoint.host)) ":" (endpoint.port) } }
+                @if let Some(endpoint) = &member.user_endpoint { div.faint { (endpoint_host(&endpoint.host)) ":" (endpoint.port) } }
                 @if !member.client_tags.is_empty() {
                     div.faint { (first_few(&member.client_tags, TAGS_SHOWN, |tag| html! { (name(&tag.key)) "=" (name(&tag.value)) })) }
                 }

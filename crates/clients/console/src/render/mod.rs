@@ -42,6 +42,11 @@ pub(crate) fn name(text: &str) -> Name<'_> {
     Name(text, 249)
 }
 
+/// Renders the host of a `host:port` pair, with brackets around an IPv6 address.
+pub(crate) fn endpoint_host(host: &str) -> Markup {
+    html! { @if host.contains(':') { "[" (name(host)) "]" } @else { (name(host)) } }
+}
+
 pub(crate) fn is_bidi_control(character: char) -> bool {
     matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -159,5 +164,11 @@ mod tests {
             "/group?id=..%2Fa%26b%23"
         );
         assert_eq!(topic_url("a/b?", "/configs"), "/topics/a%2Fb%3F/configs");
+    }
+
+    #[test]
+    fn only_an_ipv6_host_has_brackets() {
+        assert_eq!(endpoint_host("::1").into_string(), "[::1]");
+        assert_eq!(endpoint_host("broker").into_string(), "broker");
     }
 }

@@ -322,7 +322,7 @@ fn print_state(group: &str, description: &GroupDescription, is_verbose: bool, te
         return Ok(());
     }
     let node = &description.coordinator;
-    let coordinator = format!("{}:{}  ({})", node.endpoint.host, node.endpoint.port, node.id);
+    let coordinator = format!("{}  ({})", node.endpoint, node.id);
     let coordinator_width = coordinator.len().max(25);
     let group_width = group.len().max(15);
     let strategy = match description.assignor.as_str() {

@@ -216,7 +216,7 @@ fn print_state(
 ) -> Outcome {
     print_state_notice(described, terminal)?;
     let endpoint = &coordinator.endpoint;
-    let coordinator = format!("{}:{}  ({})", endpoint.host, endpoint.port, coordinator.id);
+    let coordinator = format!("{endpoint}  ({})", coordinator.id);
     let group_width = column_width([described.group_id.as_str()].into_iter());
     let coordinator_width = coordinator.len().max(25);
     let mut print = |[group, coordinator, state, epoch, assignment_epoch, count]: [&str; 6]| {

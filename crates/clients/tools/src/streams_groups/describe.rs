@@ -305,7 +305,7 @@ fn print_state(
         _ => {}
     }
     let endpoint = &coordinator.endpoint;
-    let coordinator = format!("{}:{} ({})", endpoint.host, endpoint.port, coordinator.id);
+    let coordinator = format!("{endpoint} ({})", coordinator.id);
     let assignor = described.assignor_name.as_deref().unwrap_or_default();
     let (group_width, assignor_width) = (
         column_width([group.as_str()].into_iter()),

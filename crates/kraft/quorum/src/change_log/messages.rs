@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 
-use klamm_config::{Scope, loggable_value};
+use klamm_config::{HostPort, Scope, loggable_value};
 use klamm_metadata::{
     ConfigResource, METADATA_VERSION, MetadataDelta, MetadataImage, MetadataVersion, PartitionRegistration,
     ResourceType,
@@ -203,9 +203,14 @@ fn config_change(record: &ConfigRecord, image: &MetadataImage) -> Option<String>
     })
 }
 
+fn format_listener(name: &str, host: &str, port: u16) -> String {
+    let host = host.to_owned();
+    format!("{name}://{}", HostPort { host, port })
+}
+
 fn broker_registration(record: &RegisterBrokerRecord) -> String {
     let listeners = record.end_points.iter();
-    let listeners = list(listeners.map(|listener| format!("{}://{}:{}", listener.name, listener.host, listener.port)));
+    let listeners = list(listeners.map(|listener| format_listener(&listener.name, &listener.host, listener.port)));
     let rack = record
         .rack
         .as_ref()
@@ -217,7 +222,7 @@ fn broker_registration(record: &RegisterBrokerRecord) -> String {
 
 fn controller_registration(record: &RegisterControllerRecord) -> String {
     let listeners = record.end_points.iter();
-    let listeners = list(listeners.map(|listener| format!("{}://{}:{}", listener.name, listener.host, listener.port)));
+    let listeners = list(listeners.map(|listener| format_listener(&listener.name, &listener.host, listener.port)));
     format!(
         "Registered controller {} with listeners {listeners}",
         record.controller_id

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_config::{Endpoint, NodeConfig, keys};
+use klamm_config::{Endpoint, HostPort, NodeConfig, keys};
 use klamm_io::metrics::Gauge;
 use klamm_io::{Io, ListenOptions, ReservedAddress, Tasks};
 use klamm_metadata::ClientQuotas;
@@ -64,7 +64,11 @@ pub struct BindError {
 impl BindError {
     fn new(endpoint: &Endpoint, source: io::Error) -> Self {
         Self {
-            address: format!("{}:{}", bind_host(endpoint), endpoint.port),
+            address: HostPort {
+                host: bind_host(endpoint).to_owned(),
+                port: endpoint.port,
+            }
+            .to_string(),
             port: endpoint.port,
             source,
         }

@@ -109,7 +109,11 @@ fn node_change(activity: Activity, kind: &'static str, id: i32, listeners: Vec<V
 }
 
 fn format_endpoint(listener: &str, host: &str, port: u16) -> Value {
-    truncate(&format!("{listener}://{host}:{port}")).into()
+    let address = klamm_config::HostPort {
+        host: host.to_owned(),
+        port,
+    };
+    truncate(&format!("{listener}://{address}")).into()
 }
 
 const BROKER: &str = "broker";
