@@ -232,6 +232,27 @@ fn zookeeper_settings_are_rejected_with_their_replacements() {
 }
 
 #[test]
+fn only_klamms_own_tools_print_their_help_to_standard_output() {
+    let check = |arguments: [&str; 2], is_success: bool| {
+        let output = Command::new(env!("CARGO_BIN_EXE_klamm"))
+            .args(arguments)
+            .output()
+            .unwrap();
+        let has_help = String::from_utf8_lossy(&output.stdout).contains("--bootstrap-server");
+        assert_eq!(
+            (output.status.success(), has_help),
+            (is_success, is_success),
+            "{arguments:?}"
+        );
+    };
+    for tool in ["balance", "brokers", "export", "import", "lag", "status"] {
+        check([tool, "--help"], true);
+    }
+    check(["balance", "--unknown"], false);
+    check(["topics", "--help"], false);
+}
+
+#[test]
 fn every_kafka_script_exists_and_responds_to_help() {
     let bin = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bin");
     let names = SCRIPTS.iter().flat_map(|line| line.split(' '));

@@ -9,7 +9,7 @@ use klamm_lifecycle::LocalSource;
 use crate::backup::{export, import};
 use crate::catalog::Tool;
 use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, help_table};
+use crate::options::{Opt, Options, help_table};
 use crate::terminal::Terminal;
 use crate::{
     acls, broker_api_versions, cluster, configs, console_consumer, console_producer, console_share_consumer,
@@ -104,10 +104,26 @@ pub async fn execute(tool: &str, args: &[String], terminal: &mut Terminal<'_>) -
         }
     };
     let Err(failure) = outcome else { return 0 };
+    if let Failure::Usage(text) = &failure
+        && is_own_help_request(tool, table, args)
+    {
+        return u8::from(write!(terminal.out, "{text}\n{}", help_table(table)).is_err());
+    }
+    report_failure(&failure, table, terminal)
+}
+
+/// Returns whether the arguments request the help of a tool that Kafka does not have. Kafka's tools treat `--help` as an error.
+fn is_own_help_request(tool: &str, table: &'static [Opt], args: &[String]) -> bool {
+    Tool::find(tool).is_some_and(|tool| tool.script_name().is_none())
+        && Options::parse(table, args).is_ok_and(|options| options.has("help"))
+}
+
+/// Prints a failure and returns its exit code.
+fn report_failure(failure: &Failure, table: &[Opt], terminal: &mut Terminal<'_>) -> u8 {
     // Flush standard output first, so that earlier output precedes the error if both streams share a destination. A flush
     // error is ignored, because standard output may be closed.
     let _ = terminal.out.flush();
-    let printed = match &failure {
+    let printed = match failure {
         Failure::Done => return 0,
         Failure::Reported => return 1,
         Failure::Exit(code) => return *code,
