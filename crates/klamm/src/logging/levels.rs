@@ -85,6 +85,13 @@ impl Levels {
         }
     }
 
+    /// Sets a logger to INFO if it would otherwise inherit a less verbose level from the root logger.
+    pub(super) fn keep_at_info(&mut self, logger: &str) {
+        if self.root < LevelFilter::INFO && self.nearest_level(logger).is_none() {
+            self.set(logger, Some(LevelFilter::INFO));
+        }
+    }
+
     pub(super) fn effective_level(&self, logger: &str) -> LevelFilter {
         let inherited = || self.nearest_level(loggers::kafka_logger(logger)?);
         self.nearest_level(logger).or_else(inherited).unwrap_or(self.root)

@@ -104,6 +104,11 @@ impl Settings {
         for name in ["KAFKA_LOG4J_ROOT_LOGLEVEL", "KAFKA_LOG4J_LOGGERS"] {
             self.apply_list(name, source.environment.variable(name).unwrap_or_default());
         }
+        if source.environment.variable("KAFKA_LOG4J_ROOT_LOGLEVEL").is_some() {
+            for logger in STARTUP_LOGGERS {
+                self.levels.keep_at_info(logger);
+            }
+        }
     }
 
     /// Applies a list such as `info,klamm_raft=debug`.
@@ -152,6 +157,11 @@ fn location_path(location: &str) -> PathBuf {
     PathBuf::from(percent_decode_str(encoded).decode_utf8_lossy().into_owned())
 }
 
+/// The loggers of the lines that Testcontainers waits for. In Kafka's images, the root level does not hide those lines.
+const STARTUP_LOGGERS: [&str; 2] = [
+    "kafka.server.KafkaRaftServer",
+    "org.apache.kafka.server.BrokerLifecycleManager",
+];
 const LOG4J_PROPERTIES: [&str; 3] = [
     "log4j2.configurationFile",
     "log4j.configurationFile",
@@ -296,6 +306,21 @@ mod tests {
             ("/x/sp%20ace", "/x/sp%20ace"),
         ] {
             assert_eq!(location_path(location), Path::new(expected));
+        }
+    }
+
+    #[test]
+    fn the_root_level_variable_does_not_hide_the_startup_lines() {
+        for (root, loggers, expected) in [
+            ("WARN", "", LevelFilter::INFO),
+            ("DEBUG", "", LevelFilter::DEBUG),
+            ("WARN", "kafka=ERROR,org.apache.kafka=ERROR", LevelFilter::ERROR),
+        ] {
+            let levels = read(&[("KAFKA_LOG4J_ROOT_LOGLEVEL", root), ("KAFKA_LOG4J_LOGGERS", loggers)]).levels;
+            assert_eq!(
+                STARTUP_LOGGERS.map(|logger| levels.effective_level(logger)),
+                [expected; 2]
+            );
         }
     }
 }
