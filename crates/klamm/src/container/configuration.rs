@@ -11,6 +11,7 @@ use klamm_config::{
     ConfigError, ConfigErrors, Environment, NodeConfig, Properties, ProviderSource, Scope, property_key,
 };
 use klamm_io::ProcessEnvironment;
+use klamm_types::Uuid;
 
 use super::variables::{correct_spelling, is_service_link, variable_name};
 
@@ -88,8 +89,9 @@ impl ContainerConfig {
     /// Kafka's image ignores `KAFKA_CLUSTER_ID` and `KAFKA_KRAFT_CLUSTER_ID`, so its volumes can have another ID than those.
     pub(super) fn choose_cluster_id(&self, stored: Option<String>) -> Option<String> {
         // Other images store the line ending that the variable may have.
+        let configured = self.cluster_id.as_deref().unwrap_or_default();
         let is_accepted =
-            |stored: &String| !self.has_cluster_id_variable || self.cluster_id.as_deref() == Some(stored.trim());
+            |stored: &String| !self.has_cluster_id_variable || is_same_cluster_id(configured, stored.trim());
         stored.filter(is_accepted).or_else(|| self.cluster_id.clone())
     }
 
@@ -269,6 +271,12 @@ impl ContainerConfig {
     }
 }
 
+/// Returns whether two cluster IDs are equal as text or as UUIDs. The last character of a UUID has four unused bits, which
+/// Kafka 3.6 clears when it formats a directory.
+fn is_same_cluster_id(left: &str, right: &str) -> bool {
+    left == right || left.parse::<Uuid>().is_ok_and(|id| right.parse::<Uuid>() == Ok(id))
+}
+
 /// The origin of `listeners` if only `KAFKA_ADVERTISED_LISTENERS` is set. As in the other images, it overrides a mounted file.
 const DERIVED_LISTENERS: &str = "KAFKA_LISTENERS (not set, so it is derived from KAFKA_ADVERTISED_LISTENERS)";
 
@@ -445,5 +453,21 @@ mod tests {
         let error = |file: (&str, &str)| format!("{:#}", read(&[file], &[]).unwrap_err());
         assert!(error(("/mounted/file", "")).starts_with("/mounted is a directory."));
         assert!(error(("/mounted", r"a=\u12")).starts_with("cannot parse /mounted: line 1"));
+    }
+
+    #[test]
+    fn the_stored_spelling_of_the_same_uuid_is_kept() {
+        let (set, same, other) = (
+            "MkU3OEVBNTcwNTJENDM2Qk",
+            "MkU3OEVBNTcwNTJENDM2Qg",
+            "MkU3OEVBNTcwNTJENDM2Qw",
+        );
+        let config = read(&[], &[("CLUSTER_ID", set)]).unwrap();
+        for (stored, expected) in [(same, same), (other, set)] {
+            assert_eq!(
+                config.choose_cluster_id(Some(stored.to_owned())).as_deref(),
+                Some(expected)
+            );
+        }
     }
 }
