@@ -1,9 +1,11 @@
 //! Combines a container's mounted properties file, its `KAFKA_*` variables and the image's default file.
 //!
-//! As in Apache Kafka's image, the variables take precedence over the mounted file, and the default file applies only if
-//! there is neither. As in Confluent's image, the data is stored in the image's volume by default.
+//! As in Apache Kafka's image, the variables take precedence over the mounted file. The default file describes a single
+//! node. It supplies the missing keys unless the user sets one of [`CLUSTER_KEYS`], because its replication factors of 1 must
+//! not reach a larger cluster. As in Confluent's image, the data is stored in the image's volume by default.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -20,7 +22,7 @@ pub(crate) struct ConfigFiles {
     /// A properties file that the variables override; it need not exist
     #[arg(long, value_name = "FILE")]
     pub(super) mounted: Option<PathBuf>,
-    /// The properties file to use if there is no mounted file and no variable sets a key
+    /// The properties file that supplies missing keys, unless the node's ID, roles or quorum are set
     #[arg(long, value_name = "FILE")]
     defaults: Option<PathBuf>,
 }
@@ -66,10 +68,10 @@ impl ContainerConfig {
         };
         config.add_file(source, files.mounted.as_deref())?;
         config.properties.extend(&parsed.properties);
-        if config.properties.is_empty() {
-            config.add_file(source, files.defaults.as_deref())?;
-        } else {
+        if config.find_cluster_key().is_some() {
             config.replaced_defaults.clone_from(&files.defaults);
+        } else {
+            config.add_defaults(source, files.defaults.as_deref())?;
         }
         if parsed.properties.contains("listeners") {
             // `record_variable` replaces this origin if a variable sets the key directly.
@@ -134,15 +136,44 @@ impl ContainerConfig {
     /// Explains the errors of a configuration that was meant to change only a few of the image's defaults.
     fn explain_replaced_defaults(&self) -> Option<ConfigError> {
         let defaults = self.replaced_defaults.as_deref()?.display();
-        let has_identity = ["process.roles", "node.id"]
-            .into_iter()
-            .any(|key| self.properties.contains(key));
-        (!has_identity).then(|| {
+        let key = self.find_cluster_key()?;
+        (!self.properties.contains("controller.listener.names")).then(|| {
             ConfigError::new(format!(
-                "As in apache/kafka, any variable or mounted file that sets a key replaces the whole default configuration. \
-                 For a single node, also set the keys that are in the image's {defaults}."
+                "The image's defaults do not apply, because {key} is set. For a single node, remove it, or also set the keys \
+                 that are in the image's {defaults}."
             ))
-        })
+})
+    }
+
+    fn find_cluster_key(&self) -> Option<&'static str> {
+        CLUSTER_KEYS.into_iter().find(|key| self.properties.contains(key))
+    }
+
+    /// Adds the keys of the default file that are not set, and adapts them to the user's listeners.
+    fn add_defaults(&mut self, source: &dyn ProviderSource, path: Option<&Path>) -> anyhow::Result<()> {
+        self.remove_trailing_commas();
+        let (mut configured, origins) = (mem::take(&mut self.properties), mem::take(&mut self.origins));
+        self.add_file(source, path)?;
+        if let Some(listeners) = configured.get("listeners").map(str::to_owned) {
+            self.remove_default("advertised.listeners");
+            let default = find_controller_listener(self.properties.get("listeners").unwrap_or_default());
+            match (find_controller_listener(&listeners), default) {
+                (None, Some(default)) => configured.set("listeners", format!("{listeners},{default}")),
+                // The default voter would be unreachable on another port.
+                (Some(own), Some(default)) if own.rsplit(':').next() != default.rsplit(':').next() => {
+                    self.remove_default("controller.quorum.voters");
+                }
+                _ => {}
+            }
+        }
+        self.properties.extend(&configured);
+        self.origins.extend(origins);
+        Ok(())
+    }
+
+    fn remove_default(&mut self, key: &str) {
+        self.properties.remove(key);
+        self.origins.remove(key);
     }
 
     fn add_file(&mut self, source: &dyn ProviderSource, path: Option<&Path>) -> anyhow::Result<()> {
@@ -277,6 +308,23 @@ fn is_same_cluster_id(left: &str, right: &str) -> bool {
     left == right || left.parse::<Uuid>().is_ok_and(|id| right.parse::<Uuid>() == Ok(id))
 }
 
+fn find_controller_listener(listeners: &str) -> Option<&str> {
+    listeners
+        .split(',')
+        .map(str::trim)
+        .find(|listener| listener.starts_with("CONTROLLER://"))
+}
+
+/// The keys that give a node its place in a cluster.
+const CLUSTER_KEYS: [&str; 6] = [
+    "process.roles",
+    "node.id",
+    "broker.id",
+    "controller.quorum.voters",
+    "controller.quorum.bootstrap.servers",
+    "zookeeper.connect",
+];
+
 /// The origin of `listeners` if only `KAFKA_ADVERTISED_LISTENERS` is set. As in the other images, it overrides a mounted file.
 const DERIVED_LISTENERS: &str = "KAFKA_LISTENERS (not set, so it is derived from KAFKA_ADVERTISED_LISTENERS)";
 
@@ -307,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_override_the_mounted_file_and_either_replaces_the_defaults() {
+    fn variables_override_the_mounted_file_and_the_defaults() {
         let check = |files: &[(&str, &str)], variables: &[(&str, &str)], expected: &str| {
             let text = read(files, variables).unwrap().properties.to_text();
             assert_eq!(text, format!("{expected}log.dirs={DATA_VOLUME}\n"));
@@ -317,7 +365,7 @@ mod tests {
         check(&[], &[], "node.id=7\n");
         check(&[("/mounted", "\n")], &[("KAFKA_HEAP_OPTS", "-Xmx1G")], "node.id=7\n");
         check(&[], &[("KAFKA_PORT", "tcp://10.0.0.1:9092")], "node.id=7\n");
-        check(&[], &[partitions], "num.partitions=5\n");
+        check(&[], &[partitions], "node.id=7\nnum.partitions=5\n");
         check(&[mounted], &[], "node.id=2\nnum.partitions=3\n");
         check(&[mounted], &[partitions], "node.id=2\nnum.partitions=5\n");
     }
@@ -398,7 +446,7 @@ mod tests {
         let advertised = |list: &'static str| ("KAFKA_ADVERTISED_LISTENERS", list);
         check(
             "",
-            &[("KAFKA_NUM_PARTITIONS", "3")],
+            &[("KAFKA_NODE_ID", "3")],
             "the keys that are in the image's /defaults.",
         );
         check(
@@ -469,5 +517,30 @@ mod tests {
                 Some(expected)
             );
         }
+    }
+
+    #[test]
+    fn the_images_defaults_complete_only_a_single_node() {
+        let defaults = include_str!("../../../../packaging/image/root/etc/kafka/docker/server.properties");
+        let check = |variable: (&str, &str), key: &str, expected: Option<&str>, is_valid: bool| {
+            let config = read(&[("/defaults", defaults)], &[variable]).unwrap();
+            assert_eq!(config.properties.get(key), expected, "{variable:?}");
+            let error = config.validate(&config.properties).err();
+            assert_eq!(error.is_none(), is_valid, "{variable:?}: {error:?}");
+        };
+        let (factor, voters) = ("offsets.topic.replication.factor", "controller.quorum.voters");
+        check(("KAFKA_KLAMM_CONSOLE_LISTENERS", ":9080"), factor, Some("1"), true);
+        check(("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "2"), factor, Some("2"), true);
+        check(("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@a:1"), factor, None, false);
+        let both = Some("PLAINTEXT://0.0.0.0:1,CONTROLLER://localhost:9093");
+        check(
+            ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://a:1,"),
+            "listeners",
+            both,
+            true,
+        );
+        let listeners = |list: &'static str| ("KAFKA_LISTENERS", list);
+        check(listeners("PLAINTEXT://a:1"), "advertised.listeners", None, true);
+        check(listeners("PLAINTEXT://a:1,CONTROLLER://:2"), voters, None, false);
     }
 }
