@@ -133,6 +133,9 @@ fn run_class(arguments: &[String]) -> ExitCode {
         eprintln!("USAGE: kafka-run-class.sh classname [opts]");
         return ExitCode::FAILURE;
     };
+    if class == "kafka.docker.KafkaDockerWrapper" && rest.first().is_some_and(|step| step == "setup") {
+        return run(&[&["container".to_owned()][..], rest].concat());
+    }
     match Tool::find(class) {
         Some(tool) => klamm_tools::run(tool.name, rest),
         None => {

@@ -30,14 +30,14 @@ impl Container {
     }
 
     fn step(&self, name: &str) -> Command {
-        self.with_variables(klamm(), name)
+        self.with_variables(klamm(), &["container", name])
     }
 
-    fn with_variables(&self, mut command: Command, step: &str) -> Command {
+    fn with_variables(&self, mut command: Command, arguments: &[&str]) -> Command {
         let (client, controller) = (self.port, self.port + 1);
         let listeners = format!("PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}");
         command
-            .args(["container", step])
+            .args(arguments)
             .env("KAFKA_NODE_ID", "1")
             .env("KAFKA_PROCESS_ROLES", "broker,controller")
             .env("KAFKA_LISTENERS", listeners)
@@ -145,6 +145,33 @@ fn an_unwritable_volume_is_reported_with_its_remedy() {
         user = 1000;
         command.uid(user);
     }
-    let output = container.with_variables(command, "start").output().unwrap();
+    let output = container
+        .with_variables(command, &["container", "start"])
+        .output()
+        .unwrap();
     check_rejected(&output, &format!("run chown -R {user} on it"));
+}
+
+#[test]
+fn kafkas_docker_wrapper_writes_the_properties_and_formats() {
+    let container = Container::new();
+    std::fs::create_dir(container.path("mounted")).unwrap();
+    std::fs::write(container.path("mounted/server.properties"), "num.partitions=3").unwrap();
+    std::fs::write(container.path("mounted/log4j2.yaml"), "Configuration: {}").unwrap();
+    let mut setup = container.with_variables(klamm(), &["run-class", "kafka.docker.KafkaDockerWrapper", "setup"]);
+    setup.arg("--default-configs-dir").arg(container.path("defaults"));
+    setup.arg("--mounted-configs-dir").arg(container.path("mounted"));
+    setup.arg("--final-configs-dir").arg(container.dir.path());
+    // A restarted container repeats the step.
+    for _ in 0..2 {
+        let output = setup.env("CLUSTER_ID", CLUSTER_ID).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    let saved = container.read("server.properties");
+    assert!(
+        saved.contains("num.partitions=3\n") && saved.contains("node.id=1\n"),
+        "{saved}"
+    );
+    assert_eq!(container.read("log4j2.yaml"), "Configuration: {}");
+    assert!(container.read("data/meta.properties").contains(CLUSTER_ID));
 }

@@ -24,7 +24,7 @@ pub(crate) struct ConfigFiles {
     pub(super) mounted: Option<PathBuf>,
     /// The properties file that supplies missing keys, unless the node's ID, roles or quorum are set
     #[arg(long, value_name = "FILE")]
-    defaults: Option<PathBuf>,
+    pub(super) defaults: Option<PathBuf>,
 }
 
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 //! Apache Kafka's image configures, formats and starts a node in one script, which `start` replaces. `start` keeps the
 //! configuration in memory, so it works on a read-only root file system. Confluent's image has one script per step, and
 //! Testcontainers edits and runs those scripts separately. `configure` and `format` replace the first two of them. The Helm
-//! chart uses `prepare` and `validate`.
+//! chart uses `prepare` and `validate`. `setup` replaces the class `KafkaDockerWrapper`, which custom entry points call.
 
 mod configuration;
 mod preparation;
@@ -49,6 +49,18 @@ pub(crate) enum ContainerStep {
         #[arg(value_name = "FILE.properties")]
         file: PathBuf,
     },
+    /// Write server.properties from files and KAFKA_* variables, and format its empty directories
+    Setup {
+        /// The directory of the default server.properties
+        #[arg(long = "default-configs-dir", short = 'D', value_name = "DIRECTORY")]
+        defaults: PathBuf,
+        /// The directory of the user's server.properties and log4j2.yaml, which need not exist
+        #[arg(long = "mounted-configs-dir", short = 'M', value_name = "DIRECTORY")]
+        mounted: PathBuf,
+        /// The directory to write to
+        #[arg(long = "final-configs-dir", short = 'F', value_name = "DIRECTORY")]
+        output: PathBuf,
+    },
     /// Format an empty node to join the quorum, or to found it if all other nodes report that they are empty
     Prepare(preparation::PrepareOptions),
     /// Validate the properties on standard input, without the node's files and config providers
@@ -65,12 +77,12 @@ pub(crate) fn run(step: &ContainerStep) -> anyhow::Result<()> {
         ContainerStep::Configure { files, output } => configure(source, files, output),
         ContainerStep::Prepare(options) => preparation::run(options),
         ContainerStep::Validate => validation::validate(&io::read_to_string(io::stdin())?),
-        ContainerStep::Format { file } => {
-            let config = NodeConfig::from_properties(&read_node_properties(source, file, &[])?.properties, &[])?;
-            let container = ContainerConfig::read(source.environment, &source, &ConfigFiles::default())?;
-            volumes::check_writable(&config)?;
-            format(&config, &container)
-        }
+        ContainerStep::Format { file } => format_from_file(source, file),
+        ContainerStep::Setup {
+            defaults,
+            mounted,
+            output,
+        } => set_up(source, defaults, mounted, output),
     }
 }
 
@@ -101,6 +113,28 @@ fn configure(source: LocalSource<'_>, files: &ConfigFiles, output: &Path) -> any
     let resolved = resolve_node_properties(source, container.properties.clone(), &[])?;
     volumes::check_writable(&container.validate(&resolved.properties)?)?;
     save(&container.properties, output).with_context(|| format!("cannot write {}", output.display()))
+}
+
+fn set_up(source: LocalSource<'_>, defaults: &Path, mounted: &Path, output: &Path) -> anyhow::Result<()> {
+    let files = ConfigFiles {
+        mounted: Some(mounted.join("server.properties")),
+        defaults: Some(defaults.join("server.properties")),
+    };
+    let file = output.join("server.properties");
+    configure(source, &files, &file)?;
+    // The node reads the log levels next to its properties file. Copying a file to itself would truncate it.
+    let (levels, copy) = (mounted.join("log4j2.yaml"), output.join("log4j2.yaml"));
+    if levels.exists() && fs::read(&levels).ok() != fs::read(&copy).ok() {
+        fs::copy(&levels, &copy).with_context(|| format!("cannot copy {} to {}", levels.display(), copy.display()))?;
+    }
+    format_from_file(source, &file)
+}
+
+fn format_from_file(source: LocalSource<'_>, file: &Path) -> anyhow::Result<()> {
+    let config = NodeConfig::from_properties(&read_node_properties(source, file, &[])?.properties, &[])?;
+    let container = ContainerConfig::read(source.environment, &source, &ConfigFiles::default())?;
+    volumes::check_writable(&config)?;
+    format(&config, &container)
 }
 
 /// Formats the empty directories. If no cluster ID is set or stored, they get the images' default ID.
