@@ -2,6 +2,7 @@
 //!
 //! The operator's listener uses TLS if the agent's file has `sslKeyStoreSecretName`, and also requires client certificates
 //! if it has `sslTrustStoreSecretName`. Both Secrets are read once, because Strimzi restarts a pod to renew them.
+//! Strimzi 0.48 and earlier name store files instead. The node rejects those, so that the listener never loses TLS silently.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -95,6 +96,12 @@ impl AgentSettings {
 }
 
 async fn load_tls(io: &Io, file: &Properties) -> Result<Option<ListenerTls>, String> {
+    if let Some(key) = ["sslKeyStorePath", "sslTrustStorePath"]
+        .into_iter()
+        .find(|key| file.contains(key))
+    {
+        return Err(format!("{key} is not supported. Upgrade to Strimzi 0.49 or later"));
+    }
     let Some(name) = file.get("sslKeyStoreSecretName").map(str::trim) else {
         return Ok(None);
     };

@@ -132,6 +132,7 @@ fn the_node_and_the_check_report_the_same_obstacles() {
     const KEYCLOAK: &str = "authorizer.class.name=io.strimzi.kafka.oauth.server.authorizer.KeycloakAuthorizer";
     for (extra, agent, expected) in [
         (KEYCLOAK, "", "in Keycloak Authorization Services are not supported"),
+        ("", "sslKeyStorePath=node.p12", "Upgrade to Strimzi 0.49 or later"),
         (SECRET, "", "Cannot read Secret kafka/node: KUBERNETES_SERVICE_HOST"),
         (
             "",
