@@ -14,9 +14,9 @@ use x509_cert::spki::SubjectPublicKeyInfoRef;
 use crate::certificate::Certificate;
 use crate::error::TlsError;
 use crate::store::{Entry, KeyStore};
-use crate::validation::pss;
+use crate::validation::{Purpose, pss, usage};
 
-/// The keys of a key store. A handshake uses the first key that the peer supports.
+/// The keys of a key store. As Java's PKIX key manager does, a handshake prefers a certificate that permits this side's role.
 #[derive(Debug)]
 pub(crate) struct Keys(Vec<Key>);
 
@@ -25,6 +25,8 @@ struct Key {
     certified: Arc<CertifiedKey>,
     /// The issuer names of all certificates in the chain, as DER.
     issuers: Vec<Vec<u8>>,
+    /// The roles that the certificate permits.
+    purposes: Vec<Purpose>,
 }
 
 impl Keys {
@@ -44,9 +46,15 @@ impl Keys {
         self.0.iter().map(|key| key.certified.key.algorithm())
     }
 
-    fn supporting(&self, schemes: &[SignatureScheme]) -> impl Iterator<Item = &Key> {
+    /// Selects among the keys that support one of `schemes`: first by a `trusted` issuer, then by role, then by position.
+    fn select(&self, purpose: Purpose, trusted: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let keys = self.0.iter();
-        keys.filter(move |key| key.certified.key.choose_scheme(schemes).is_some())
+        let supported = keys.filter(|key| key.certified.key.choose_scheme(schemes).is_some());
+        let best = supported.min_by_key(|key| {
+            let is_trusted = key.issuers.iter().any(|issuer| trusted.contains(&&issuer[..]));
+            (!is_trusted, !key.purposes.contains(&purpose))
+        });
+        best.map(|key| key.certified.clone())
     }
 }
 
@@ -82,8 +90,19 @@ impl Key {
         Ok(Self {
             certified: Arc::new(CertifiedKey::new(entry.chain.clone(), key)),
             issuers: issuers.collect(),
+            purposes: [Purpose::Client, Purpose::Server]
+                .into_iter()
+                .filter(|purpose| permits(entry, *purpose))
+                .collect(),
         })
     }
+}
+
+/// Returns whether the key usage of an entry's certificate permits a role.
+pub(crate) fn permits(entry: &Entry, purpose: Purpose) -> bool {
+    entry
+        .certificate()
+        .is_some_and(|certificate| usage::check(&certificate, purpose).is_ok())
 }
 
 /// Removes the keys that cannot be used, with a warning. If none is usable, all are kept, so that [`Keys::new`] fails.
@@ -112,18 +131,14 @@ fn load_private_key(bytes: &[u8]) -> Option<Arc<dyn SigningKey>> {
 
 impl ResolvesServerCert for Keys {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let key = self.supporting(hello.signature_schemes()).next();
-        key.map(|key| key.certified.clone())
+        self.select(Purpose::Server, &[], hello.signature_schemes())
     }
 }
 
 impl ResolvesClientCert for Keys {
     /// Prefers a key whose chain has an issuer that the server trusts.
     fn resolve(&self, trusted: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let is_trusted = |key: &&Key| key.issuers.iter().any(|issuer| trusted.contains(&&issuer[..]));
-        let preferred = self.supporting(schemes).find(is_trusted);
-        let key = preferred.or_else(|| self.supporting(schemes).next());
-        key.map(|key| key.certified.clone())
+        self.select(Purpose::Client, trusted, schemes)
     }
 
     fn has_certs(&self) -> bool {
@@ -170,6 +185,8 @@ impl Signer for PssSigner {
 
 #[cfg(test)]
 mod tests {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
     use super::*;
 
     #[test]
@@ -187,5 +204,28 @@ mod tests {
         entries.push(entry("usable", key.serialize_der()));
         remove_unusable_keys(&mut entries);
         assert_eq!((entries.len(), entries[0].alias.as_str()), (1, "usable"));
+    }
+
+    #[test]
+    fn each_side_presents_the_certificate_for_its_role() {
+        let [server, client] = [ServerAuth, ClientAuth].map(|role| {
+            let key = rcgen::KeyPair::generate().unwrap();
+            let mut params = rcgen::CertificateParams::default();
+            params.extended_key_usages.push(role);
+            let certificate = params.self_signed(&key).unwrap();
+            Entry {
+                alias: String::new(),
+                key: Some(key.serialize_der()),
+                chain: vec![certificate.der().clone()],
+            }
+        });
+        for order in [[&server, &client], [&client, &server]] {
+            let entries = order.into_iter().cloned().collect();
+            let keys = Keys::new(&KeyStore { entries }).unwrap();
+            for (purpose, expected) in [(Purpose::Server, &server), (Purpose::Client, &client)] {
+                let selected = keys.select(purpose, &[], &[SignatureScheme::ECDSA_NISTP256_SHA256]);
+                assert_eq!(selected.unwrap().cert, expected.chain);
+            }
+        }
     }
 }

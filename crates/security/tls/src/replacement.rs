@@ -9,6 +9,7 @@ use rustls::pki_types::UnixTime;
 use crate::advice::certificate_advice;
 use crate::certificate::Certificate;
 use crate::error::TlsError;
+use crate::identity::permits;
 use crate::settings::SslSettings;
 use crate::store::{Entry, KeyStore, Stores};
 use crate::validation::Purpose;
@@ -103,11 +104,13 @@ pub(crate) fn rejection_reason(
 ) -> Option<String> {
     let (keys, anchors) = (presenting.keys.as_ref()?, verifying.anchors.as_ref()?);
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0.try_into().unwrap_or(0)));
-    let mut results = keys.entries.iter().map(|entry| match entry.chain.split_first() {
+    let mut entries = Vec::from_iter(&keys.entries);
+    entries.sort_by_key(|entry| !permits(entry, purpose));
+    let mut results = entries.into_iter().map(|entry| match entry.chain.split_first() {
         Some((leaf, others)) => anchors.verify(leaf, others, purpose, now).map(drop),
         None => Ok(()),
     });
-    // A server presents its first key, whereas a client selects the key whose issuer the server trusts.
+    // A server presents its first key for that role, whereas a client selects the key whose issuer the server trusts.
     let result = match purpose {
         Purpose::Server => results.next(),
         Purpose::Client => results.reduce(Result::or),

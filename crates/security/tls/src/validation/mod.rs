@@ -8,7 +8,7 @@ pub(crate) mod host_name;
 mod path;
 pub(crate) mod pss;
 pub(crate) mod signature;
-mod usage;
+pub(crate) mod usage;
 
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ pub(crate) enum Purpose {
     Server,
 }
 
-pub(super) fn check(certificate: &Certificate, purpose: Purpose) -> Result<(), CertificateError> {
+pub(crate) fn check(certificate: &Certificate, purpose: Purpose) -> Result<(), CertificateError> {
     // The key must be allowed to sign, because every supported cipher suite authenticates both sides with a signature.
     if certificate
         .extension::<KeyUsage>()?
