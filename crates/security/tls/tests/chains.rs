@@ -213,6 +213,7 @@ fn host_names_match_as_in_java() {
             ("kafka-*.a.b", "Kafka-1.a.b", true),
             ("kafka-*.a.b", "broker-1.a.b", false),
             ("*.b", "x.a.b", false),
+            ("*.*.test", "a.b.test", false),
             ("kafka-*", "kafka-0", false),
             ("kafka_0", "kafka_0", false),
         ] {
