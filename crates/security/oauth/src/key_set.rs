@@ -18,6 +18,8 @@ pub struct KeySet {
 #[derive(Debug)]
 struct VerificationKey {
     id: Option<String>,
+    /// The SHA-1 and SHA-256 thumbprints of the key's certificate.
+    thumbprints: [Option<Vec<u8>>; 2],
     /// The only algorithm that the key may be used with, if its curve or its `alg` determines one.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
@@ -58,8 +60,14 @@ impl KeySet {
     /// Selects the key for a token's header. The key type must match the algorithm, or a token could be forged by using
     /// a public key as an HMAC secret.
     pub(crate) fn select(&self, header: &Header) -> Option<&DecodingKey> {
+        let named = [&header.x5t, &header.x5t_s256].map(|text| text.as_deref().and_then(decode_text));
         let is_compatible = |key: &&VerificationKey| {
-            (header.kid.is_none() || header.kid == key.id)
+            let is_named = if header.kid.is_some() {
+                header.kid == key.id
+            } else {
+                key.matches_thumbprints(&named)
+            };
+            is_named
                 && key.key.family() == header.alg.family()
                 && key.algorithm.is_none_or(|algorithm| algorithm == header.alg)
                 && key.is_long_enough(header.alg)
@@ -95,9 +103,16 @@ impl VerificationKey {
         };
         Ok(Self {
             id: jwk["kid"].as_str().map(str::to_owned),
+            thumbprints: read_thumbprints(jwk),
             algorithm,
             key,
         })
+    }
+
+    /// Compares the thumbprints in a token's header with the key's. As in Kafka, one that either side omits matches.
+    fn matches_thumbprints(&self, named: &[Option<Vec<u8>>; 2]) -> bool {
+        let mut pairs = self.thumbprints.iter().zip(named);
+        pairs.all(|(own, named)| own.is_none() || named.is_none() || own == named)
     }
 
     /// Returns whether an HMAC secret is at least as long as the output of the algorithm's hash function. A shorter secret
@@ -112,6 +127,13 @@ impl VerificationKey {
         self.key.family() == AlgorithmFamily::Hmac
             && self.key.try_get_as_bytes().is_ok_and(|bytes| bytes.len() >= bytes_min)
     }
+}
+
+/// Returns `x5t` and `x5t#S256`. A missing one is computed from the first certificate in `x5c`.
+fn read_thumbprints(jwk: &Value) -> [Option<Vec<u8>>; 2] {
+    let computed = decode(&jwk["x5c"][0]).map(|certificate| klamm_tls::thumbprints(&certificate).map(Some));
+    let [sha1, sha256] = computed.unwrap_or_default();
+    [decode(&jwk["x5t"]).or(sha1), decode(&jwk["x5t#S256"]).or(sha256)]
 }
 
 fn is_for_signatures(jwk: &Value) -> bool {
@@ -191,7 +213,11 @@ fn bytes(jwk: &Value, name: &str) -> Result<Vec<u8>, String> {
 }
 
 fn decode(value: &Value) -> Option<Vec<u8>> {
-    let text = value.as_str()?.replace('+', "-").replace('/', "_");
+    decode_text(value.as_str()?)
+}
+
+fn decode_text(text: &str) -> Option<Vec<u8>> {
+    let text = text.replace('+', "-").replace('/', "_");
     let text: String = text.split_ascii_whitespace().collect();
     BASE64.decode(text).ok()
 }

@@ -7,6 +7,7 @@ use der::oid::db::rfc5280;
 use der::{Decode, DecodeOwned};
 use klamm_types::Timestamp;
 use rustls::pki_types::CertificateDer;
+use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -132,6 +133,12 @@ impl Certificate {
 /// Returns the distinguished name of a certificate's subject.
 pub fn subject_of(der: &[u8]) -> Option<String> {
     parse(der).ok().map(|certificate| certificate.subject)
+}
+
+/// Returns the SHA-1 and the SHA-256 digest of an encoded certificate.
+pub fn thumbprints(der: &[u8]) -> [Vec<u8>; 2] {
+    let sha1 = <Sha1 as sha1::Digest>::digest(der);
+    [sha1.to_vec(), Sha256::digest(der).to_vec()]
 }
 
 /// Decodes the value of an `iPAddress` name.

@@ -24,7 +24,7 @@ mod validation;
 mod verifier;
 
 pub use advice::{advice, explain};
-pub use certificate::{Certificate, subject_of};
+pub use certificate::{Certificate, subject_of, thumbprints};
 pub use client::ClientTls;
 pub use error::TlsError;
 pub use listener::ListenerTls;

@@ -323,3 +323,37 @@ fn keys_are_read_in_the_forms_that_providers_publish() {
         true,
     );
 }
+
+#[test]
+fn a_thumbprint_selects_the_key_of_a_token_without_a_key_id() {
+    let to_base64 = |bytes: &[u8]| base64::Engine::encode(&URL_SAFE_NO_PAD, bytes);
+    let [(_, mut first, _), (key, second, certificate)] = ["one", "two"].map(|id| {
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
+        let certificate = rcgen::CertificateParams::default().self_signed(&pair).unwrap();
+        let key = EncodingKey::from_ec_der(&pair.serialize_der());
+        let mut jwk = set(&key, Algorithm::ES256, id)["keys"][0].clone();
+        let der = certificate.der().to_vec();
+        jwk["x5c"] = json!([to_base64(&der)]);
+        (key, jwk, der)
+    });
+    first["x5t"] = json!("AAAA");
+    let keys = parsed(&json!({ "keys": [first, second] }));
+    let check = |x5t: Option<&str>, x5t_s256: Option<&str>, expected: Option<InvalidToken>| {
+        let header = Header {
+            x5t: x5t.map(str::to_owned),
+            x5t_s256: x5t_s256.map(str::to_owned),
+            ..Header::new(Algorithm::ES256)
+        };
+        let token = encode(&header, &claims(), &key).unwrap();
+        assert_eq!(verify_signature(&token, &keys).err(), expected, "{header:?}");
+    };
+    let [sha1, sha256] = klamm_tls::thumbprints(&certificate).map(|digest| to_base64(&digest));
+    check(Some(sha1.as_str()), None, None);
+    check(None, Some(sha256.as_str()), None);
+    check(
+        Some("AAAA"),
+        None,
+        Some(InvalidToken::Malformed("its signature is invalid")),
+    );
+    check(Some("BBBB"), None, Some(InvalidToken::NoKey));
+}
