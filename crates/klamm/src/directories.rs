@@ -170,13 +170,13 @@ fn not_formatted_error(io: &Io, config: &NodeConfig, path: PathBuf, paths: &[Pat
         exists: io.disk.exists(&path).unwrap_or(true),
         path,
         format: format!(
-            "kafka-storage.sh format --ignore-formatted{voters} --cluster-id {cluster_id} --config FILE{note}"
+            "klamm storage format --ignore-formatted{voters} --cluster-id {cluster_id} --config FILE{note}"
         ),
     }
 }
 
 const EXISTING_CLUSTER_HINT: &str = ", where CLUSTER_ID is the cluster.id in meta.properties of the existing cluster. Only \
-    for a new cluster, generate an ID with kafka-storage.sh random-uuid, and format its first controllers with --standalone or \
+    for a new cluster, generate an ID with klamm storage random-uuid, and format its first controllers with --standalone or \
     --initial-controllers instead";
 
 fn lock(io: &Io, path: &Path) -> Result<LogDir, StartError> {

@@ -89,7 +89,7 @@ pub enum StartError {
     /// A metrics or console listener could not be bound.
     #[error("{key}: {error}")]
     BindHttp { key: &'static str, error: HttpBindError },
-    #[error("cannot use the log directory {}: {source}", .path.display())]
+    #[error("cannot use the log directory {}: {source}{}", .path.display(), permission_hint(.source))]
     LogDir { path: PathBuf, source: LogError },
     #[error("Shutdown broker because none of the specified log dirs from {0} can be created or validated")]
     NoLogDir(String),
@@ -109,5 +109,39 @@ pub(crate) fn port_in_use(error: &anyhow::Error) -> Option<u16> {
     match error.downcast_ref() {
         Some(StartError::Bind(failure)) => failure.port_in_use(),
         _ => None,
+    }
+}
+
+/// Returns the remedy for a directory that another user, usually root, has formatted.
+fn permission_hint(error: &LogError) -> &'static str {
+    match error {
+        LogError::Disk { source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied => {
+            ". Use chown -R to give the directory to the user that runs the node."
+        }
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_permission_error_advises_changing_the_owner() {
+        for (kind, has_advice) in [
+            (std::io::ErrorKind::PermissionDenied, true),
+            (std::io::ErrorKind::NotFound, false),
+        ] {
+            let source = LogError::Disk {
+                action: "lock",
+                path: "/data/.lock".into(),
+                source: kind.into(),
+            };
+            let error = StartError::LogDir {
+                path: "/data".into(),
+                source,
+            };
+            assert_eq!(error.to_string().contains("chown -R"), has_advice, "{error}");
+        }
     }
 }

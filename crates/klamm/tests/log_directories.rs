@@ -200,7 +200,7 @@ fn a_new_disk_can_be_formatted_with_the_command_from_the_error() {
     std::fs::create_dir(host.path("b")).unwrap();
     let text = check_rejected("The directory exists, but does not contain that file.");
 
-    let (_, command) = text.trim().split_once("run: kafka-storage.sh ").unwrap();
+    let (_, command) = text.trim().split_once("run: klamm storage ").unwrap();
     let file = host.properties(&["a", "b"]).display().to_string();
     let command = command.replace("FILE", &file);
     check_success(&klamm().arg("storage").args(command.split(' ')).output().unwrap());
