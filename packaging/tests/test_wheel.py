@@ -22,6 +22,7 @@ def test_the_documented_installation_runs_the_tests(clean_root: Container) -> No
     assert f"{len(blocks)} passed" in output
     assert time.monotonic() - start < INSTALLATION_SECONDS_MAX
 
+    clean_root.copy(ROOT / "config", "/home/tester/config")
     clean_root.copy(ROOT / "examples/python", "/home/tester/examples")
     clean_root.copy(ROOT / "packaging/python/tests", "/home/tester/fixtures")
     clean_root.shell(".venv/bin/pytest -p no:cacheprovider -p pytester examples fixtures", user="tester")

@@ -114,3 +114,12 @@ def test_the_closest_configuration_applies_and_a_failure_shows_the_log(pytester:
     result = pytester.runpytest_subprocess("--strict-markers")
     result.assert_outcomes(passed=1, failed=1)
     result.stdout.fnmatch_lines(["*Captured log of klamm_broker*", "*Kafka Server started*"])
+
+
+def test_the_tools_accept_the_sample_client_properties(klamm_broker: Broker) -> None:
+    root = next(path for path in Path(__file__).parents if (path / "config").is_dir())
+    option = f"--command-config={root}/config"
+    klamm_broker.run_tool("console-producer", "--topic=events", f"{option}/producer.properties", input="one\n")
+    arguments = ["--topic=events", "--from-beginning", "--max-messages=1", f"{option}/consumer.properties"]
+    assert klamm_broker.run_tool("console-consumer", *arguments) == "one\n"
+    assert "test-consumer-group" in klamm_broker.run_tool("consumer-groups", "--list")
