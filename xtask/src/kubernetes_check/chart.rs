@@ -25,6 +25,12 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
         manifests.matches("publishNotReadyAddresses: true").count() == 1,
         "only the headless Service may publish pods that are not ready"
     );
+    let dedicated = format!("template {chart} --set controllers.dedicated=true -s templates/statefulsets.yaml");
+    let pools = command::capture(&mut helm(plane, &dedicated))?;
+    ensure!(
+        pools.matches("default.replication.factor=3").count() == 1,
+        "only the controllers may have the chart's default.replication.factor"
+    );
     let metadata = command::capture(&mut helm(plane, &format!("show chart {chart}")))?;
     for field in ["appVersion", "\nversion"] {
         expect_text(&metadata, &format!("{field}: {}\n", env!("CARGO_PKG_VERSION")))?;

@@ -15,6 +15,8 @@ share.coordinator.state.topic.min.isr: {{ $minIsr }}
 {{- define "klamm.serverProperties" -}}
 {{- $protocol := include "klamm.securityProtocol" . -}}
 {{- $config := include "klamm.replicationDefaults" . | fromYaml -}}
+{{- /* Only controllers need this default, and a node without that role warns about it. */ -}}
+{{- if .isBrokerOnly }}{{ $_ := unset $config "default.replication.factor" }}{{ end -}}
 {{- /* A broker keeps running without a quorum, because the first controller founds one only while all nodes respond. */ -}}
 {{- $_ := set $config "initial.broker.registration.timeout.ms" 2147483647 -}}
 {{- if .Values.tls.enabled -}}

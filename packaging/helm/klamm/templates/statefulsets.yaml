@@ -98,7 +98,7 @@ spec:
               value: {{ $value | quote }}
             {{- end }}
             - name: CHART_PROPERTIES
-              value: {{ include "klamm.serverProperties" $ | include "klamm.literalValue" }}
+              value: {{ include "klamm.serverProperties" (set (omit $) "isBrokerOnly" (not $hasControllers)) | include "klamm.literalValue" }}
             - name: CHART_ADMIN_PROPERTIES
               value: {{ include "klamm.adminProperties" $ | include "klamm.literalValue" }}
             {{- with $.Values.extraEnv }}
