@@ -45,6 +45,15 @@ keys! {
     /// broker.
     KLAMM_FAILURE_DETECTION_GRACE_MS: i32 =
         medium("klamm.failure.detection.grace.ms", "100").at_least(0).internal();
+    /// Whether leadership moves away from a broker that is silent, unreachable for its followers, or unable to follow the
+    /// metadata, and whether stalled followers leave the ISR early. Set the same value on all nodes.
+    KLAMM_SELF_HEALING_ENABLE: bool = medium("klamm.self.healing.enable", "true").internal();
+    /// The controller fences a Klamm broker that sends neither a heartbeat nor a metadata fetch for this long. The default
+    /// does not apply if the controller sets broker.session.timeout.ms.
+    KLAMM_SELF_HEALING_SILENCE_MS: i32 = low("klamm.self.healing.silence.ms", "2500").at_least(2500).internal();
+    /// A Klamm follower counts as stalled if writes wait for it and it makes no progress for this long. The default does
+    /// not apply if the leader sets replica.lag.time.max.ms.
+    KLAMM_SELF_HEALING_STALL_MS: i32 = low("klamm.self.healing.stall.ms", "5000").at_least(3000).internal();
     /// A starting broker exits if it cannot register with the controller within this time.
     INITIAL_BROKER_REGISTRATION_TIMEOUT_MS: i32 = medium("initial.broker.registration.timeout.ms", "60000");
     /// Period over which slow controller events are counted.

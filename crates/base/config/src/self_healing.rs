@@ -1,0 +1,37 @@
+//! The self-healing timeouts. Each default yields to the corresponding Kafka timeout if the operator has set that one.
+
+use std::time::Duration;
+
+use crate::{Key, NodeConfig, keys};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SelfHealingConfig {
+    pub is_enabled: bool,
+    /// `None` if only the session timeout applies to a silent broker.
+    pub silence_timeout: Option<Duration>,
+    /// `None` if only `replica.lag.time.max.ms` applies to a stalled follower.
+    pub stall_timeout: Option<Duration>,
+    /// The period within which a healthy follower fetches several times.
+    pub fetch_period: Duration,
+}
+
+impl SelfHealingConfig {
+    pub fn new(config: &NodeConfig) -> Self {
+        let is_enabled = config.get(keys::KLAMM_SELF_HEALING_ENABLE);
+        let timeout = |key: Key<i32>, kafka_key: &str| {
+            let applies = config.properties().contains(key.name()) || !config.properties().contains(kafka_key);
+            (is_enabled && applies).then(|| config.duration(key))
+        };
+        let fetch_period = (config.duration(keys::REPLICA_FETCH_WAIT_MAX_MS) * 4).max(Duration::from_secs(2));
+        let stall_timeout = timeout(keys::KLAMM_SELF_HEALING_STALL_MS, keys::REPLICA_LAG_TIME_MAX_MS.name());
+        Self {
+            is_enabled,
+            silence_timeout: timeout(
+                keys::KLAMM_SELF_HEALING_SILENCE_MS,
+                keys::BROKER_SESSION_TIMEOUT_MS.name(),
+            ),
+            stall_timeout: stall_timeout.map(|timeout| timeout.max(fetch_period)),
+            fetch_period,
+        }
+    }
+}
