@@ -78,8 +78,8 @@ impl ControllerNode {
         let node = Arc::new(Self {
             requests: RequestCounts::new(&metrics),
             authorization: authorization.map(|authorization| authorization.with_metrics(&io, "controller")),
+            links: NodeLinks::new(controller.clone(), io.clock.clone(), config.node_id()),
             io,
-            links: NodeLinks::new(controller.clone(), config.node_id()),
             config,
             cluster_id,
             metadata: MetadataView::new(metadata),

@@ -5,8 +5,11 @@
 //! several is not reported, because nodes close connections for many reasons.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_controller::{Connectivity, ConnectivityChange};
+use klamm_io::{Clock, Monotonic};
 use klamm_quorum::ControllerHandle;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -15,17 +18,23 @@ use crate::request::{Client, ConnectionId};
 
 pub(crate) struct NodeLinks {
     controller: ControllerHandle,
+    clock: Arc<dyn Clock>,
     own_id: NodeId,
     nodes: Mutex<Nodes>,
 }
 
-/// Maps each open connection from another node to that node's ID.
-type Nodes = BTreeMap<ConnectionId, NodeId>;
+/// Maps each open connection from another node to that node's ID and the time of its last request.
+type Nodes = BTreeMap<ConnectionId, (NodeId, Monotonic)>;
+
+/// A connection counts as abandoned if its node has used another one this much later. A host that lost power leaves such
+/// connections open.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
 impl NodeLinks {
-    pub(crate) fn new(controller: ControllerHandle, own_id: NodeId) -> Self {
+    pub(crate) fn new(controller: ControllerHandle, clock: Arc<dyn Clock>, own_id: NodeId) -> Self {
         Self {
             controller,
+            clock,
             own_id,
             nodes: Mutex::default(),
         }
@@ -34,7 +43,7 @@ impl NodeLinks {
     /// Records the node ID that the peer sent in a request. `node` is [`NodeId::NONE`] if the peer is not a node.
     pub(crate) fn record_peer(&self, client: &Client, node: NodeId) {
         let mut nodes = self.nodes.lock();
-        if let Some(connectivity) = add_connection(&mut nodes, client, node) {
+        if let Some(connectivity) = add_connection(&mut nodes, client, node, self.clock.monotonic()) {
             // Notify under the lock, so that the controller sees changes in order.
             self.controller
                 .report_connectivity(ConnectivityChange { node, connectivity });
@@ -60,25 +69,43 @@ fn indicates_failure(node: NodeId, own_id: NodeId, is_by_peer: bool) -> bool {
     is_by_peer && node != own_id
 }
 
-fn add_connection(nodes: &mut Nodes, client: &Client, node: NodeId) -> Option<Connectivity> {
-    let connection = client.connection;
-    if node == NodeId::NONE || nodes.get(&connection) == Some(&node) {
+fn add_connection(nodes: &mut Nodes, client: &Client, node: NodeId, now: Monotonic) -> Option<Connectivity> {
+    if node == NodeId::NONE {
         return None;
     }
-    let is_first = nodes.values().all(|other| *other != node);
-    nodes.insert(connection, node);
+    let previous = nodes.insert(client.connection, (node, now));
+    let is_new = previous.is_none_or(|(known, _)| known != node);
+    let is_first = is_new && nodes.values().filter(|(other, _)| *other == node).count() == 1;
     is_first.then_some(Connectivity::Connected)
 }
 
-/// Removes a connection. Returns the peer's node ID if that node has no other connection.
+/// Removes a connection. Returns the peer's node ID if that node has no other connection in use.
 fn remove_connection(nodes: &mut Nodes, client: &Client) -> Option<NodeId> {
-    let node = nodes.remove(&client.connection)?;
-    nodes.values().all(|other| *other != node).then_some(node)
+    let (node, last_used_at) = nodes.remove(&client.connection)?;
+    nodes.retain(|_, (other, used_at)| *other != node || last_used_at.since(*used_at) < ABANDONED_AFTER);
+    nodes.values().all(|(other, _)| *other != node).then_some(node)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connection_from_before_a_power_loss_does_not_hide_a_crash() {
+        let clients = [(); 3].map(|()| Client::new("CONTROLLER".into(), ([127, 0, 0, 1], 5000).into(), None));
+        let mut nodes = Nodes::new();
+        for (client, second) in clients.iter().zip([0, 18, 20]) {
+            add_connection(
+                &mut nodes,
+                client,
+                NodeId(2),
+                Monotonic(0).plus(Duration::from_secs(second)),
+            );
+        }
+        assert_eq!(remove_connection(&mut nodes, &clients[2]), None);
+        assert_eq!(remove_connection(&mut nodes, &clients[1]), Some(NodeId(2)));
+        assert_eq!(remove_connection(&mut nodes, &clients[0]), None);
+    }
 
     #[test]
     fn only_a_close_by_another_node_indicates_a_failure() {
@@ -95,23 +122,23 @@ mod tests {
         let mut nodes = Nodes::new();
         let [two, three] = [NodeId(2), NodeId(3)];
         assert_eq!(
-            add_connection(&mut nodes, &client(1), two),
+            add_connection(&mut nodes, &client(1), two, Monotonic(0)),
             Some(Connectivity::Connected)
         );
-        assert_eq!(add_connection(&mut nodes, &client(1), two), None);
-        assert_eq!(add_connection(&mut nodes, &client(2), two), None);
+        assert_eq!(add_connection(&mut nodes, &client(1), two, Monotonic(0)), None);
+        assert_eq!(add_connection(&mut nodes, &client(2), two, Monotonic(0)), None);
         assert_eq!(
-            add_connection(&mut nodes, &client(3), three),
+            add_connection(&mut nodes, &client(3), three, Monotonic(0)),
             Some(Connectivity::Connected)
         );
         // A quorum client that is not a node.
-        assert_eq!(add_connection(&mut nodes, &client(4), NodeId::NONE), None);
+        assert_eq!(add_connection(&mut nodes, &client(4), NodeId::NONE, Monotonic(0)), None);
         assert_eq!(remove_connection(&mut nodes, &client(4)), None);
 
         assert_eq!(remove_connection(&mut nodes, &client(1)), None);
         assert_eq!(remove_connection(&mut nodes, &client(2)), Some(two));
         assert_eq!(
-            add_connection(&mut nodes, &client(5), two),
+            add_connection(&mut nodes, &client(5), two, Monotonic(0)),
             Some(Connectivity::Connected)
         );
         assert_eq!(remove_connection(&mut nodes, &client(3)), Some(three));
