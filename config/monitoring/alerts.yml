@@ -44,6 +44,12 @@ groups:
         annotations:
           summary: "A replica that may lack committed records became a partition leader."
           action: Find the partitions that changed their leader in the logs, and check with their owners whether records were lost.
+      - alert: BrokerImpaired
+        expr: sum by (job) (increase(klamm_controller_self_healing_actions_total[30m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The controller moved leadership away from a broker that was silent or could not lead.
+          action: Search the controller's log for "Fencing broker" and "Demoting broker", and check that broker's network and disks.
       - alert: BrokerFenced
         expr: max by (job) (kafka_controller_kafkacontroller_fencedbrokercount) > 0
         for: 10m

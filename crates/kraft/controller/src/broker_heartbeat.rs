@@ -5,17 +5,16 @@
 //! its leaderships and then waits until all other brokers have read that change. Version 1 adds offline log directories
 //! (KIP-858), and version 2 adds cordoned ones (KIP-1066).
 
-use klamm_machine::Outcome;
 use klamm_metadata::BrokerRegistration;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
-use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
 use crate::controller::Decision;
 use crate::leadership::registration_change;
-use crate::{ApiError, Controller, ControllerResponse, RequestContext};
+use crate::{ApiError, Controller, ControllerEvent, ControllerResponse, Remedy, RequestContext, Symptom};
 
 /// A broker's state as the controller sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +26,14 @@ enum BrokerState {
 }
 
 impl Controller {
-    pub(crate) fn broker_heartbeat(&mut self, context: &RequestContext, request: BrokerHeartbeatRequest) -> Decision {
-        let (records, response) = match self.try_heartbeat(&request) {
+    pub(crate) fn broker_heartbeat(
+        &mut self,
+        now: Timestamp,
+        context: &RequestContext,
+        request: BrokerHeartbeatRequest,
+    ) -> Decision {
+        let failover = self.choose_remedy(now, context, &request);
+        let (records, response) = match self.try_heartbeat(now, &request, failover.map(|(remedy, _)| remedy)) {
             Ok((records, response, next)) => {
                 if next == BrokerState::ControlledShutdown {
                     let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
@@ -46,12 +51,64 @@ impl Controller {
                 (Vec::new(), rejected)
             }
         };
-        Outcome::new(records, ControllerResponse::BrokerHeartbeat(response))
+        let mut decision = Decision::new(records, ControllerResponse::BrokerHeartbeat(response));
+        if let Some((remedy, symptom)) = failover.filter(|_| !decision.records.is_empty()) {
+            let broker = NodeId(request.broker_id);
+            self.sessions.health.open_incident(now, broker, symptom);
+            decision.events.push(ControllerEvent::EarlyFailover {
+                broker,
+                remedy,
+                symptom,
+            });
+        }
+        decision
+    }
+
+    /// Decides whether an unfenced broker loses its leaderships. Apache Kafka brokers never do, because they are not
+    /// monitored and request fencing only during startup.
+    fn choose_remedy(
+        &self,
+        now: Timestamp,
+        context: &RequestContext,
+        request: &BrokerHeartbeatRequest,
+    ) -> Option<(Remedy, Symptom)> {
+        let id = NodeId(request.broker_id);
+        let broker = self.check_broker_epoch(id, BrokerEpoch(request.broker_epoch)).ok()?;
+        if self.broker_state(broker) != BrokerState::Unfenced || request.want_shut_down {
+            return None;
+        }
+        let health = &self.sessions.health;
+        let is_outlier = || health.is_outlier(now, id, &self.image().cluster);
+        if !request.want_fence {
+            let symptom = health.metadata_stall(id)?;
+            return is_outlier().then_some((Remedy::Fence, symptom));
+        }
+        let remedy = if !health.can_be_demoted(now, id, context.next_offset) {
+            // A leader with stale metadata is better than no leader.
+            (!self.is_irreplaceable(id)).then_some(Remedy::Fence)?
+        } else if !is_outlier() || self.reports_directory_failure(broker, request) {
+            // A directory failure changes the same partitions, so the request waits for the next heartbeat.
+            return None;
+        } else if self.is_irreplaceable(id) || self.is_needed_for_min_isr(id) {
+            Remedy::Demote
+        } else {
+            Remedy::Fence
+        };
+        Some((remedy, Symptom::FencingRequested))
+    }
+
+    /// Returns whether a fenced broker must stay fenced although it requests to be unfenced.
+    fn is_unstable(&self, now: Timestamp, broker: NodeId) -> bool {
+        let health = &self.sessions.health;
+        health.metadata_stall(broker).is_some()
+            || (health.is_flapping(now, broker) && !self.has_unwritable_partition(broker))
     }
 
     fn try_heartbeat(
         &self,
+        now: Timestamp,
         request: &BrokerHeartbeatRequest,
+        remedy: Option<Remedy>,
     ) -> Result<(Vec<MetadataRecord>, BrokerHeartbeatResponse, BrokerState), ApiError> {
         let broker = self.check_broker_epoch(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
         let registered_at = self.registration_offset(broker.id).unwrap_or(Offset::ZERO);
@@ -59,9 +116,16 @@ impl Controller {
         let current = self.broker_state(broker);
         // Do not unfence in a heartbeat that reports a new directory failure: the elections would still treat the
         // directory as online.
-        let may_unfence = is_caught_up && !self.reports_directory_failure(broker, request);
-        let next = self.next_broker_state(broker, current, request, may_unfence);
+        let may_unfence =
+            is_caught_up && !self.reports_directory_failure(broker, request) && !self.is_unstable(now, broker.id);
+        let next = match remedy {
+            Some(Remedy::Fence) => BrokerState::Fenced,
+            Some(Remedy::Demote) | None => self.next_broker_state(broker, current, request, may_unfence),
+        };
+        // Shrink the ISRs only once, because a replica that has rejoined since then works.
+        let shrinks_isrs = !self.sessions.health.has_open_incident(broker.id);
         let mut records = match next {
+            _ if remedy == Some(Remedy::Demote) => self.demote(broker.id, shrinks_isrs),
             _ if next == current => Vec::new(),
             BrokerState::Fenced | BrokerState::ShutdownNow => self.fence(broker.id, broker.epoch),
             BrokerState::Unfenced => self.unfence(broker.id, broker.epoch),
@@ -103,11 +167,6 @@ impl Controller {
             BrokerState::Fenced if !wants_fence && may_unfence => BrokerState::Unfenced,
             BrokerState::Fenced => BrokerState::Fenced,
             BrokerState::Unfenced if wants_fence && wants_shutdown => BrokerState::ShutdownNow,
-            // Keep the broker unfenced if it is the only possible leader of some partitions, because a leader with stale
-            // metadata is better than no leader. Apache Kafka brokers request fencing only during startup, so they never
-            // reach this case.
-            BrokerState::Unfenced if wants_fence && self.is_irreplaceable(broker.id) => BrokerState::Unfenced,
-            BrokerState::Unfenced if wants_fence => BrokerState::Fenced,
             BrokerState::Unfenced if wants_shutdown && self.leads_any_partition(broker.id) => {
                 BrokerState::ControlledShutdown
             }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use klamm_config::{NodeConfig, TopicPolicy, keys};
+use klamm_config::{NodeConfig, SelfHealingConfig, TopicPolicy, keys};
 use klamm_machine::{Machine, Outcome};
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataVersion, ReplayError};
 use klamm_protocol::MetadataRecord;
@@ -68,6 +68,8 @@ pub struct ControllerConfig {
     pub session_timeout_ms: i64,
     /// `klamm.failure.detection.grace.ms`
     pub failure_detection_grace_ms: i64,
+    /// `klamm.self.healing.*`
+    pub self_healing: SelfHealingConfig,
     /// `metadata.max.idle.interval.ms`; 0 writes no records to an idle log.
     pub idle_interval_ms: i64,
     /// `leader.imbalance.check.interval.seconds`, in milliseconds; 0 if `auto.leader.rebalance.enable` is off.
@@ -106,6 +108,7 @@ impl ControllerConfig {
             cluster_id: cluster_id.to_owned(),
             session_timeout_ms: node.get(keys::BROKER_SESSION_TIMEOUT_MS).into(),
             failure_detection_grace_ms: node.get(keys::KLAMM_FAILURE_DETECTION_GRACE_MS).into(),
+            self_healing: SelfHealingConfig::new(&node),
             idle_interval_ms: node.get(keys::METADATA_MAX_IDLE_INTERVAL_MS).into(),
             rebalance_interval_ms: if rebalances {
                 rebalance_seconds.saturating_mul(1000)
@@ -136,7 +139,7 @@ impl Controller {
         Self {
             lost_replica_candidates: LostReplicaCandidates::new(&image),
             token_ids: TokenIds::new(config.token_key.clone(), &image),
-            sessions: BrokerSessions::new(config.session_timeout_ms, config.failure_detection_grace_ms),
+            sessions: BrokerSessions::new(&config),
             state: State {
                 registration_offsets: Arc::new(registered.collect()),
                 transaction: None,
@@ -193,6 +196,10 @@ impl Controller {
 
     /// Updates the state that is not in the metadata log: sessions and timers.
     fn update_soft_state(&mut self, now: Timestamp, request: &ControllerRequest) {
+        let is_log_committed = self.history.is_empty();
+        self.sessions
+            .health
+            .observe(now, is_log_committed, &self.state.image.cluster);
         match &request.call {
             ControllerCall::BrokerHeartbeat(heartbeat) => {
                 self.sessions.touch(now, heartbeat, &self.state.image.cluster)
@@ -215,7 +222,7 @@ impl Controller {
         let wall_time = context.wall_time;
         match call {
             ControllerCall::RegisterBroker(request) => self.register_broker(now, context, request),
-            ControllerCall::BrokerHeartbeat(request) => self.broker_heartbeat(context, request),
+            ControllerCall::BrokerHeartbeat(request) => self.broker_heartbeat(now, context, request),
             ControllerCall::UnregisterBroker(request) => self.unregister_broker(request),
             ControllerCall::UnregisterController(request) => self.unregister_controller(request),
             ControllerCall::RegisterController(request) => self.register_controller(request),

@@ -14,7 +14,7 @@ use crate::controller::Decision;
 use crate::delegation_tokens::REMOVALS_MAX;
 use crate::leadership::partitions_of;
 use crate::partition_change::Election;
-use crate::{Controller, ControllerConfig, ControllerResponse};
+use crate::{Controller, ControllerConfig, ControllerEvent, ControllerResponse, Remedy, Symptom};
 
 /// The next due times of the periodic tasks, other than broker session expiry.
 #[derive(Clone, Default)]
@@ -56,14 +56,15 @@ impl Controller {
         self.sessions.remove_expired(now, &image.cluster);
         let expired = self.sessions.expired(now, &image.cluster);
         let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
-        let records = if let Some(broker) = expired.and_then(|id| image.cluster.broker(id)) {
-            self.fence_expired(now, broker)
-        } else if is_due(self.timers.rebalance_at) {
-            let elections = self.run_elections(Election::Preferred);
+        if let Some(broker) = expired.and_then(|id| image.cluster.broker(id)) {
+            return self.fail_over(now, broker);
+        }
+        let records = if is_due(self.timers.rebalance_at) {
+            let elections = self.run_elections(now, Election::Preferred);
             self.timers.rebalance_at = Some(next_round(now, &elections, self.config.rebalance_interval_ms));
             elections
         } else if is_due(self.timers.unclean_election_at) {
-            let elections = self.run_elections(Election::Unclean);
+            let elections = self.run_elections(now, Election::Unclean);
             let interval_ms = self.config.unclean_election_interval_ms;
             self.timers.unclean_election_at = Some(next_round(now, &elections, interval_ms));
             elections
@@ -84,18 +85,36 @@ impl Controller {
         Outcome::new(records, ControllerResponse::Deadline)
     }
 
-    /// Fences a broker whose session has expired. A broker that is only disconnected may return with records that no
-    /// other replica has, so unclean elections wait for the session timeout.
-    fn fence_expired(&mut self, now: Timestamp, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
-        if !self.sessions.has_timed_out(now, broker.id, broker.epoch) {
+    /// Moves leadership away from a broker whose session has expired. A broker that is only disconnected or silent may
+    /// return with records that no other replica has, so unclean elections wait for the session timeout. So does a
+    /// fencing that would take an ISR below its minimum.
+    fn fail_over(&mut self, now: Timestamp, broker: &BrokerRegistration) -> Decision {
+        if self.sessions.has_timed_out(now, broker.id, broker.epoch) {
+            return Outcome::new(self.fence(broker.id, broker.epoch), ControllerResponse::Deadline);
+        }
+        let silence = self.sessions.health.silence(broker.id);
+        if let Some(symptom) = silence {
+            self.sessions.health.open_incident(now, broker.id, symptom);
+        }
+        let (remedy, records) = if self.is_needed_for_min_isr(broker.id) {
+            self.sessions.mark_demoted(broker.id, broker.epoch);
+            (Remedy::Demote, self.demote(broker.id, true))
+        } else {
             self.sessions.mark_fenced_by_disconnect(broker.id, broker.epoch);
             self.timers.unclean_election_at = Some(now.plus_ms(self.config.session_timeout_ms));
-        }
-        self.fence(broker.id, broker.epoch)
+            (Remedy::Fence, self.fence(broker.id, broker.epoch))
+        };
+        let mut decision = Decision::new(records, ControllerResponse::Deadline);
+        decision.events.push(ControllerEvent::EarlyFailover {
+            broker: broker.id,
+            remedy,
+            symptom: silence.unwrap_or(Symptom::Disconnected),
+        });
+        decision
     }
 
     /// Runs preferred or unclean elections for the partitions that need them, up to the limit for one decision.
-    fn run_elections(&self, election: Election) -> Vec<MetadataRecord> {
+    fn run_elections(&self, now: Timestamp, election: Election) -> Vec<MetadataRecord> {
         let counts = self.image().topics.counts();
         let candidates = match election {
             Election::Unclean => counts.offline,
@@ -112,7 +131,10 @@ impl Controller {
         let changes = partitions_of(topics).filter_map(|(topic, id, partition)| {
             let is_unnecessary = match election {
                 Election::Unclean => partition.has_leader(),
-                Election::Preferred | Election::Online => partition.has_preferred_leader(),
+                Election::Preferred | Election::Online => {
+                    let is_on_probation = |preferred: &NodeId| self.sessions.health.is_on_probation(now, *preferred);
+                    partition.has_preferred_leader() || partition.replicas.first().is_some_and(is_on_probation)
+                }
             };
             if is_unnecessary {
                 return None;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use klamm_types::NodeId;
+use klamm_types::{NodeId, Offset};
 
 use crate::ApiError;
 
@@ -16,16 +16,65 @@ pub enum ControllerEvent {
         node: NodeId,
         error: ApiError,
     },
+    /// A broker lost leaderships although its session had not timed out.
+    EarlyFailover {
+        broker: NodeId,
+        remedy: Remedy,
+        symptom: Symptom,
+    },
+}
+
+/// The way in which the controller moves leadership away from a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    Fence,
+    /// The broker stays unfenced. It keeps the partitions without a successor, and stays in the ISRs that need it.
+    Demote,
+}
+
+/// The evidence that a broker cannot lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Symptom {
+    Disconnected,
+    Silent { duration_ms: i64 },
+    StaleMetadata { offset: Offset, duration_ms: i64 },
+    FencingRequested,
 }
 
 impl fmt::Display for ControllerEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::RegistrationRejected { role, node, error } = self;
-        let reason = error.message.as_deref().unwrap_or_default();
-        write!(
-            f,
-            "Rejected the registration of {role} {node} with {}: {reason}",
-            error.code
-        )
+        match self {
+            Self::RegistrationRejected { role, node, error } => {
+                let reason = error.message.as_deref().unwrap_or_default();
+                write!(
+                    f,
+                    "Rejected the registration of {role} {node} with {}: {reason}",
+                    error.code
+                )
+            }
+            Self::EarlyFailover {
+                broker,
+                remedy,
+                symptom,
+            } => match remedy {
+                Remedy::Fence => write!(f, "Fencing broker {broker} because {symptom}."),
+                Remedy::Demote => write!(f, "Demoting broker {broker} because {symptom}."),
+            },
+        }
+    }
+}
+
+impl fmt::Display for Symptom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Disconnected => f.write_str("it has lost its connections to the controller"),
+            Self::Silent { duration_ms } => {
+                write!(f, "it has sent no heartbeat or metadata fetch for {duration_ms} ms")
+            }
+            Self::StaleMetadata { offset, duration_ms } => {
+                write!(f, "its metadata has been stuck at offset {offset} for {duration_ms} ms")
+            }
+            Self::FencingRequested => f.write_str("it reports that it cannot lead; see its log for the cause"),
+        }
     }
 }

@@ -188,13 +188,54 @@ impl Controller {
 
     /// Whether the broker leads a partition that no other in-sync replica could lead.
     pub(crate) fn is_irreplaceable(&self, broker: NodeId) -> bool {
-        let (cluster, stale_brokers) = (&self.image().cluster, self.sessions.stale_brokers());
-        let has_no_successor = |partition: &PartitionRegistration| {
-            let mut others = partition.isr.iter().filter(|replica| **replica != broker);
-            let could_lead = |replica: &NodeId| cluster.is_active(*replica) && !stale_brokers.contains(replica);
-            partition.leader == broker && !others.any(could_lead)
-        };
-        partitions_of(self.image().topics.iter()).any(|(_, _, partition)| has_no_successor(partition))
+        partitions_of(self.image().topics.iter())
+            .any(|(_, _, partition)| partition.leader == broker && !self.has_successor(partition))
+    }
+
+    fn has_successor(&self, partition: &PartitionRegistration) -> bool {
+        let mut followers = partition.isr.iter().filter(|replica| **replica != partition.leader);
+        followers.any(|id| self.image().cluster.is_active(*id) && !self.sessions.stale_brokers().contains(id))
+    }
+
+    /// Returns whether fencing the broker would take an ISR that has other members below its minimum.
+    pub(crate) fn is_needed_for_min_isr(&self, broker: NodeId) -> bool {
+        self.image().topics.iter().any(|topic| {
+            let min_isr = self.effective_min_isr(topic);
+            let mut partitions = topic.partitions.values();
+            min_isr > 1 && partitions.any(|partition| partition.isr.len() == min_isr && partition.isr.contains(&broker))
+        })
+    }
+
+    /// Returns whether the broker has a replica of a partition that accepts no `acks=all` writes.
+    pub(crate) fn has_unwritable_partition(&self, broker: NodeId) -> bool {
+        self.image().topics.iter().any(|topic| {
+            let min_isr = self.effective_min_isr(topic);
+            topic.partitions.values().any(|partition| {
+                partition.replicas.contains(&broker) && (!partition.has_leader() || partition.isr.len() < min_isr)
+            })
+        })
+    }
+
+    /// Returns the changes that move the broker's leaderships to in-sync successors. With `shrinks_isrs`, the broker also
+    /// leaves the ISRs that are above their minimum. No partition becomes leaderless.
+    pub(crate) fn demote(&self, broker: NodeId, shrinks_isrs: bool) -> Vec<MetadataRecord> {
+        let may_lead = |id: NodeId| id != broker && self.image().cluster.is_active(id);
+        let changes = partitions_of(self.image().topics.iter()).filter_map(|(topic, id, partition)| {
+            let is_affected = if partition.leader == broker {
+                self.has_successor(partition)
+            } else {
+                shrinks_isrs && partition.has_leader() && partition.isr.contains(&broker)
+            };
+            if !is_affected {
+                return None;
+            }
+            let mut change = self.partition_change(&may_lead, topic, id, partition);
+            if shrinks_isrs && partition.isr.len() > self.effective_min_isr(topic) {
+                change.isr.retain(|replica| *replica != broker);
+            }
+            change.build().filter(|record| record.leader != NodeId::NONE.0)
+        });
+        changes.map(MetadataRecord::PartitionChange).collect()
     }
 
     fn change_isrs_containing(&self, broker: NodeId, event: BrokerEvent<'_>) -> Vec<MetadataRecord> {

@@ -106,6 +106,10 @@ pub enum Connectivity {
     Disconnected,
     /// Nothing listens on the node's controller endpoint. For a combined node, this means that its broker is also down.
     Unreachable,
+    /// The node runs Klamm and has sent a metadata fetch.
+    Fetching,
+    /// The node runs Klamm and was the previous active controller.
+    Replaced,
 }
 
 macro_rules! calls {

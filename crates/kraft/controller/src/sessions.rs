@@ -4,6 +4,7 @@
 //! broker loses its last connection to this controller, because the kernel closes the sockets of a crashed process. In
 //! that case only a heartbeat or a new connection within `klamm.failure.detection.grace.ms` keeps it alive. If the
 //! broker turns out to be alive after it was fenced this way, its disconnects do not expire its session for a while.
+//! The session of a Klamm broker also expires early if [`ClusterHealth`] finds the broker silent.
 //!
 //! Sessions are not in the metadata log. A newly active controller gives every unfenced broker a full session timeout
 //! to send a heartbeat, and every fenced broker the same time to return before an unclean election replaces it.
@@ -15,10 +16,14 @@ use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, NodeId, Offset, Timestamp};
 
+use crate::ControllerConfig;
+use crate::health::ClusterHealth;
 use crate::request::{Connectivity, ConnectivityChange};
 
 #[derive(Clone, Debug)]
 pub(crate) struct BrokerSessions {
+    own_id: NodeId,
+    pub(crate) health: ClusterHealth,
     timeout_ms: i64,
     /// `klamm.failure.detection.grace.ms`
     grace_ms: i64,
@@ -29,7 +34,7 @@ pub(crate) struct BrokerSessions {
     metadata_offsets: BTreeMap<NodeId, Offset>,
     /// For each broker in controlled shutdown, the offset of the last record that moved its leaderships.
     shutdown_offsets: BTreeMap<NodeId, Offset>,
-    /// Brokers that are not receiving metadata but remain unfenced, because only they can lead some partitions.
+    /// Brokers that should not lead but remain unfenced, because some partitions need them.
     stale_brokers: BTreeSet<NodeId>,
 }
 
@@ -47,6 +52,8 @@ struct Session {
     ignore_disconnects_until: Option<Timestamp>,
     /// Whether the broker was fenced because of a lost connection and has sent no heartbeat since.
     is_fenced_by_disconnect: bool,
+    /// Whether the broker was demoted instead of being fenced early, and has sent no heartbeat since.
+    is_demoted: bool,
 }
 
 impl Session {
@@ -58,6 +65,7 @@ impl Session {
             disconnect_expiry: None,
             ignore_disconnects_until: None,
             is_fenced_by_disconnect: false,
+            is_demoted: false,
         }
     }
 
@@ -72,7 +80,8 @@ impl Session {
     }
 
     fn touch(&mut self, now: Timestamp, is_fenced: bool) {
-        if self.disconnect_expiry.take().is_some() && is_fenced {
+        let was_demoted = std::mem::take(&mut self.is_demoted) && self.is_disconnected;
+        if (self.disconnect_expiry.take().is_some() && is_fenced) || was_demoted {
             self.ignore_disconnects_until = Some(now.plus_ms(IGNORE_DISCONNECTS_MS));
         }
         (self.last_contact, self.has_sent_heartbeat) = (now, true);
@@ -81,6 +90,7 @@ impl Session {
 
     fn on_connectivity_change(&mut self, now: Timestamp, connectivity: Connectivity, grace_ms: i64, is_fenced: bool) {
         match connectivity {
+            Connectivity::Fetching | Connectivity::Replaced => {}
             // Keep `disconnect_expiry` until the next heartbeat, because it shows why the broker was fenced.
             Connectivity::Connected if is_fenced => {}
             // The connection may come from a new process of the broker, so the old incarnation still counts as
@@ -98,10 +108,12 @@ impl Session {
 }
 
 impl BrokerSessions {
-    pub(crate) fn new(timeout_ms: i64, grace_ms: i64) -> Self {
+    pub(crate) fn new(config: &ControllerConfig) -> Self {
         Self {
-            timeout_ms,
-            grace_ms,
+            own_id: config.node_id,
+            health: ClusterHealth::new(config),
+            timeout_ms: config.session_timeout_ms,
+            grace_ms: config.failure_detection_grace_ms,
             sessions: BTreeMap::new(),
             metadata_offsets: BTreeMap::new(),
             shutdown_offsets: BTreeMap::new(),
@@ -110,7 +122,11 @@ impl BrokerSessions {
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Self::new(self.timeout_ms, self.grace_ms);
+        self.health.clear();
+        self.sessions.clear();
+        self.metadata_offsets.clear();
+        self.shutdown_offsets.clear();
+        self.stale_brokers.clear();
     }
 
     /// Starts the broker sessions when this controller becomes active. Unfenced brokers are treated as if they had just
@@ -132,6 +148,23 @@ impl BrokerSessions {
     pub(crate) fn touch(&mut self, now: Timestamp, heartbeat: &BrokerHeartbeatRequest, cluster: &ClusterImage) {
         let broker = NodeId(heartbeat.broker_id);
         let incarnation = (broker, BrokerEpoch(heartbeat.broker_epoch));
+        if let Some(current) = cluster.broker(broker).filter(|current| current.epoch == incarnation.1) {
+            self.health.on_heartbeat(now, heartbeat, current.is_fenced);
+        }
+        let is_reconnecting = self
+            .sessions
+            .get(&incarnation)
+            .is_some_and(|session| session.is_disconnected);
+        if is_reconnecting && self.is_isolated(cluster) {
+            // The controller's network has recovered, and the other brokers may still be in their reconnect backoff.
+            for expiry in self
+                .sessions
+                .values_mut()
+                .filter_map(|session| session.disconnect_expiry.as_mut())
+            {
+                *expiry = now.plus_ms(RECONNECT_MS.max(self.grace_ms));
+            }
+        }
         let session = self.sessions.entry(incarnation);
         let is_fenced = unfenced(cluster, broker, incarnation.1).is_none();
         session.or_insert_with(|| Session::new(now)).touch(now, is_fenced);
@@ -156,6 +189,11 @@ impl BrokerSessions {
         let Some(broker) = cluster.broker(change.node) else {
             return;
         };
+        match change.connectivity {
+            Connectivity::Fetching => self.health.on_fetch(now, broker.id),
+            Connectivity::Replaced => self.health.on_replaced(broker.id),
+            Connectivity::Connected | Connectivity::Disconnected | Connectivity::Unreachable => {}
+        }
         let grace_ms = match change.connectivity {
             // Skip the failure detection grace period, because the voters already waited for that period before they
             // elected this controller.
@@ -180,7 +218,15 @@ impl BrokerSessions {
         session.is_none_or(|session| session.timeout_at(self.timeout_ms) <= now)
     }
 
-    /// Records that the broker is being fenced because of a lost connection.
+    /// Records that the broker is demoted instead of being fenced early, so only the session timeout applies to it.
+    pub(crate) fn mark_demoted(&mut self, broker: NodeId, epoch: BrokerEpoch) {
+        if let Some(session) = self.sessions.get_mut(&(broker, epoch)) {
+            session.is_demoted = true;
+            self.stale_brokers.insert(broker);
+        }
+    }
+
+    /// Records that the broker is being fenced because of a lost connection or silence.
     pub(crate) fn mark_fenced_by_disconnect(&mut self, broker: NodeId, epoch: BrokerEpoch) {
         if let Some(session) = self.sessions.get_mut(&(broker, epoch)) {
             session.is_fenced_by_disconnect = true;
@@ -226,24 +272,51 @@ impl BrokerSessions {
     }
 
     fn next_to_expire(&self, cluster: &ClusterImage) -> Option<(Timestamp, NodeId)> {
-        let sessions = self.sessions.iter();
-        let live = sessions.filter(|((broker, epoch), _)| unfenced(cluster, *broker, *epoch).is_some());
-        // Disconnects expire sessions early only if other brokers can take over. If all brokers are disconnected, the more
-        // likely cause is a failure of this controller's own network. A broker that has sent no heartbeat yet cannot take
-        // over either, because it may have stopped together with the disconnected brokers. Fencing the disconnected brokers
-        // early would leave that broker as the only ISR member of their partitions.
-        let can_others_take_over = live.clone().any(|(_, session)| !session.is_disconnected)
-            && live
-                .clone()
-                .all(|(_, session)| session.has_sent_heartbeat || session.is_disconnected);
-        let expiry = |session: &Session| {
-            if can_others_take_over {
-                session.expires_at(self.timeout_ms)
-            } else {
-                session.timeout_at(self.timeout_ms)
+        // Sessions expire early only if other brokers can take over. A broker that has sent no heartbeat yet cannot,
+        // because it may have stopped together with the suspected brokers. Fencing them early would leave that broker as
+        // the only ISR member of their partitions.
+        let is_unknown = |session: &Session| !session.has_sent_heartbeat && !session.is_disconnected;
+        let unknown = self
+            .unfenced_sessions(cluster)
+            .filter(|(_, session)| is_unknown(session))
+            .count();
+        let is_isolated = self.is_isolated(cluster);
+        let expiry = |broker: NodeId, session: &Session| {
+            let is_another_unknown = unknown > usize::from(is_unknown(session));
+            if is_isolated || is_another_unknown || session.is_demoted {
+                return session.timeout_at(self.timeout_ms);
             }
+            let expires_at = session.expires_at(self.timeout_ms);
+            // The rules for disconnects have their own grace period and backoff.
+            let silent_at = self.health.silent_at(broker).filter(|_| !session.is_disconnected);
+            silent_at.map_or(expires_at, |at| at.min(expires_at))
         };
-        live.map(|((broker, _), session)| (expiry(session), *broker)).min()
+        self.unfenced_sessions(cluster)
+            .map(|(broker, session)| (expiry(broker, session), broker))
+            .min()
+    }
+
+    /// Returns whether this controller's own network is the likely cause of the disconnects. The broker in this process
+    /// stays connected in that case, so it outweighs only a single disconnected broker.
+    fn is_isolated(&self, cluster: &ClusterImage) -> bool {
+        let mut disconnected = 0;
+        let mut has_own_broker = false;
+        for (broker, session) in self.unfenced_sessions(cluster) {
+            if session.is_disconnected {
+                disconnected += 1;
+            } else if broker == self.own_id {
+                has_own_broker = true;
+            } else {
+                return false;
+            }
+        }
+        disconnected > usize::from(has_own_broker)
+    }
+
+    fn unfenced_sessions<'a>(&'a self, cluster: &'a ClusterImage) -> impl Iterator<Item = (NodeId, &'a Session)> {
+        let sessions = self.sessions.iter();
+        let live = sessions.filter(move |((broker, epoch), _)| unfenced(cluster, *broker, *epoch).is_some());
+        live.map(|((broker, _), session)| (*broker, session))
     }
 
     /// Returns the offset that other brokers must reach before this broker can finish its controlled shutdown.
@@ -283,6 +356,7 @@ impl BrokerSessions {
     }
 
     fn remove_broker(&mut self, broker: NodeId) {
+        self.health.remove(broker);
         self.metadata_offsets.remove(&broker);
         self.shutdown_offsets.remove(&broker);
         self.stale_brokers.remove(&broker);
@@ -299,3 +373,5 @@ const FENCED: i8 = 1;
 /// How long a broker's disconnects are ignored after a disconnect fenced the broker while it was alive. The session timeout
 /// still applies.
 const IGNORE_DISCONNECTS_MS: i64 = 600_000;
+/// The time that brokers get to reconnect after the controller was isolated. It exceeds the default heartbeat interval.
+const RECONNECT_MS: i64 = 3_000;

@@ -153,6 +153,7 @@ fn a_broker_with_stale_metadata_gets_no_new_leaderships() {
     cluster.heartbeat(3);
     let request = BrokerHeartbeatRequest {
         want_fence: true,
+        current_metadata_offset: cluster.epoch(2).0,
         ..cluster.heartbeat_request(2)
     };
     let response: BrokerHeartbeatResponse = cluster.request_response(request);

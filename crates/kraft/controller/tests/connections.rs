@@ -7,7 +7,7 @@ use klamm_types::{ErrorCode, NodeId};
 
 use crate::cluster::{Cluster, registration};
 
-fn report_connectivity(cluster: &mut Cluster, node: i32, connectivity: Connectivity) {
+pub(crate) fn report_connectivity(cluster: &mut Cluster, node: i32, connectivity: Connectivity) {
     let change = ConnectivityChange {
         node: NodeId(node),
         connectivity,
@@ -16,7 +16,7 @@ fn report_connectivity(cluster: &mut Cluster, node: i32, connectivity: Connectiv
 }
 
 /// Advances time by `ms` and returns the records that the controller writes, excluding no-op records.
-fn advance(cluster: &mut Cluster, ms: i64) -> Vec<String> {
+pub(crate) fn advance(cluster: &mut Cluster, ms: i64) -> Vec<String> {
     cluster.now = cluster.now.plus_ms(ms);
     let mut written = Vec::new();
     while cluster.next_deadline().is_some_and(|at| at <= cluster.now) {
@@ -26,7 +26,7 @@ fn advance(cluster: &mut Cluster, ms: i64) -> Vec<String> {
     written
 }
 
-fn is_fenced(cluster: &Cluster, broker: i32) -> bool {
+pub(crate) fn is_fenced(cluster: &Cluster, broker: i32) -> bool {
     cluster.image().cluster.broker(NodeId(broker)).unwrap().is_fenced
 }
 
@@ -213,10 +213,11 @@ fn no_broker_is_fenced_early_while_all_are_disconnected() {
     [1, 2, 3]
         .into_iter()
         .for_each(|broker| report_connectivity(&mut cluster, broker, Connectivity::Disconnected));
-    assert!(advance(&mut cluster, 8_000).is_empty());
-    // Once one broker has reconnected, the controller fences the brokers that are still disconnected.
+    assert!(advance(&mut cluster, 5_000).is_empty());
+    // Once one broker has reconnected, the controller fences the brokers that do not reconnect soon.
     cluster.heartbeat(3);
-    assert_eq!(advance(&mut cluster, 0).len(), 2);
+    assert!(advance(&mut cluster, 2_999).is_empty());
+    assert_eq!(advance(&mut cluster, 1).len(), 2);
     assert!(!is_fenced(&cluster, 3));
 }
 
@@ -269,4 +270,40 @@ fn a_new_controller_waits_for_a_fenced_broker_before_an_unclean_election() {
         let partition = cluster.partitions("t").remove(0);
         assert!(partition.contains(leader), "broker {broker} has returned: {partition}");
     }
+}
+
+#[test]
+fn the_controllers_own_broker_does_not_prove_that_its_network_works() {
+    let mut cluster = Cluster::with_brokers(3, "");
+    for broker in [2, 3] {
+        report_connectivity(&mut cluster, broker, Connectivity::Disconnected);
+    }
+    for broker in [1, 2, 3] {
+        assert!(advance(&mut cluster, 1_000).is_empty());
+        cluster.heartbeat(broker);
+    }
+    assert!(advance(&mut cluster, 5_000).is_empty());
+}
+
+#[test]
+fn a_disconnect_takes_no_isr_below_its_minimum() {
+    let mut cluster = Cluster::with_brokers(3, "min.insync.replicas=2\n");
+    cluster.create("two", 3, 2);
+    cluster.create("three", 3, 3);
+    report_connectivity(&mut cluster, 2, Connectivity::Disconnected);
+    advance(&mut cluster, 100);
+    for partition in cluster
+        .image()
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values())
+    {
+        assert!(partition.has_leader() && partition.leader != NodeId(2));
+        assert_eq!(partition.isr.len(), 2);
+    }
+    assert!(advance(&mut cluster, 8_899).is_empty());
+    cluster.heartbeat(1);
+    cluster.heartbeat(3);
+    advance(&mut cluster, 1);
+    assert!(is_fenced(&cluster, 2));
 }

@@ -14,6 +14,7 @@ mod leaderless;
 mod partitions;
 mod reassignments;
 mod scram;
+mod self_healing;
 mod topic_policy;
 mod topics;
 mod unregistration;

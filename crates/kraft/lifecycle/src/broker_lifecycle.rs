@@ -86,6 +86,7 @@ struct Lifecycle {
     /// Whether the controller has an up-to-date registration of this broker.
     is_registered: bool,
     metadata: Arc<PublishedImage>,
+    metadata_updated_at: Monotonic,
     supports_cordoned_directories: bool,
     /// Returns the directory IDs of `cordoned.log.dirs`, which may change while the broker runs.
     cordoned_directories: Box<dyn Fn() -> Vec<Uuid> + Send + Sync>,
@@ -148,6 +149,7 @@ impl BrokerLifecycle {
             epoch: None,
             is_registered: false,
             metadata: Arc::default(),
+            metadata_updated_at: now,
             supports_cordoned_directories: false,
             cordoned_directories: Box::new(cordoned),
             sent_cordoned: Vec::new(),
@@ -353,6 +355,7 @@ impl Lifecycle {
     fn on_metadata(&mut self, update: &MetadataUpdate) {
         let (id, published) = (self.config.node_id, &update.published);
         self.metadata = published.clone();
+        self.metadata_updated_at = self.io.clock.monotonic();
         self.supports_cordoned_directories = published.image.metadata_version().supports_cordoned_log_dirs();
         let version = published.image.features.metadata_version;
         self.offline.set_version(version, self.config.directories.len());

@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
 use crate::error::QuorumError;
+use crate::failover_log::FailoverLog;
 use crate::handle::{Append, QuorumHandle};
 use crate::metadata_reader::{CommittedData, MetadataReader};
 use crate::metrics::{LOST_REPLICA_CANDIDATES, UNCLEAN_ELECTIONS, count_unclean_elections};
@@ -75,6 +76,7 @@ struct Driver {
     /// All records below this offset are replayed and committed.
     committed: Offset,
     registration_log: RegistrationLog,
+    failover_log: FailoverLog,
     clock: SteadyClock,
     lost_replica_candidates: Gauge,
     unclean_elections: Counter,
@@ -129,6 +131,7 @@ impl ControllerHandle {
             hold: None,
             committed: Offset::ZERO,
             registration_log: RegistrationLog::default(),
+            failover_log: FailoverLog::new(&io.metrics),
             clock: SteadyClock::new(&*io.clock),
             lost_replica_candidates: io.metrics.gauge(&LOST_REPLICA_CANDIDATES, Vec::new()),
             unclean_elections: io.metrics.counter(&UNCLEAN_ELECTIONS, Vec::new()),
@@ -412,9 +415,10 @@ impl Driver {
         let now = self.clock.now(&*self.io.clock);
         let is_deadline = matches!(request.call, ControllerCall::Deadline);
         let outcome = self.controller.decide(now, request);
-        if is_deadline {
-            log_fencing(&outcome.records);
+        if is_deadline && outcome.events.is_empty() {
+            FailoverLog::log_session_timeout(&outcome.records);
         }
+        self.failover_log.log(&outcome.events);
         self.registration_log.log(&outcome.events, self.io.clock.monotonic());
         let written = replay_decided(&mut self.controller, active.next_offset, &outcome.records);
         match (written, reply) {
@@ -523,19 +527,6 @@ fn check_fault(controller: &Controller) -> Result<(), QuorumError> {
             reason: reason.to_string(),
         }),
         None => Ok(()),
-    }
-}
-
-/// Logs the fencing of a broker, so that operators can find out why it lost its leaderships.
-fn log_fencing(records: &[MetadataRecord]) {
-    if let Some(MetadataRecord::BrokerRegistrationChange(change)) = records.last() {
-        info!(
-            target: "org.apache.kafka.controller.ReplicationControlManager",
-            "Fencing broker {} at epoch {} because its session has expired. Changing {} partition(s).",
-            change.broker_id,
-            change.broker_epoch,
-            records.len() - 1
-        );
     }
 }
 

@@ -15,6 +15,7 @@ mod change_log;
 mod config;
 mod controller;
 mod error;
+mod failover_log;
 mod format;
 mod founding;
 mod handle;

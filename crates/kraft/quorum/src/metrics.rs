@@ -38,6 +38,8 @@ macro_rules! metrics {
 metrics! {
     LOST_REPLICA_CANDIDATES "klamm_controller_lost_replica_candidates" None,
         "Leaderless partitions with a damaged replica that the controller will elect if no intact eligible replica remains";
+    SELF_HEALING_ACTIONS "klamm_controller_self_healing_actions_total" None,
+        "Times that this controller fenced or demoted a broker that was silent, had stale metadata or could not lead";
     UNCLEAN_ELECTIONS "kafka_controller_controllerstats_uncleanleaderelections_total"
         Some("kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec"),
         "Unclean leader elections by this controller, each of which may have lost records";

@@ -17,7 +17,9 @@ pub(crate) struct RegistrationLog {
 impl RegistrationLog {
     pub(crate) fn log(&mut self, events: &[ControllerEvent], now: Monotonic) {
         for event in events {
-            let ControllerEvent::RegistrationRejected { node, error, .. } = event;
+            let ControllerEvent::RegistrationRejected { node, error, .. } = event else {
+                continue;
+            };
             if self.is_due((*node, error.code.0), now) {
                 tracing::warn!(target: TARGET, "{event}");
             } else {

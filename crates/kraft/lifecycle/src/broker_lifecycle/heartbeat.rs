@@ -1,5 +1,7 @@
 //! Builds the heartbeat request of a registered broker, and decides when the broker must be fenced.
 
+use std::time::Duration;
+
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, Uuid};
 use tracing::warn;
@@ -25,9 +27,13 @@ impl Lifecycle {
         }
     }
 
-    /// Lets the session of a hung broker expire if another replica could take over one of its partitions. The controller
-    /// declines to fence a broker that is the only possible leader of any partition, but cannot know that the broker hangs.
+    /// Lets the session expire if this broker's metadata has stalled and another replica could take over one of its
+    /// partitions. The controller does not fence the only possible leader of a partition, and demotes only a broker that
+    /// would learn of the demotion.
     pub(super) fn on_fencing_declined(&mut self) {
+        if self.sent_at.since(self.metadata_updated_at) < METADATA_GAP_MAX {
+            return;
+        }
         let topics = self.metadata.image.topics.by_id.values();
         let has_successor = topics
             .flat_map(|topic| topic.partitions.values())
@@ -60,3 +66,6 @@ impl Lifecycle {
         is_stale
     }
 }
+
+/// Three times the default `metadata.max.idle.interval.ms`.
+const METADATA_GAP_MAX: Duration = Duration::from_millis(1500);

@@ -1,0 +1,146 @@
+//! Tests the failover of brokers that are silent, have stale metadata or request fencing. Broker 1 shares the
+//! controller's process.
+
+use klamm_controller::Connectivity;
+use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+
+use crate::cluster::Cluster;
+use crate::connections::{advance, is_fenced, report_connectivity};
+
+/// Advances time while these Klamm brokers fetch and send heartbeats.
+fn run(cluster: &mut Cluster, ms: i64, brokers: &[i32]) {
+    for _ in 0..ms / 500 {
+        advance(cluster, 500);
+        for broker in brokers {
+            report_connectivity(cluster, *broker, Connectivity::Fetching);
+            cluster.heartbeat(*broker);
+        }
+    }
+}
+
+fn start(brokers: &[i32], properties: &str) -> Cluster {
+    let mut cluster = Cluster::with_brokers(brokers.len() as i32, properties);
+    run(&mut cluster, 500, brokers);
+    cluster
+}
+
+fn request_fencing(cluster: &mut Cluster, broker: i32) -> Vec<String> {
+    let request = BrokerHeartbeatRequest {
+        want_fence: true,
+        ..cluster.heartbeat_request(broker)
+    };
+    cluster.request(request).0
+}
+
+fn leads(cluster: &Cluster, broker: i32, topic: &str) -> bool {
+    cluster
+        .partitions(topic)
+        .concat()
+        .contains(&format!("leader {broker} "))
+}
+
+#[test]
+fn a_silent_broker_is_fenced_early_unless_a_setting_prevents_it() {
+    for properties in ["", "broker.session.timeout.ms=9000", "klamm.self.healing.enable=false"] {
+        let mut cluster = start(&[1, 2, 3], properties);
+        run(&mut cluster, 2_000, &[1, 3]);
+        assert!(!is_fenced(&cluster, 2));
+        run(&mut cluster, 500, &[1, 3]);
+        assert_eq!(is_fenced(&cluster, 2), properties.is_empty(), "{properties}");
+    }
+}
+
+#[test]
+fn a_kafka_broker_keeps_its_session_timeout() {
+    let mut cluster = Cluster::with_brokers(3, "");
+    run(&mut cluster, 8_500, &[1, 3]);
+    assert!(!is_fenced(&cluster, 2));
+}
+
+#[test]
+fn a_starved_or_isolated_controller_fences_no_broker_early() {
+    for is_starved in [true, false] {
+        let mut cluster = start(&[1, 2, 3], "");
+        if is_starved {
+            advance(&mut cluster, 6_000);
+        } else {
+            run(&mut cluster, 6_000, &[1]);
+        }
+        assert!(!is_fenced(&cluster, 3));
+        run(&mut cluster, 1_500, &[1, 3]);
+        assert!(!is_fenced(&cluster, 2));
+    }
+}
+
+#[test]
+fn the_silent_broker_of_the_previous_controller_is_fenced_early() {
+    let mut cluster = start(&[1, 2, 3], "");
+    cluster.restart();
+    report_connectivity(&mut cluster, 2, Connectivity::Replaced);
+    run(&mut cluster, 3_000, &[1, 3]);
+    assert!(is_fenced(&cluster, 2));
+}
+
+#[test]
+fn a_flapping_broker_stays_fenced_until_it_is_stable_or_needed() {
+    for replicas in [3, 1] {
+        let mut cluster = start(&[1, 2, 3], "");
+        cluster.create("t", 3, replicas);
+        for round in 0..5 {
+            run(&mut cluster, 3_000, &[1, 3]);
+            run(&mut cluster, 3_000, &[1, 2, 3]);
+            assert_eq!(is_fenced(&cluster, 2), round > 0 && replicas > 1, "{round}");
+        }
+        run(&mut cluster, 15_000, &[1, 2, 3]);
+        assert!(!is_fenced(&cluster, 2));
+    }
+}
+
+#[test]
+fn a_broker_whose_metadata_is_stuck_is_fenced_until_it_advances() {
+    let mut cluster = start(&[1, 2, 3], "");
+    let stuck = cluster.heartbeat_request(2);
+    for second in 0..20 {
+        run(&mut cluster, 1_000, &[1, 3]);
+        cluster.request(stuck.clone());
+        assert_eq!(is_fenced(&cluster, 2), second >= 9, "{second}");
+    }
+    assert!(!cluster.heartbeat(2).is_fenced);
+}
+
+#[test]
+fn a_demoted_broker_keeps_the_partitions_without_a_successor() {
+    let mut cluster = start(&[1, 2, 3], "");
+    cluster.create("alone", 3, 1);
+    cluster.create("t", 3, 3);
+    request_fencing(&mut cluster, 2);
+    assert!(leads(&cluster, 2, "alone") && !leads(&cluster, 2, "t") && !leads(&cluster, -1, "t"));
+    assert!(request_fencing(&mut cluster, 2).is_empty());
+}
+
+#[test]
+fn leadership_returns_later_after_each_incident() {
+    let mut cluster = start(
+        &[1, 2, 3],
+        "min.insync.replicas=3\nleader.imbalance.check.interval.seconds=1",
+    );
+    cluster.create("t", 3, 3);
+    for probation_ms in [60_000, 240_000] {
+        request_fencing(&mut cluster, 2);
+        run(&mut cluster, probation_ms, &[1, 2, 3]);
+        assert!(!leads(&cluster, 2, "t"));
+        run(&mut cluster, 2_000, &[1, 2, 3]);
+        assert!(leads(&cluster, 2, "t"));
+    }
+}
+
+#[test]
+fn a_fencing_request_waits_while_another_broker_is_impaired() {
+    let mut cluster = start(&[1, 2, 3, 4, 5], "");
+    assert!(!request_fencing(&mut cluster, 2).is_empty());
+    assert!(request_fencing(&mut cluster, 3).is_empty());
+    run(&mut cluster, 2_000, &[1, 2, 3]);
+    assert!(request_fencing(&mut cluster, 3).is_empty(), "4 and 5 are silent");
+    run(&mut cluster, 500, &[1, 2, 3, 4, 5]);
+    assert!(!request_fencing(&mut cluster, 3).is_empty());
+}
