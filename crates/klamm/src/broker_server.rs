@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use klamm_config::{NodeConfig, keys};
+use klamm_config::{NodeConfig, SelfHealingConfig, keys};
 use klamm_coordinator_runtime::Coordinators;
 use klamm_io::{Io, NetworkThreads, SocketAddr, TaskKind, ThreadHandle, time, watch};
 use klamm_lifecycle::{BrokerLifecycle, BrokerSession, start_alter_partition_sender, wait_for_first_image};
@@ -82,6 +82,7 @@ impl BrokerServer {
         let listeners = BrokerListeners::start(shared, sockets);
         let SharedServer { io, config, quorum, .. } = shared;
         let session = BrokerSession::new(config.duration(keys::BROKER_SESSION_TIMEOUT_MS)).with_quorum(quorum.watch());
+        let session = session.with_contact_checks(io, SelfHealingConfig::new(config).fetch_period);
         let threads = BrokerThreads::start(io, config)?;
         let (background, suspended) = (&threads.background, threads.background.suspend());
         let subscribers = MetadataSubscribers::new(shared, &session, listeners.clone(), &threads);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use klamm_io::{Monotonic, watch};
+use klamm_io::{Io, Monotonic, TaskKind, time, watch};
 use klamm_quorum::QuorumStatus;
 
 /// The broker's view of its session. Clones share it.
@@ -17,6 +17,10 @@ pub struct BrokerSession {
     timeout: Duration,
     expires_at: Arc<AtomicU64>,
     is_hung: Arc<AtomicBool>,
+    /// The time until which this broker counts as being in contact with the active controller.
+    in_contact_until: Arc<AtomicU64>,
+    /// The follower silence threshold that applies without that contact.
+    fetch_period: Duration,
     quorum: Option<watch::Receiver<QuorumStatus>>,
 }
 
@@ -25,6 +29,7 @@ const RELINQUISHED: u64 = 0;
 /// The follower silence threshold that applies while this broker's metadata is stale (see `follower_silence_threshold`).
 /// The value is twice the default maximum wait time of a follower's fetch request.
 const STALE_METADATA_SILENCE: Duration = Duration::from_secs(1);
+const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl BrokerSession {
     /// Creates a session that does not expire before the first heartbeats. `timeout` is `broker.session.timeout.ms`,
@@ -34,6 +39,8 @@ impl BrokerSession {
             timeout,
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             is_hung: Arc::default(),
+            in_contact_until: Arc::new(AtomicU64::new(u64::MAX)),
+            fetch_period: timeout,
             quorum: None,
         }
     }
@@ -44,6 +51,32 @@ impl BrokerSession {
     pub fn with_quorum(self, quorum: watch::Receiver<QuorumStatus>) -> Self {
         let quorum = Some(quorum);
         Self { quorum, ..self }
+    }
+
+    /// Starts tracking the contact with the active controller, which can fence a disconnected or silent broker long before
+    /// the session timeout. `fetch_period` is the period within which a healthy follower fetches several times.
+    #[must_use]
+    pub fn with_contact_checks(mut self, io: &Io, fetch_period: Duration) -> Self {
+        self.fetch_period = fetch_period.min(self.timeout);
+        let checks = self.clone().check_contact(io.clone());
+        io.tasks
+            .child("controller-contact")
+            .spawn(TaskKind::IsrMaintenance, checks);
+        self
+    }
+
+    async fn check_contact(self, io: Io) {
+        loop {
+            // Count from before the sleep, because the quorum status is outdated right after a pause of this process.
+            let until = io.clock.monotonic().plus(CONTACT_CHECK_INTERVAL * 4);
+            time::sleep(CONTACT_CHECK_INTERVAL).await;
+            let has_contact = self
+                .quorum
+                .as_ref()
+                .is_none_or(|quorum| quorum.borrow().has_live_leader);
+            self.in_contact_until
+                .store(if has_contact { until.0 } else { 0 }, Ordering::Relaxed);
+        }
     }
 
     pub fn timeout(&self) -> Duration {
@@ -78,6 +111,7 @@ impl BrokerSession {
         match self.expires_at.load(Ordering::Relaxed) {
             RELINQUISHED => Some(Duration::ZERO),
             _ if self.quorum.as_ref().is_some_and(has_stale_metadata) => Some(STALE_METADATA_SILENCE.min(self.timeout)),
+            _ if now.0 >= self.in_contact_until.load(Ordering::Relaxed) => Some(self.fetch_period),
             expires_at => (now.0 >= expires_at).then_some(self.timeout),
         }
     }
@@ -87,6 +121,28 @@ impl BrokerSession {
 mod tests {
     use super::*;
     use crate::broker_lifecycle::tests::quorum_with_leader;
+
+    #[test]
+    fn a_broker_without_contact_to_the_controller_may_be_replaced_while_its_session_is_valid() {
+        klamm_io::sim::run(1, |simulation| async move {
+            let host = simulation.host("b");
+            let period = Duration::from_secs(2);
+            let (quorum, status) = watch::channel(quorum_with_leader());
+            let session = BrokerSession::new(Duration::from_secs(9)).with_quorum(status);
+            let session = session.with_contact_checks(&host.io(), period);
+            let threshold = || session.follower_silence_threshold(host.io().clock.monotonic());
+            for (has_live_leader, expected) in [(false, Some(period)), (true, None)] {
+                quorum.send_modify(|status| status.has_live_leader = has_live_leader);
+                time::sleep(Duration::from_secs(1)).await;
+                assert_eq!(threshold(), expected);
+            }
+            host.pause();
+            time::sleep(period).await;
+            host.resume();
+            time::sleep(Duration::from_millis(10)).await;
+            assert_eq!(threshold(), Some(period));
+        });
+    }
 
     #[test]
     fn a_broker_with_stale_metadata_may_be_replaced_while_its_session_is_valid() {
