@@ -13,6 +13,7 @@ mod new_topics;
 mod producer_perf_test;
 mod reassign_partitions;
 mod scrubbing;
+mod self_healing;
 mod share_coordinators;
 mod status;
 mod streams_applications;

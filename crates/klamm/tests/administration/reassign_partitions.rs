@@ -6,11 +6,11 @@ use std::time::Duration;
 use klamm_io::time;
 use klamm_tools::Terminal;
 
-use super::cluster::{ToolOutput, with_cluster, with_log_dirs};
+use super::cluster::{ToolOutput, with_cluster, with_log_dirs, with_properties};
 
 #[test]
 fn reassignments_are_generated_executed_verified_and_cancelled() {
-    with_cluster(|mut cluster| async move {
+    with_properties("broker.session.timeout.ms=9000", |mut cluster| async move {
         cluster.output("topics --create --topic t --replica-assignment 1").await;
         assert_eq!(
             cluster.output("reassign-partitions --list").await,
@@ -204,7 +204,7 @@ fn an_offline_broker_does_not_block_throttle_removal() {
 /// Tests that the rollback plan has been printed even if the tool is interrupted while it waits for a broker that is down.
 #[test]
 fn the_rollback_plan_is_printed_before_the_reassignment_starts() {
-    with_cluster(|mut cluster| async move {
+    with_properties("broker.session.timeout.ms=9000", |mut cluster| async move {
         cluster.output("topics --create --topic t --replica-assignment 1").await;
         cluster.power_off(3);
         cluster.write(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_io::time;
 
-use super::cluster::{SimulatedCluster, ToolOutput, with_cluster};
+use super::cluster::{SimulatedCluster, ToolOutput, with_cluster, with_properties};
 
 /// Runs a tool and checks that it takes less than `seconds_max`.
 async fn run_within(cluster: &SimulatedCluster, seconds_max: u64, servers: &str, line: &str) -> ToolOutput {
@@ -74,7 +74,7 @@ fn a_leaderless_partition_is_reported_without_waiting_for_a_leader() {
 
 #[test]
 fn describing_topics_does_not_wait_for_a_stopped_broker() {
-    with_cluster(|cluster| async move {
+    with_properties("broker.session.timeout.ms=9000", |cluster| async move {
         cluster
             .output("topics --create --topic t --replica-assignment 1:2:3")
             .await;

@@ -15,7 +15,9 @@ use klamm_io::metrics::{Counter, Gauge};
 use klamm_io::{Clock, Io, Monotonic, SteadyClock, TaskKind, Tasks, time, watch};
 use klamm_machine::Machine;
 use klamm_protocol::MetadataRecord;
+use klamm_raft::LeaderAndEpoch;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
@@ -33,6 +35,7 @@ use crate::status::QuorumStatus;
 pub struct ControllerHandle {
     calls: mpsc::Sender<Call>,
     clock: Arc<dyn Clock>,
+    klamm_leader: Arc<Mutex<LeaderAndEpoch>>,
 }
 
 /// The reason why a request produced no response.
@@ -70,6 +73,9 @@ struct Driver {
     activation: Activation,
     calls: mpsc::Receiver<Call>,
     active: Option<ActiveState>,
+    /// The last other leader that this node has followed, and the last leader that is known to run Klamm.
+    predecessor: LeaderAndEpoch,
+    klamm_leader: Arc<Mutex<LeaderAndEpoch>>,
     /// The hold (a pause for a voter change) that the controller has acknowledged. No requests are processed while it is
     /// set.
     hold: Option<u64>,
@@ -128,6 +134,8 @@ impl ControllerHandle {
             activation,
             calls,
             active: None,
+            predecessor: LeaderAndEpoch::default(),
+            klamm_leader: Arc::default(),
             hold: None,
             committed: Offset::ZERO,
             registration_log: RegistrationLog::default(),
@@ -136,6 +144,7 @@ impl ControllerHandle {
             lost_replica_candidates: io.metrics.gauge(&LOST_REPLICA_CANDIDATES, Vec::new()),
             unclean_elections: io.metrics.counter(&UNCLEAN_ELECTIONS, Vec::new()),
         };
+        let klamm_leader = driver.klamm_leader.clone();
         let own_thread = thread.clone();
         thread.spawn(0, TaskKind::Controller, |scope| async move {
             // The thread stops when this task ends.
@@ -144,6 +153,7 @@ impl ControllerHandle {
         });
         Ok(Self {
             calls: calls_in,
+            klamm_leader,
             clock: io.clock.clone(),
         })
     }
@@ -167,9 +177,18 @@ impl ControllerHandle {
         receiver.await.unwrap_or(Err(ControllerError::NotController))
     }
 
+    /// Reports that the leader of an epoch runs Klamm, so that its successor can detect the silence of its broker.
+    pub fn report_klamm_leader(&self, leader: LeaderAndEpoch) {
+        *self.klamm_leader.lock() = leader;
+    }
+
     /// Reports a change in a node's connections. If the queue is full the report is dropped, and the controller relies
     /// on the session timeout.
     pub fn report_connectivity(&self, change: ConnectivityChange) {
+        // Fetches continue while the controller is blocked, and must not fill its queue.
+        if change.connectivity == Connectivity::Fetching && self.calls.capacity() < CALLS_MAX / 2 {
+            return;
+        }
         let request = ControllerRequest {
             context: RequestContext::new(0),
             call: ControllerCall::ConnectivityChange(change),
@@ -233,6 +252,9 @@ impl Driver {
 
     fn on_status(&mut self) -> Result<(), QuorumError> {
         let status = self.status.borrow_and_update().clone();
+        if status.leader.leader.is_some_and(|id| id != self.config.node_id) {
+            self.predecessor = status.leader;
+        }
         match &self.active {
             Some(active) if !status.is_leader || status.leader.epoch != active.epoch => self.step_down(),
             Some(_) => {
@@ -329,6 +351,13 @@ impl Driver {
         });
         let call = ControllerCall::Activate(self.activation.clone());
         self.decide_internal(call)?;
+        let predecessor = std::mem::take(&mut self.predecessor);
+        let runs_klamm = predecessor == *self.klamm_leader.lock();
+        if let Some(node) = predecessor.leader.filter(|_| runs_klamm) {
+            let connectivity = Connectivity::Replaced;
+            let change = ConnectivityChange { node, connectivity };
+            self.decide_internal(ControllerCall::ConnectivityChange(change))?;
+        }
         self.report_unreachable(status)
     }
 

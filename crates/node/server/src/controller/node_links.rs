@@ -11,6 +11,7 @@ use std::time::Duration;
 use klamm_controller::{Connectivity, ConnectivityChange};
 use klamm_io::{Clock, Monotonic};
 use klamm_quorum::ControllerHandle;
+use klamm_raft::LeaderAndEpoch;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
@@ -29,6 +30,7 @@ type Nodes = BTreeMap<ConnectionId, (NodeId, Monotonic)>;
 /// A connection counts as abandoned if its node has used another one this much later. A host that lost power leaves such
 /// connections open.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+const FETCH_REPORT_PERIOD_NS: u64 = 200_000_000;
 
 impl NodeLinks {
     pub(crate) fn new(controller: ControllerHandle, clock: Arc<dyn Clock>, own_id: NodeId) -> Self {
@@ -47,6 +49,26 @@ impl NodeLinks {
             // Notify under the lock, so that the controller sees changes in order.
             self.controller
                 .report_connectivity(ConnectivityChange { node, connectivity });
+        }
+    }
+
+    /// Records a metadata fetch, which is a sign of life of a Klamm node.
+    pub(crate) fn record_fetch(&self, client: &Client, node: NodeId) {
+        // Report only the first fetch of each period, because a busy log is fetched very often.
+        let period = |at: Monotonic| at.0 / FETCH_REPORT_PERIOD_NS;
+        let previous = self.nodes.lock().get(&client.connection).map(|(_, at)| period(*at));
+        self.record_peer(client, node);
+        if node != NodeId::NONE && client.runs_klamm() && previous != Some(period(self.clock.monotonic())) {
+            let connectivity = Connectivity::Fetching;
+            self.controller
+                .report_connectivity(ConnectivityChange { node, connectivity });
+        }
+    }
+
+    /// Records that the peer has announced itself as the quorum leader.
+    pub(crate) fn record_leader(&self, client: &Client, leader: LeaderAndEpoch) {
+        if client.runs_klamm() {
+            self.controller.report_klamm_leader(leader);
         }
     }
 

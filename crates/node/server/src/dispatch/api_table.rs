@@ -297,7 +297,7 @@ apis! {
     }
     on controllers {
         Vote                   [cluster(ClusterAction) quorum vote]
-        BeginQuorumEpoch       [cluster(ClusterAction) quorum begin_quorum_epoch]
+        BeginQuorumEpoch       [cluster(ClusterAction) replies begin_quorum_epoch]
         EndQuorumEpoch         [cluster(ClusterAction) quorum end_quorum_epoch]
         AlterPartition         [cluster(ClusterAction) decide]
         Envelope               [cluster(ClusterAction) replies envelope]

@@ -214,6 +214,7 @@ impl Apis {
         Client {
             connection: client.connection,
             software: client.software,
+            is_klamm: client.is_klamm,
             entry: client.entry,
             ..Client::with_principal(client.listener, client.peer, principal, self.authorization())
         }

@@ -50,6 +50,7 @@ pub(crate) fn handle(session: &Session<'_>, request: ApiVersionsRequest) -> ApiV
 /// Responds to an unauthenticated client. The expected cluster ID in the request is not checked, so that the client cannot
 /// probe for the real ID.
 pub(crate) fn before_authentication(session: &Session<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    session.call.client.record_software_name(&request.client_software_name);
     if let Some(entry) = &session.call.client.entry {
         entry.record_software(&request.client_software_name, &request.client_software_version);
     }
@@ -71,6 +72,7 @@ pub(crate) fn before_authentication(session: &Session<'_>, request: ApiVersionsR
 }
 
 pub(crate) fn on_controller(node: &ControllerNode, call: Call<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    call.client.record_software_name(&request.client_software_name);
     let features = Features {
         metadata: node.metadata.visible_to(call.access()),
         kraft_version: node.quorum.status().kraft_version,

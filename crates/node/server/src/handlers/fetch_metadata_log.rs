@@ -20,7 +20,7 @@ pub(crate) fn handle(
     request: FetchRequest,
 ) -> HandlerOutcome {
     let replica = request.replica_id.max(request.replica_state.replica_id);
-    node.links.record_peer(call.client, NodeId(replica));
+    node.links.record_fetch(call.client, NodeId(replica));
     let (quorum, listener) = (node.quorum.clone(), call.client.listener.clone());
     let via = RequestOrigin {
         listener,

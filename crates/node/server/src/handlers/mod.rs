@@ -22,6 +22,7 @@ pub(crate) mod alter_configs;
 pub(crate) mod alter_delegation_tokens;
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
+pub(crate) mod begin_quorum_epoch;
 pub(crate) mod broker_heartbeat;
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;

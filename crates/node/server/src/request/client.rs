@@ -1,7 +1,7 @@
 //! The peer of a connection: its address, principal and permissions.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use klamm_authorizer::java_host_address;
@@ -25,6 +25,8 @@ pub(crate) struct Client {
     /// The software that the client named in ApiVersions. `None` unless client telemetry, which selects clients by their
     /// software, is enabled. The value is dropped when the connection closes.
     pub(crate) software: Option<Arc<OnceLock<ClientSoftware>>>,
+    /// Whether the peer named Klamm as its software. Other nodes may pause for garbage collection.
+    pub(crate) is_klamm: Arc<AtomicBool>,
 }
 
 /// The name and version of a client's library (KIP-511).
@@ -46,6 +48,14 @@ impl ConnectionId {
 }
 
 impl Client {
+    pub(crate) fn record_software_name(&self, name: &str) {
+        self.is_klamm.fetch_or(name == "klamm", Ordering::Relaxed);
+    }
+
+    pub(crate) fn runs_klamm(&self) -> bool {
+        self.is_klamm.load(Ordering::Relaxed)
+    }
+
     /// Creates an anonymous client.
     pub(crate) fn new(listener: Arc<str>, peer: SocketAddr, authorization: Option<&Authorization>) -> Self {
         Self::with_principal(listener, peer, Principal::anonymous(), authorization)
@@ -67,6 +77,7 @@ impl Client {
             host: host.into(),
             principal: Arc::new(principal),
             software: None,
+            is_klamm: Arc::default(),
             entry: None,
         }
     }
