@@ -31,6 +31,7 @@ use crate::load_bar;
 use crate::logging;
 use crate::membership::{self, Incarnation};
 use crate::remote_storage;
+use crate::replication_monitor::ReplicationMonitor;
 use crate::shared_server::SharedServer;
 use crate::start_error::StartError;
 
@@ -39,6 +40,7 @@ pub(crate) struct BrokerServer {
     config: Arc<NodeConfig>,
     replicas: Arc<ReplicaManager>,
     lifecycle: BrokerLifecycle,
+    session: BrokerSession,
     quorum: watch::Receiver<QuorumStatus>,
     addresses: Vec<(String, SocketAddr)>,
     /// The state of the request handlers, which the listeners own.
@@ -81,8 +83,7 @@ impl BrokerServer {
         let addresses = broker_listeners::addresses(&sockets)?;
         let listeners = BrokerListeners::start(shared, sockets);
         let SharedServer { io, config, quorum, .. } = shared;
-        let session = BrokerSession::new(config.duration(keys::BROKER_SESSION_TIMEOUT_MS)).with_quorum(quorum.watch());
-        let session = session.with_contact_checks(io, SelfHealingConfig::new(config).fetch_period);
+        let session = start_session(shared);
         let threads = BrokerThreads::start(io, config)?;
         let (background, suspended) = (&threads.background, threads.background.suspend());
         let subscribers = MetadataSubscribers::new(shared, &session, listeners.clone(), &threads);
@@ -90,7 +91,8 @@ impl BrokerServer {
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
         let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
         BrokerWatchdog::start(shared, &replicas, &session, &threads);
-        let incarnation = Incarnation::new(io, &replicas, session);
+        ReplicationMonitor::start(shared, &replicas, &session);
+        let incarnation = Incarnation::new(io, &replicas, session.clone());
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
         let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates.lifecycle);
@@ -117,14 +119,13 @@ impl BrokerServer {
         drop(suspended);
         catch_up(&lifecycle, replicas.clone(), applied, background).await?;
         listeners.open(Apis::Broker(broker.clone())).await?;
-        if !lifecycle.unfence().await {
-            return Err(StartError::Stopped);
-        }
+        lifecycle.unfence().await.then_some(()).ok_or(StartError::Stopped)?;
         background.enter(|| remote_logs.iter().for_each(RemoteLogManager::start));
         Ok(Self {
             config: config.clone(),
             replicas,
             lifecycle,
+            session,
             quorum: quorum.watch(),
             addresses,
             handlers: Arc::downgrade(&broker),
@@ -145,6 +146,18 @@ impl BrokerServer {
 
     pub(crate) fn lifecycle(&self) -> BrokerLifecycle {
         self.lifecycle.clone()
+    }
+
+    /// Returns a function that returns the reason why this broker cannot lead all its partitions.
+    pub(crate) fn impairment_check(&self) -> klamm_http::ImpairmentCheck {
+        let session = self.session.clone();
+        let replicas = Arc::downgrade(&self.replicas);
+        Box::new(move || {
+            let has_hung_disk = replicas.upgrade()?.longest_disk_hang() >= UNREADY_DISK_HANG;
+            session
+                .impairment()
+                .or(has_hung_disk.then_some("a log directory hangs"))
+        })
     }
 
     /// Performs a controlled shutdown, which moves this broker's leaderships to other brokers.
@@ -237,6 +250,12 @@ async fn catch_up(
     });
     let prepared = background.run::<()>(TaskKind::LogRecovery, prepare).await;
     prepared.ok_or(StartError::Stopped)
+}
+
+fn start_session(shared: &SharedServer) -> BrokerSession {
+    BrokerSession::new(shared.config.duration(keys::BROKER_SESSION_TIMEOUT_MS))
+        .with_quorum(shared.quorum.watch())
+        .with_contact_checks(&shared.io, SelfHealingConfig::new(&shared.config).fetch_period)
 }
 
 fn open_replicas(
@@ -345,3 +364,5 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const CONTROLLER_RESTART_WAIT: Duration = Duration::from_secs(5);
 /// A controlled shutdown that takes longer than this is logged.
 const SLOW_SHUTDOWN_THRESHOLD: Duration = Duration::from_secs(2);
+/// A broker is not ready while a disk call has been blocked for this long.
+const UNREADY_DISK_HANG: Duration = Duration::from_secs(5);

@@ -60,6 +60,7 @@ impl HttpServer {
             config: Box::new(move || configs.node()),
             broker: broker.map(|broker| (broker.lifecycle(), shared.group_lags())),
             fencing: broker.map(|_| shared.fencing_check()),
+            impairment: broker.map(BrokerServer::impairment_check),
         });
         let Some(ConsoleServer { thread, pending, .. }) = &mut self.console else {
             return;

@@ -25,6 +25,7 @@ mod node;
 mod quorum_command;
 mod remote_command;
 mod remote_storage;
+mod replication_monitor;
 mod server;
 mod shared_server;
 mod start_error;

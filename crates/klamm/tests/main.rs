@@ -27,6 +27,7 @@ mod quorum;
 mod robustness;
 mod sasl;
 mod simulated_storage;
+mod stalled_followers;
 mod start_and_stop;
 mod stored_formats;
 mod strimzi;

@@ -8,6 +8,6 @@ mod reads;
 mod replication;
 mod retention;
 mod reverted_settings;
-mod simulated_cluster;
+pub(crate) mod simulated_cluster;
 mod tools;
 mod uploads;

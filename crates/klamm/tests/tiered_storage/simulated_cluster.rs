@@ -37,24 +37,24 @@ pub(super) const DISABLED: [(&str, &str); 2] = [
 ];
 
 /// The offsets and values of records.
-pub(super) type Records = Vec<(i64, String)>;
+pub(crate) type Records = Vec<(i64, String)>;
 
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     name: &'static str,
     /// The hosts and the nodes by ID. Node 0 is the controller.
-    pub(super) hosts: Vec<SimHost>,
+    pub(crate) hosts: Vec<SimHost>,
     nodes: Vec<Option<Node>>,
     /// The properties that override the defaults at the next start of a broker.
     pub(super) extra: String,
     /// The cgroup's memory limit at the next start of a node.
     pub(super) memory_limit: Option<u64>,
-    pub(super) client: Client,
+    pub(crate) client: Client,
     pub(super) admin: Admin,
     pub(super) bucket: SimBucket,
 }
 
 impl Cluster {
-    pub(super) async fn start(simulation: &Simulation, brokers: usize, extra: &str) -> Self {
+    pub(crate) async fn start(simulation: &Simulation, brokers: usize, extra: &str) -> Self {
         Self::start_named(simulation, "first", brokers, extra).await
     }
 
@@ -142,7 +142,7 @@ impl Cluster {
     }
 
     /// Creates a topic with one partition on these brokers.
-    pub(super) async fn create(&self, name: &str, replicas: &[i32], configs: &[(&str, &str)]) {
+    pub(crate) async fn create(&self, name: &str, replicas: &[i32], configs: &[(&str, &str)]) {
         let mut topic = new_topic(name, &[configs, &[("internal.segment.bytes", "1000")]].concat());
         topic.assignments = vec![CreatableReplicaAssignment {
             broker_ids: replicas.to_vec(),
@@ -200,7 +200,7 @@ impl Cluster {
         .await;
     }
 
-    pub(super) async fn produce(&self, topic: &str, count: usize) -> Records {
+    pub(crate) async fn produce(&self, topic: &str, count: usize) -> Records {
         self.send(
             &Producer::new(self.client.clone(), ProducerConfig::default()),
             topic,
@@ -252,7 +252,7 @@ impl Cluster {
     }
 
     /// Reads the committed records from the start to the end of the log. An offset that is out of range is a failure.
-    pub(super) async fn read(&self, topic: &str) -> Records {
+    pub(crate) async fn read(&self, topic: &str) -> Records {
         let config = ConsumerConfig {
             isolation: IsolationLevel::ReadCommitted,
             forbids_reset: true,
@@ -353,7 +353,7 @@ pub(super) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     );
 }
 
-pub(super) async fn sleep_seconds(seconds: u64) {
+pub(crate) async fn sleep_seconds(seconds: u64) {
     time::sleep(Duration::from_secs(seconds)).await;
 }
 

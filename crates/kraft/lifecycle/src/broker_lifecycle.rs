@@ -104,9 +104,9 @@ struct Lifecycle {
     next_send_at: Monotonic,
     /// Whether the next request must be sent immediately, because the broker's state changed while a request was in flight.
     is_urgent: bool,
-    /// Whether the broker was hung when it sent the last request.
-    was_hung: bool,
-    /// A hung broker sends no request before this time, so that its session expires.
+    /// Whether the broker could not lead when it sent the last request.
+    was_impaired: bool,
+    /// An impaired broker sends no request before this time, so that its session expires.
     silent_until: Monotonic,
     registration_deadline: Monotonic,
     /// The reason why the broker is not registered yet.
@@ -161,7 +161,7 @@ impl BrokerLifecycle {
             acknowledged_at: None,
             next_send_at: now,
             is_urgent: false,
-            was_hung: false,
+            was_impaired: false,
             silent_until: now,
             stale_metadata_warnings: LogRateLimiter::new(),
         };
@@ -227,11 +227,11 @@ impl Lifecycle {
         while self.state != BrokerState::ShuttingDown {
             let now = self.io.clock.monotonic();
             self.check_deadlines(now)?;
-            if self.next_send_at <= now && now < self.silent_until && self.config.session.is_hung() {
+            if self.next_send_at <= now && now < self.silent_until && self.config.session.impairment().is_some() {
                 self.next_send_at = now.plus(self.config.heartbeat_interval).min(self.silent_until);
             }
             if self.request.is_none() && self.next_send_at <= now {
-                self.was_hung = self.config.session.is_hung();
+                self.was_impaired = self.config.session.impairment().is_some();
                 self.request = Some(self.start_request());
                 self.sent_at = now;
                 self.sent_cordoned = self.reportable_cordoned_directories().unwrap_or_default();
@@ -296,7 +296,7 @@ impl Lifecycle {
             }
             Some(epoch) => {
                 let request = self.build_heartbeat(epoch);
-                let (is_running, is_hung) = (self.state == BrokerState::Running, self.was_hung);
+                let (is_running, is_impaired) = (self.state == BrokerState::Running, self.was_impaired);
                 let (disk_threads, resign_leadership) = (self.io.disk_threads.clone(), self.resign_leadership.clone());
                 Box::pin(async move {
                     let is_not_controller =
@@ -305,7 +305,7 @@ impl Lifecycle {
                     // A fenced broker has lost its leaderships, even if its metadata does not show that yet. It can be
                     // elected again only after the next heartbeat.
                     if is_running && result.as_ref().is_ok_and(is_fenced) {
-                        if is_hung {
+                        if is_impaired {
                             // A hung disk may occupy every thread of the general pool.
                             disk_threads.run_remote_call(move || resign_leadership()).await;
                         } else {
@@ -471,7 +471,7 @@ impl Lifecycle {
                 if let Some(acknowledged_at) = acknowledged_at.filter(|_| !is_fenced(&response)) {
                     self.config.session.renew(acknowledged_at);
                 }
-                if self.was_hung && !is_fenced(&response) {
+                if self.was_impaired && !is_fenced(&response) {
                     self.on_fencing_declined();
                 }
                 self.advance(&response);

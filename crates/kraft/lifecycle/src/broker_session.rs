@@ -17,6 +17,7 @@ pub struct BrokerSession {
     timeout: Duration,
     expires_at: Arc<AtomicU64>,
     is_hung: Arc<AtomicBool>,
+    is_unreachable: Arc<AtomicBool>,
     /// The time until which this broker counts as being in contact with the active controller.
     in_contact_until: Arc<AtomicU64>,
     /// The follower silence threshold that applies without that contact.
@@ -39,6 +40,7 @@ impl BrokerSession {
             timeout,
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             is_hung: Arc::default(),
+            is_unreachable: Arc::default(),
             in_contact_until: Arc::new(AtomicU64::new(u64::MAX)),
             fetch_period: timeout,
             quorum: None,
@@ -102,6 +104,20 @@ impl BrokerSession {
 
     pub fn is_hung(&self) -> bool {
         self.is_hung.load(Ordering::Relaxed)
+    }
+
+    /// Records whether the followers cannot replicate from this broker, which then requests to be fenced.
+    pub fn set_unreachable(&self, is_unreachable: bool) {
+        self.is_unreachable.store(is_unreachable, Ordering::Relaxed);
+    }
+
+    /// Returns the reason why this broker cannot lead, or `None` if it can.
+    pub fn impairment(&self) -> Option<&'static str> {
+        if self.is_hung() {
+            return Some("a disk or a thread of this broker hangs");
+        }
+        let is_unreachable = self.is_unreachable.load(Ordering::Relaxed);
+        is_unreachable.then_some("the followers cannot replicate from this broker")
     }
 
     /// Returns the period of follower silence after which this broker must assume that a follower may have replaced it as

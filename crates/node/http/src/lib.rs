@@ -14,6 +14,6 @@ mod strimzi_reporter;
 
 pub use group_lags::GroupLags;
 pub use listener::{HttpBindError, HttpListener};
-pub use monitoring::{Monitoring, Readiness};
+pub use monitoring::{ImpairmentCheck, Monitoring, Readiness};
 pub use node_metrics::NodeMetrics;
 pub use strimzi_agent::{BrokerProgress, StrimziAgent};

@@ -43,7 +43,12 @@ pub struct Readiness {
     pub broker: Option<(BrokerLifecycle, Arc<GroupLags>)>,
     /// The check for a broker that has lost contact with the controllers, or `None` on a controller-only node.
     pub fencing: Option<FencingCheck>,
+    /// `None` on a controller-only node.
+    pub impairment: Option<ImpairmentCheck>,
 }
+
+/// Returns the reason why a running broker cannot lead all its partitions, or `None` if it can. Must not block.
+pub type ImpairmentCheck = Box<dyn Fn() -> Option<&'static str> + Send + Sync>;
 
 impl Monitoring {
     /// Creates the handler for a node that is still starting.
@@ -167,7 +172,10 @@ impl Readiness {
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => Some("the node is stopping"),
             BrokerState::Running => {
                 let is_active = self.metadata.load().image.cluster.is_active(self.node_id);
-                (!is_active).then_some("the controller has fenced this broker")
+                let impairment = self.impairment.as_ref().and_then(|check| check());
+                (!is_active)
+                    .then_some("the controller has fenced this broker")
+                    .or(impairment)
             }
         }
     }

@@ -5,14 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::TaskKind;
-use klamm_types::{ErrorCode, Offset, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
+use crate::follower_stalls::{StallDetector, StallVerdict};
 use crate::maintenance::{Schedule, Scheduler};
 use crate::partition::{
     FetchClock, IdleFetch, IsrChange, Partition, PartitionError, ReadRequest, ReplicaFetch, SyncRules, Work,
@@ -40,6 +42,9 @@ pub struct IsrTracker {
     /// broker leads.
     pending: Mutex<BTreeMap<(Uuid, PartitionId), IsrChange>>,
     has_pending: Notify,
+    /// The broker incarnations that are known to run Klamm.
+    klamm_followers: ArcSwap<BTreeMap<NodeId, BrokerEpoch>>,
+    stalls: Mutex<StallDetector>,
     shrinks: AtomicU64,
     expands: AtomicU64,
 }
@@ -58,6 +63,8 @@ impl IsrTracker {
             throttles: throttles.clone(),
             pending: Mutex::default(),
             has_pending: Notify::new(),
+            klamm_followers: ArcSwap::default(),
+            stalls: Mutex::default(),
             shrinks: AtomicU64::default(),
             expands: AtomicU64::default(),
         })
@@ -99,6 +106,60 @@ impl IsrTracker {
             })
         };
         fetches.into_iter().map(record).collect()
+    }
+
+    /// Records that a follower runs Klamm, so that [`Self::check_stalls`] monitors it.
+    pub fn record_klamm_follower(&self, replica: NodeId, epoch: BrokerEpoch) {
+        let is_known = self.klamm_followers.load().get(&replica) == Some(&epoch);
+        if !is_known && self.cluster.active_brokers().get(&replica) == Some(&epoch) {
+            // A concurrent update may be lost, which that follower's next fetch repairs.
+            let mut followers = BTreeMap::clone(&self.klamm_followers.load_full());
+            followers.insert(replica, epoch);
+            self.klamm_followers.store(Arc::new(followers));
+        }
+    }
+
+    /// Returns whether [`Self::check_stalls`] may find a stall or has earlier evidence to expire. Never blocks.
+    pub fn may_have_stalls(&self) -> bool {
+        let has_evidence = self.stalls.try_lock().is_none_or(|stalls| stalls.has_evidence());
+        has_evidence || (self.context.work.len(Work::IsrReview) > 0 && !self.klamm_followers.load().is_empty())
+    }
+
+    /// Samples the partitions with uncommitted records, and requests the removal of followers that have made no progress
+    /// in `checks_max` calls. Takes partition locks.
+    pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration) -> StallVerdict {
+        let now = self.context.io.clock.monotonic();
+        let mut samples = Vec::new();
+        let mut waiting = Vec::new();
+        for partition in self.context.work.partitions(Work::IsrReview) {
+            if let Some(followers) = partition.sample_followers(now, fetch_period) {
+                samples.extend(followers);
+                waiting.push(partition);
+            }
+        }
+        let active = self.cluster.active_brokers();
+        let klamm = self.klamm_followers.load_full();
+        let is_monitored = |id: NodeId| active.get(&id).is_some_and(|epoch| klamm.get(&id) == Some(epoch));
+        let verdict = self.stalls.lock().check(&samples, checks_max, is_monitored);
+        if let StallVerdict::FollowersStalled(stalled) = &verdict {
+            let mut partitions = 0_usize;
+            for change in waiting
+                .iter()
+                .filter_map(|partition| partition.remove_stalled(stalled, &active))
+            {
+                self.request_change(Some(change));
+                partitions += 1;
+            }
+            if partitions > 0 {
+                tracing::warn!(
+                    followers = ?stalled,
+                    partitions,
+                    "removing followers from the ISR because they make no progress while others do; check their disks \
+                     and their network path to this broker"
+                );
+            }
+        }
+        verdict
     }
 
     /// Counts bytes sent to a follower, for metrics and throttling.

@@ -21,6 +21,7 @@ mod epoch_query;
 mod failures;
 mod fetcher;
 mod fetcher_table;
+mod follower_stalls;
 mod incomplete_logs;
 mod isr;
 mod loading;
@@ -45,6 +46,7 @@ mod write_latency;
 
 pub use assignments::NewPartitions;
 pub use directory::Directory;
+pub use follower_stalls::StallVerdict;
 pub use isr::{FetchDecision, IsrTracker};
 pub use loading::LoadingStatus;
 pub use maintenance::StrayUsage;

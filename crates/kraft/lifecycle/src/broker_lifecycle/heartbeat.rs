@@ -10,7 +10,7 @@ use super::{BrokerState, Lifecycle, TARGET};
 
 impl Lifecycle {
     pub(super) fn build_heartbeat(&self, epoch: BrokerEpoch) -> BrokerHeartbeatRequest {
-        let cannot_lead = self.has_stale_metadata() || self.was_hung;
+        let cannot_lead = self.has_stale_metadata() || self.was_impaired;
         if cannot_lead {
             // End the session now, because the controller moves this broker's leaderships before the response arrives.
             self.config.session.relinquish();

@@ -300,7 +300,7 @@ impl Apis {
         let request = call.decode(body)?;
         let response = match self {
             Self::Broker(broker) => handlers::api_versions::before_authentication(&Session::new(broker, call), request),
-            Self::Controller(node) => handlers::api_versions::on_controller(node, call, request),
+            Self::Controller(node) => handlers::api_versions::before_controller_authentication(node, call, request),
         };
         out.reply(call.to, &response)?;
         Ok(response.error_code == 0)

@@ -7,7 +7,7 @@
 //! A request of an unknown version gets a version 0 response with UNSUPPORTED_VERSION. The response header is always
 //! version 0.
 //!
-//! As an extension to Kafka, a broker reports its Klamm version to an authenticated client that requests it with a tag.
+//! As an extension to Kafka, a node reports its Klamm version to an authenticated client that requests it with a tag.
 
 use std::ops::RangeInclusive;
 
@@ -72,6 +72,17 @@ pub(crate) fn before_authentication(session: &Session<'_>, request: ApiVersionsR
 }
 
 pub(crate) fn on_controller(node: &ControllerNode, call: Call<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    let version_field = klamm_client::software_version_field(&request);
+    let mut response = before_controller_authentication(node, call, request);
+    response.unknown_tagged_fields.extend(version_field);
+    response
+}
+
+pub(crate) fn before_controller_authentication(
+    node: &ControllerNode,
+    call: Call<'_>,
+    request: ApiVersionsRequest,
+) -> ApiVersionsResponse {
     call.client.record_software_name(&request.client_software_name);
     let features = Features {
         metadata: node.metadata.visible_to(call.access()),

@@ -87,7 +87,12 @@ impl<'a> Session<'a> {
         fetches: impl IntoIterator<Item = (&'p Partition, ReplicaFetch, &'p ReadRequest)>,
         clock: Option<&FetchClock>,
     ) -> Vec<Result<FetchDecision, PartitionError>> {
-        self.resources().replicas.isr().record_fetches(fetches, clock)
+        let isr = self.resources().replicas.isr();
+        let mut fetches = fetches.into_iter().peekable();
+        if let Some((_, fetch, _)) = fetches.peek().filter(|_| self.call.client.runs_klamm()) {
+            isr.record_klamm_follower(fetch.replica, fetch.broker_epoch);
+        }
+        isr.record_fetches(fetches, clock)
     }
 
     /// Counts bytes of a partition sent to a consumer or a follower.

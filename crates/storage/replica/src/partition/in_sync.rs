@@ -1,6 +1,6 @@
 //! Applies follower fetches to the leader's state, which advances the high watermark and changes the ISR.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_io::Monotonic;
@@ -9,6 +9,7 @@ use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, Part
 use super::{
     FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadRequest, ReplicaFetch, State, read,
 };
+use crate::follower_stalls::FollowerSample;
 use crate::waiting::{Event, Events};
 
 /// Brokers that are neither fenced nor shutting down, with their epochs.
@@ -141,6 +142,46 @@ impl Partition {
             partition_epoch,
             is_shrink: pending.isr.len() < leader.in_sync_count(),
             isr: pending.isr,
+        })
+    }
+
+    /// Samples the in-sync followers if this leader has uncommitted records. Returns `None` if it has none, or if its own
+    /// disk is slow, which could be the cause.
+    pub(crate) fn sample_followers(&self, now: Monotonic, fetch_period: Duration) -> Option<Vec<FollowerSample>> {
+        let state = self.state.lock_unless_hung().ok()?;
+        let log = state.log.as_ref()?;
+        let end = log.acknowledgeable_end();
+        if log.high_watermark() >= end || state.disk.latency().is_stalled() {
+            return None;
+        }
+        let mut samples = Vec::new();
+        for progress in state.role.leader().ok()?.in_sync_followers() {
+            let is_fetching = progress.followed_at().is_some_and(|at| now.since(at) < fetch_period);
+            samples.push(FollowerSample {
+                partition: (self.topic_id, self.name.partition),
+                replica: progress.replica,
+                end: progress.end,
+                is_current: is_fetching && progress.end >= Some(end),
+            });
+        }
+        Some(samples)
+    }
+
+    /// Returns the ISR change that removes stalled followers. The ISR keeps its minimum size and at least one follower.
+    pub(crate) fn remove_stalled(&self, stalled: &BTreeSet<NodeId>, active: &ActiveBrokers) -> Option<IsrChange> {
+        let mut state = self.state.lock_unless_hung().ok()?;
+        let size_min = state.in_sync_min(state.role.leader().ok()?).max(2);
+        let partition_epoch = state.partition_epoch;
+        let leader = state.role.leader_mut().ok()?;
+        let is_stalled = |node: NodeId| stalled.contains(&node);
+        let proposal = leader.remove_stalled(is_stalled, size_min, |node| active.get(&node).copied())?;
+        Some(IsrChange {
+            topic_id: self.topic_id,
+            partition: self.name.partition,
+            leader_epoch: leader.epoch(),
+            partition_epoch,
+            is_shrink: true,
+            isr: proposal.isr,
         })
     }
 

@@ -292,6 +292,31 @@ impl Leader {
             (true, Some(joining)) => remaining.chain([joining]).collect(),
             (false, _) => remaining.collect(),
         };
+        Some(self.propose(proposal, active))
+    }
+
+    /// Proposes an ISR without the stalled followers, unless it would have fewer than `size_min` members.
+    pub(super) fn remove_stalled(
+        &mut self,
+        is_stalled: impl Fn(NodeId) -> bool,
+        size_min: usize,
+        active: impl Fn(NodeId) -> Option<BrokerEpoch>,
+    ) -> Option<IsrProposal> {
+        if self.isr.proposed.is_some() || !self.isr.committed.iter().any(|node| is_stalled(*node)) {
+            return None;
+        }
+        let stays = |node: &NodeId| *node == self.node || (!is_stalled(*node) && active(*node).is_some());
+        let remaining: NodeList = self.isr.committed.iter().copied().filter(stays).collect();
+        (remaining.len() >= size_min).then(|| self.propose(remaining, active))
+    }
+
+    pub(super) fn in_sync_followers(&self) -> impl Iterator<Item = &Progress> {
+        self.progress
+            .iter()
+            .filter(|progress| self.isr.committed.contains(&progress.replica))
+    }
+
+    fn propose(&mut self, proposal: NodeList, active: impl Fn(NodeId) -> Option<BrokerEpoch>) -> IsrProposal {
         assert!(proposal.contains(&self.node), "the ISR must contain the leader");
         let broker_epoch = |node: &NodeId| {
             let known = self.progress.iter().find(|progress| progress.replica == *node);
@@ -303,7 +328,7 @@ impl Leader {
         };
         let isr = proposal.iter().map(broker_epoch).collect();
         self.isr.proposed = Some(proposal);
-        Some(IsrProposal { isr })
+        IsrProposal { isr }
     }
 
     /// Returns whether [`Self::isr_change`] can have no effect until the log grows, a follower fetches or the registration
