@@ -466,6 +466,8 @@ fn replication_properties(random: &SimRandom, brokers: usize) -> Vec<(String, St
         ("klamm.lazy.partition.threshold", (session_ms % 2 * 10_000).to_string()),
         ("broker.session.timeout.ms", session_ms.to_string()),
         ("broker.heartbeat.interval.ms", (session_ms / 4).to_string()),
+        ("klamm.self.healing.silence.ms", "2500".to_owned()),
+        ("klamm.self.healing.stall.ms", "3000".to_owned()),
         (
             "leader.imbalance.check.interval.seconds",
             random.between(1, 10).to_string(),
