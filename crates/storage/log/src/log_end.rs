@@ -10,7 +10,7 @@ use klamm_io::{Disk, File, OpenMode};
 use klamm_records::BatchHeader;
 use klamm_types::{LeaderEpoch, Offset};
 
-use crate::batch_reader::{HeaderReader, ReadError};
+use crate::batch_reader::{BatchReader, HeaderReader, ReadError};
 use crate::file_name::{FileKind, FileName, FileState};
 use crate::index_file::IndexEntry;
 use crate::offset_index::OffsetPosition;
@@ -43,6 +43,38 @@ impl LogEnd {
     /// Returns any I/O error.
     pub fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Self> {
         Ok(LogTail::read(disk, dir)?.end)
+    }
+
+    /// Returns the leader epoch of the last batch with a valid checksum, or `None` if there is no such batch. Unlike
+    /// [`LogEnd::read`], this reads the whole newest segment and is not misled by a header that a power loss has torn.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn read_verified_epoch(disk: &dyn Disk, dir: &Path) -> io::Result<Option<LeaderEpoch>> {
+        let is_segment = |name: FileName| name.kind == FileKind::Log && name.state == FileState::Live;
+        let mut segments = disk.list(dir)?;
+        segments.retain(|file| FileName::parse(&file.name).is_some_and(is_segment));
+        segments.sort_unstable_by(|a, b| b.name.cmp(&a.name));
+        for segment in segments {
+            let file = disk.open(&dir.join(&segment.name), OpenMode::Read)?;
+            let mut batches = BatchReader::new(&*file, 0, u32::try_from(segment.len).unwrap_or(u32::MAX));
+            let mut epoch = None;
+            loop {
+                match batches.next() {
+                    // The checksum does not cover the epoch, but epochs never decrease in a log.
+                    Ok(Some((_, batch))) if batch.verify_crc().is_ok() => {
+                        epoch = epoch.max(Some(batch.header().leader_epoch()));
+                    }
+                    Ok(Some(_)) => {}
+                    Ok(None) | Err(ReadError::Corrupt { .. }) => break,
+                    Err(ReadError::Disk(error)) => return Err(error),
+                }
+            }
+            if epoch.is_some() {
+                return Ok(epoch);
+            }
+        }
+        Ok(None)
     }
 
     /// Returns whether this log may contain all records of a log that ends at `other`. Returns `false` if this log has an

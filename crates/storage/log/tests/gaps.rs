@@ -156,6 +156,19 @@ fn the_end_of_a_closed_log_does_not_depend_on_its_index() {
 }
 
 #[test]
+fn the_verified_epoch_ignores_a_torn_batch() {
+    for garbage in [0x7f, 0xff] {
+        let disk = disk_with(&[(0, 1), (1, 2), (2, 3)]);
+        let verified_epoch = || LogEnd::read_verified_epoch(&disk, Path::new(DIR)).unwrap();
+        assert_eq!(verified_epoch(), Some(LeaderEpoch(3)));
+        let segment = Path::new(DIR).join("00000000000000000002.log");
+        disk.flip_bits(&segment, 12, garbage).unwrap();
+        disk.flip_bits(&segment, 100, garbage).unwrap();
+        assert_eq!(verified_epoch(), Some(LeaderEpoch(2)));
+    }
+}
+
+#[test]
 fn a_violated_invariant_stops_the_log_and_changes_nothing() {
     let violations: [fn(&mut PartitionLog); 2] = [
         |log| log.set_high_watermark(Offset(22)),

@@ -21,7 +21,7 @@ pub(crate) struct PartitionCopy {
     pub(crate) topic_id: Option<Uuid>,
     /// Whether this copy has ever held a record.
     pub(crate) was_written: bool,
-    /// The leader epoch of this copy's last batch, or `None` if it has no batch.
+    /// The leader epoch of this copy's last valid batch, or `None` if it has no such batch or is the only copy.
     pub(crate) last_epoch: Option<LeaderEpoch>,
 }
 
@@ -39,7 +39,15 @@ impl PartitionCopy {
             directory,
             topic_id: partition_metadata::read(disk, path).ok(),
             was_written: files.iter().any(|file| is_written(&file.name, file.len)),
-            last_epoch: LogEnd::read(disk, path)?.epoch,
+            last_epoch: None,
+        })
+    }
+
+    /// Reads a copy that must be compared with others, including its last epoch.
+    pub(crate) fn read_duplicate(disk: &dyn Disk, directory: Uuid, path: &Path) -> std::io::Result<Self> {
+        Ok(Self {
+            last_epoch: LogEnd::read_verified_epoch(disk, path)?,
+            ..Self::read(disk, directory, path)?
         })
     }
 }

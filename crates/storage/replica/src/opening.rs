@@ -465,7 +465,10 @@ impl Opening {
             return Ok(self);
         }
         let path = |directory: &Arc<Directory>| directory.log_dir().partition_dir(&self.name);
-        let read = |directory: &Arc<Directory>| PartitionCopy::read(disk, directory.id(), &path(directory));
+        let read = |directory: &Arc<Directory>| match self.found.len() {
+            1 => PartitionCopy::read(disk, directory.id(), &path(directory)),
+            _ => PartitionCopy::read_duplicate(disk, directory.id(), &path(directory)),
+        };
         let copies: Result<Vec<PartitionCopy>, _> = self.found.iter().map(read).collect();
         if let Ok(copies) = &copies
             && let Some(old) = self.find_old(disk, copies)
