@@ -112,6 +112,16 @@ fn cold_ranges_are_detected_and_prefetching_caches_them() {
 }
 
 #[test]
+fn a_read_into_a_new_buffer_returns_exactly_the_range() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = RealDisk.open(&dir.path().join("segment"), OpenMode::CreateNew).unwrap();
+    file.write_all_at(b"abcdef", 0).unwrap();
+    assert_eq!(file.read_to_vec(1, 3).unwrap(), b"bcd");
+    assert_eq!(file.read_to_vec(9, 0).unwrap(), b"");
+    assert_eq!(file.read_to_vec(4, 3).unwrap_err().kind(), ErrorKind::UnexpectedEof);
+}
+
+#[test]
 fn a_pipe_is_read_until_eof() {
     let (reader, mut writer) = std::io::pipe().unwrap();
     std::io::Write::write_all(&mut writer, b"key=value\n").unwrap();

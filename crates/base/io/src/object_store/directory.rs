@@ -119,8 +119,7 @@ impl ObjectStore for DirectoryStore {
             let file = store.disk.open(path, OpenMode::Read)?;
             let len = file.len()?;
             let range = range.map_or(0..len, |range| range.start..range.end.min(len));
-            let mut bytes = vec![0; range.end.saturating_sub(range.start) as usize];
-            file.read_exact_at(&mut bytes, range.start)?;
+            let bytes = file.read_to_vec(range.start, range.end.saturating_sub(range.start) as usize)?;
             Ok(bytes.into())
         })
     }

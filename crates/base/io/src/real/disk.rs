@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use klamm_types::Timestamp;
+use rustix::buffer::spare_capacity;
 use rustix::fs::Advice;
 use rustix::process::{Resource, Rlimit};
 
@@ -164,6 +165,21 @@ impl Disk for RealDisk {
 impl File for RealFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.0.read_at(buf, position)
+    }
+
+    fn read_to_vec(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut bytes: Vec<u8> = Vec::with_capacity(len);
+        while bytes.len() < len {
+            let next = position + bytes.len() as u64;
+            match rustix::io::pread(&self.0, spare_capacity(&mut bytes), next) {
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        // A vector may have more capacity than was requested.
+        bytes.truncate(len);
+        Ok(bytes)
     }
 
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {

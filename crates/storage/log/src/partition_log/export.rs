@@ -82,13 +82,13 @@ impl SegmentExport {
     /// Reads the next `bytes_max` bytes and verifies the batches that end within them. Returns no bytes at the end of the
     /// segment. Blocks on disk I/O.
     pub fn read(&mut self, bytes_max: usize) -> Result<Vec<u8>> {
-        let mut bytes = vec![0; bytes_max.min((self.size_bytes - self.read_bytes) as usize)];
-        match self.file.read_exact_at(&mut bytes, u64::from(self.read_bytes)) {
+        let len = bytes_max.min((self.size_bytes - self.read_bytes) as usize);
+        let bytes = match self.file.read_to_vec(u64::from(self.read_bytes), len) {
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
                 return Err(self.corrupt("the file is shorter than the segment"));
             }
             read => read.disk("read", &self.segment.path(&self.log.dir))?,
-        }
+        };
         self.read_bytes += bytes.len() as u32;
         let mut rest = self.complete_partial_batch(&bytes)?;
         while let Some(batch) = Batch::parse(rest).map_err(|error| self.corrupt(error))? {
