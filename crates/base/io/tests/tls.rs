@@ -146,6 +146,28 @@ fn bytes_and_files_arrive_as_without_tls() {
 }
 
 #[test]
+fn large_in_memory_parts_arrive_in_order_over_tls() {
+    let (io, content) = (Io::real(1).unwrap(), pattern(250_001));
+    block_on(async {
+        let (mut client, mut server) = pair(&io, &configs(&rustls::version::TLS13)).await;
+        // In-memory parts that fill the gather buffer partly, exactly and more than once.
+        let parts = [
+            0..9,
+            9..20,
+            20..65_536,
+            65_536..65_540,
+            65_540..250_000,
+            250_000..250_001,
+        ];
+        let parts = parts.map(|range| Part::Bytes(&content[range]));
+        let (sent, received) = tokio::join!(biased; server.send(&parts), read(&mut client, 250_001));
+        sent.unwrap();
+        assert!(received.unwrap() == content);
+    })
+    .unwrap();
+}
+
+#[test]
 fn tls_works_on_the_simulated_network() {
     sim::run(1, |simulation| async move {
         let host = simulation.host("server");

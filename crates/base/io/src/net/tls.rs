@@ -226,7 +226,14 @@ impl TlsStream {
         let mut gathered = WritePlaintext::default();
         for part in parts {
             match *part {
-                Part::Bytes(bytes) if gathered.is_empty() => {
+                Part::Bytes(mut bytes) => {
+                    if !gathered.is_empty() {
+                        // Copy only enough to fill the buffer, and encrypt the rest directly.
+                        let (head, rest) = bytes.split_at(bytes.len().min(GATHERED_BYTES - gathered.len()));
+                        gathered.extend(head.len()).copy_from_slice(head);
+                        self.encrypt_if_full(&mut gathered, progress).await?;
+                        bytes = rest;
+                    }
                     // Encrypt only whole records. The remainder is sent with the next part.
                     let whole = match parts.len() {
                         1 => bytes.len(),
@@ -237,12 +244,6 @@ impl TlsStream {
                         self.flush_if_full(progress).await?;
                     }
                     gathered.extend(bytes.len() - whole).copy_from_slice(&bytes[whole..]);
-                }
-                Part::Bytes(bytes) => {
-                    for chunk in bytes.chunks(GATHERED_BYTES) {
-                        gathered.extend(chunk.len()).copy_from_slice(chunk);
-                        self.encrypt_if_full(&mut gathered, progress).await?;
-                    }
                 }
                 Part::File { file, position, len } => {
                     let end = position.checked_add(len).ok_or(ErrorKind::InvalidInput)?;
