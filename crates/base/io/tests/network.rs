@@ -90,6 +90,23 @@ fn parts_arrive_complete_and_in_order() {
 }
 
 #[test]
+fn large_in_memory_parts_arrive_complete_and_in_order() {
+    let io = Io::real(1).unwrap();
+    let content = pattern(900_000);
+    let parts = [0..9, 9..262_144, 262_144..899_999, 899_999..900_000].map(|range| Part::Bytes(&content[range]));
+    block_on(async {
+        let (client, mut server) = pair(&io).await;
+        let send = async {
+            server.send(&parts).await.unwrap();
+            drop(server);
+        };
+        let ((), received) = tokio::join!(biased; send, read_to_end(client));
+        assert!(received == content);
+    })
+    .unwrap();
+}
+
+#[test]
 fn the_last_bytes_are_not_corked() {
     let io = Io::real(1).unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -76,6 +76,7 @@ async fn send_gathered(socket: Destination<'_>, parts: &[Part<'_>]) -> io::Resul
     let mut gathered = GatherBuffer {
         pieces: Vec::with_capacity(parts.len().min(PIECES_MAX)),
         copied: Vec::new(),
+        borrowed_bytes: 0,
         remaining_bytes: parts.iter().fold(0, |sum, part| sum.saturating_add(part.len())),
     };
     for part in parts {
@@ -160,6 +161,7 @@ impl Destination<'_> {
 struct GatherBuffer<'a> {
     pieces: Vec<Piece<'a>>,
     copied: Vec<u8>,
+    borrowed_bytes: usize,
     /// The number of bytes that remain to be sent after the bytes in this buffer.
     remaining_bytes: u64,
 }
@@ -172,11 +174,13 @@ enum Piece<'a> {
 
 impl<'a> GatherBuffer<'a> {
     async fn borrow(&mut self, socket: Destination<'_>, bytes: &'a [u8]) -> io::Result<()> {
-        if !bytes.is_empty() {
-            self.remaining_bytes -= bytes.len() as u64;
-            self.pieces.push(Piece::Borrowed(bytes));
+        for step in bytes.chunks(SEND_BYTES_MAX) {
+            self.remaining_bytes -= step.len() as u64;
+            self.borrowed_bytes += step.len();
+            self.pieces.push(Piece::Borrowed(step));
+            self.flush_if_full(socket).await?;
         }
-        self.flush_if_full(socket).await
+        Ok(())
     }
 
     /// Copies a file region into the buffer. A large region, which is copied only if the file has no file descriptor, is
@@ -203,8 +207,13 @@ impl<'a> GatherBuffer<'a> {
     }
 
     async fn flush_if_full(&mut self, socket: Destination<'_>) -> io::Result<()> {
-        if self.pieces.len() >= PIECES_MAX || self.copied.len() >= COPIED_BYTES_MAX {
+        let is_large = self.copied.len() + self.borrowed_bytes >= SEND_BYTES_MAX;
+        if is_large || self.pieces.len() >= PIECES_MAX {
             self.flush(socket).await?;
+        }
+        if is_large && self.remaining_bytes > 0 {
+            // Yield, because a fast receiver would otherwise occupy this thread for the whole response.
+            tokio::task::yield_now().await;
         }
         Ok(())
     }
@@ -222,6 +231,7 @@ impl<'a> GatherBuffer<'a> {
         send_slices(socket, &mut slices, self.remaining_bytes > 0).await?;
         self.pieces.clear();
         self.copied.clear();
+        self.borrowed_bytes = 0;
         Ok(())
     }
 }
@@ -308,11 +318,9 @@ const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL.union(SendFlags::DONTWAIT);
 
 /// The largest region that is copied. Above this size, `sendfile` is cheaper.
 const COPIED_REGION_BYTES_MAX: u64 = 32 * 1024;
-/// The number of copied bytes that triggers a flush.
-const COPIED_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of slices per system call. The kernel limit is 1,024.
 const PIECES_MAX: usize = 256;
-/// The maximum number of bytes per `send` call.
+/// The maximum number of bytes per `send` call, and the number of gathered bytes that triggers a flush.
 const SEND_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of bytes per `sendfile` call.
 const SENDFILE_BYTES_MAX: u64 = 64 * 1024;
