@@ -323,4 +323,4 @@ const PIECES_MAX: usize = 256;
 /// The maximum number of bytes per `send` call, and the number of gathered bytes that triggers a flush.
 const SEND_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of bytes per `sendfile` call.
-const SENDFILE_BYTES_MAX: u64 = 64 * 1024;
+const SENDFILE_BYTES_MAX: u64 = 256 * 1024;
