@@ -167,7 +167,11 @@ impl MultipartUpload for FileUpload {
             write_pieces(&file, &pieces, start)?;
             // Write each part back now. A whole segment of dirty pages would make the kernel throttle the appends to the logs.
             file.start_writeback(range.clone());
-            file.wait_for_writeback(range)
+            file.wait_for_writeback(range.clone())?;
+            // The object is not read while the local segment exists. Free its pages, so that the next part reuses them
+            // instead of evicting log data.
+            file.dont_need(range);
+            Ok(())
         })
     }
 
@@ -185,4 +189,27 @@ impl MultipartUpload for FileUpload {
 fn write_pieces(file: &FileHandle, pieces: &[Bytes], position: u64) -> io::Result<()> {
     let pieces: Vec<&[u8]> = pieces.iter().map(|piece| &piece[..]).collect();
     file.write_all_pieces_at(&pieces, position)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::SimDisk;
+
+    #[test]
+    fn an_uploaded_part_leaves_the_page_cache() {
+        let (disk, root) = (Arc::new(SimDisk::new(1)), Path::new("/bucket"));
+        disk.create_dir_all(root).unwrap();
+        let store = DirectoryStore::new(disk.clone(), DiskThreads::inline(), root);
+        let part = Bytes::from(vec![7_u8; 1 << 20]);
+        crate::block_on(async {
+            let mut upload = store.start_upload("segment").await.unwrap();
+            upload.put_part(vec![part.clone()]).await.unwrap();
+            upload.complete().await.unwrap();
+            let file = disk.open(&root.join("segment"), OpenMode::Read).unwrap();
+            assert!(!file.is_cached(0..1));
+            assert!(store.get("segment", None).await.unwrap() == part);
+        })
+        .unwrap();
+    }
 }
