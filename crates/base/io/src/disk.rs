@@ -134,6 +134,8 @@ pub trait File: Send + Sync + Debug {
     fn is_cached(&self, range: Range<u64>) -> bool;
     /// Asks the kernel to read the range ahead.
     fn will_need(&self, range: Range<u64>);
+    /// Doubles the kernel's read-ahead window for sequential reads through this handle.
+    fn advise_sequential(&self) {}
     /// Lets the kernel drop the range from the page cache.
     fn dont_need(&self, range: Range<u64>);
     /// Returns the file descriptor for `sendfile`, or `None` in the simulator.

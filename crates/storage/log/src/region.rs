@@ -72,28 +72,22 @@ impl FileRegion {
         read_ahead.is_none_or(|ahead| !ahead.overlaps(&self.range()) && self.file.is_cached(self.range()))
     }
 
-    /// Starts loading the region into the page cache. For a large region, also starts loading the records that follow, so
-    /// that the disk works while the client receives this region.
+    /// Starts loading the region into the page cache, and marks the records that the kernel may read ahead as unverified.
+    ///
+    /// Only a consumer's first region is requested explicitly. Such a request fills the cache with single pages, whereas the
+    /// kernel's sequential read-ahead uses large folios, which are cheaper to allocate, copy and send.
     pub fn prefetch(&self) {
         let Some(ahead) = &self.read_ahead else { return };
         let range = self.range();
+        if self.len >= SEQUENTIAL_READ_BYTES_MIN {
+            self.file.advise_sequential();
+        }
         if !ahead.overlaps(&range) {
             self.file.will_need(range.clone());
         }
-        // After a small read, the kernel reads ahead by an unknown amount, which must be verified too.
-        let is_small = self.len < READ_AHEAD_THRESHOLD_BYTES;
-        let wanted_bytes = if is_small {
-            u64::MAX
-        } else {
-            u64::from(self.len) * READ_AHEAD_FACTOR
-        };
-        let window_bytes = wanted_bytes.min(READ_AHEAD_BYTES_MAX);
-        let missing = ahead.missing(range.end..(range.end + window_bytes).min(self.segment.size_bytes.into()));
+        let missing = ahead.missing(range.end..(range.end + READ_AHEAD_BYTES_MAX).min(self.segment.size_bytes.into()));
         if !missing.is_empty() && !self.file.is_cached(missing.clone()) {
             ahead.add(&missing);
-            if !is_small {
-                self.file.will_need(missing);
-            }
         }
     }
 
@@ -144,8 +138,7 @@ impl FileRegion {
     }
 }
 
-/// Reads of fewer bytes trigger no read-ahead, because their consumer is not reading at full speed.
-const READ_AHEAD_THRESHOLD_BYTES: u32 = 64 << 10;
-/// The size of the read-ahead, as a multiple of the size of the read.
-const READ_AHEAD_FACTOR: u64 = 8;
-const READ_AHEAD_BYTES_MAX: u64 = 16 << 20;
+/// Reads of fewer bytes do not enlarge the read-ahead, because their consumer is not reading at full speed.
+const SEQUENTIAL_READ_BYTES_MIN: u32 = 64 << 10;
+/// An upper estimate of the kernel's read-ahead, which reaches up to four times the device's `read_ahead_kb`.
+const READ_AHEAD_BYTES_MAX: u64 = 64 << 20;

@@ -53,7 +53,7 @@ fn the_records_after_a_cold_read_are_verified_even_if_they_are_cached() {
                 .region
                 .unwrap()
         };
-        let (first, later) = (read(0), read(50));
+        let (first, later) = (read(0), read(150));
         assert!(first.is_ready() && later.is_ready());
         first.file.dont_need(0..200 * BATCH_BYTES);
         assert!(!first.is_ready());

@@ -266,6 +266,10 @@ impl File for RealFile {
         let _ = rustix::fs::fadvise(&self.0, range.start, length(&range), Advice::WillNeed);
     }
 
+    fn advise_sequential(&self) {
+        let _ = rustix::fs::fadvise(&self.0, 0, None, Advice::Sequential);
+    }
+
     fn dont_need(&self, range: Range<u64>) {
         let _ = rustix::fs::fadvise(&self.0, range.start, length(&range), Advice::DontNeed);
     }
