@@ -31,7 +31,7 @@ pub(crate) struct WritebackPacer {
 enum Progress {
     /// No log has enough dirty data.
     Idle,
-    CaughtUp,
+    OnSchedule,
     Behind,
 }
 
@@ -75,7 +75,7 @@ impl WritebackPacer {
                 .await
             {
                 Progress::Idle => directory.disk_guard().backlog().wait_for_dirty_log().await,
-                Progress::CaughtUp => time::sleep(ROUND_INTERVAL).await,
+                Progress::OnSchedule => time::sleep(ROUND_INTERVAL).await,
                 Progress::Behind => time::yield_now().await,
             }
         }
@@ -99,23 +99,24 @@ impl WritebackPacer {
             dirty.iter().map(|(bytes, _)| bytes).sum(),
         );
         backlog.set(backlog_bytes, backlog.bytes_max());
-        let written_bytes = self.write_back(dirty.iter().map(|(_, partition)| &**partition));
+        let budget_bytes = round_budget_bytes(backlog_bytes, backlog.bytes_max());
+        let written_bytes = self.write_back(dirty.iter().map(|(_, partition)| &**partition), budget_bytes);
         if dirty.is_empty() {
             Progress::Idle
         } else if written_bytes >= ROUND_BYTES {
             Progress::Behind
         } else {
-            Progress::CaughtUp
+            Progress::OnSchedule
         }
     }
 
-    /// Writes up to [`ROUND_BYTES`] with at most [`IN_FLIGHT_BYTES_MAX`] in the disk's queue, and returns the amount.
-    fn write_back<'a>(&self, partitions: impl Iterator<Item = &'a Partition>) -> u64 {
+    /// Writes up to `budget_bytes` with at most [`IN_FLIGHT_BYTES_MAX`] in the disk's queue, and returns the amount.
+    fn write_back<'a>(&self, partitions: impl Iterator<Item = &'a Partition>, budget_bytes: u64) -> u64 {
         let mut waiting: VecDeque<&Partition> = partitions.collect();
         let mut in_flight: VecDeque<(&Partition, Writeback)> = VecDeque::new();
         let (mut started_bytes, mut finished_bytes) = (0, 0);
         loop {
-            let may_start = started_bytes < ROUND_BYTES && started_bytes - finished_bytes < IN_FLIGHT_BYTES_MAX;
+            let may_start = started_bytes < budget_bytes && started_bytes - finished_bytes < IN_FLIGHT_BYTES_MAX;
             if may_start && let Some(partition) = waiting.pop_front() {
                 if let Some(writeback) = self.start_step(partition) {
                     started_bytes += writeback.size_bytes();
@@ -150,12 +151,36 @@ impl WritebackPacer {
     }
 }
 
+/// Returns the number of bytes that a round may write. A small backlog is spread over many rounds, so that a burst of appends
+/// does not compete with an equal burst of disk writes. The disk runs at its full rate well before producers are throttled.
+fn round_budget_bytes(backlog_bytes: u64, backlog_bytes_max: u64) -> u64 {
+    if backlog_bytes >= backlog_bytes_max / 4 {
+        ROUND_BYTES
+    } else {
+        (backlog_bytes / SMOOTHING_ROUNDS).clamp(ROUND_BYTES_MIN, ROUND_BYTES)
+    }
+}
+
 /// The largest range of one log that is written at a time. Appends to the log can wait while the file system maps it.
 const STEP_BYTES: u32 = 1 << 20;
 /// Enough bytes to keep a fast disk busy, and few enough that a journal commit does not wait long behind them.
 const IN_FLIGHT_BYTES_MAX: u64 = 8 << 20;
 /// The bytes after which a round ends, so that the backlog is measured again and the disk thread is released.
 const ROUND_BYTES: u64 = 64 << 20;
+const ROUND_BYTES_MIN: u64 = 4 << 20;
+/// The number of rounds over which a small backlog is spread.
+const SMOOTHING_ROUNDS: u64 = 32;
 const ROUND_INTERVAL: Duration = Duration::from_millis(20);
 /// The lowest backlog limit. A healthy disk must be able to fall behind by a few rounds.
 const BACKLOG_LIMIT_MIN: u64 = 64 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_writeback_rate_rises_with_the_backlog() {
+        let budgets = [1_u64, 128, 320, 499, 500, 9000].map(|mib| round_budget_bytes(mib << 20, 2000 << 20) >> 20);
+        assert_eq!(budgets, [4, 4, 10, 15, 64, 64]);
+    }
+}
