@@ -204,7 +204,8 @@ impl PartitionLog {
             }));
         };
         let (mut info, region_end) = region_from(&self.dir, &self.active, found, &request, end.position, log_end)?;
-        if is_committed {
+        // The bound needs an index search, and matters only if a transaction was aborted at or after `from`.
+        if is_committed && self.has_active_aborted_txns(from)? {
             let upper = offset_bound(&self.dir, &self.active, region_end)?.unwrap_or(self.log_end_offset);
             info.aborted = self.collect_aborted_txns(from, upper)?;
         }
@@ -216,6 +217,11 @@ impl PartitionLog {
         let entries = self.active.transactions.entries(&self.dir)?;
         let first = entries.partition_point(|entry| entry.last_offset < from);
         Ok(entries.get(first..).unwrap_or_default().to_vec())
+    }
+
+    fn has_active_aborted_txns(&self, from: Offset) -> Result<bool> {
+        let entries = self.active.transactions.entries(&self.dir)?;
+        Ok(entries.last().is_some_and(|entry| entry.last_offset >= from))
     }
 
     fn layout_version(&self) -> LayoutVersion {
