@@ -1,9 +1,9 @@
 //! The read path for consumers and followers. A read never returns data beyond the reader's isolation level.
 
 use klamm_log::{AbortedTxn, EpochEndOffset, FetchIsolation, FileRegion, PartitionLog, ReadStart};
-use klamm_types::{LeaderEpoch, NodeId, Offset};
+use klamm_types::{LeaderEpoch, NodeId, Offset, Uuid};
 
-use super::{Partition, PartitionError, StateGuard, tiered};
+use super::{Partition, PartitionError, State, StateGuard, tiered};
 use crate::remote_tier::{RemoteRead, RemoteRecords};
 
 /// The upper limit of what a reader may see.
@@ -46,6 +46,8 @@ pub struct Read {
     pub last_stable_offset: Offset,
     pub log_start_offset: Offset,
     pub leader_epoch: LeaderEpoch,
+    /// The log directory that held the partition at the time of the read.
+    pub directory_id: Uuid,
     /// The location of the records; `None` if none are visible yet or the first batch does not fit.
     pub region: Option<FileRegion>,
     /// The number of bytes that count toward a fetch's minimum size. If a batch exceeds the size limit, its bytes up to the
@@ -76,7 +78,7 @@ impl Partition {
         }
         Ok(Read {
             diverging,
-            ..Read::without_records(log, state.role.epoch())
+            ..Read::without_records(log, &state)
         })
     }
 
@@ -91,7 +93,7 @@ impl Partition {
         let log = state.log().ok()?;
         Some(Read {
             preferred_replica: Some(replica),
-            ..Read::without_records(log, state.role.epoch())
+            ..Read::without_records(log, &state)
         })
     }
 
@@ -144,7 +146,7 @@ impl Partition {
         if let Some(diverging) = diverging(log, &request)? {
             return Ok(Read {
                 diverging: Some(diverging),
-                ..Read::without_records(log, state.role.epoch())
+                ..Read::without_records(log, &state)
             });
         }
         check_range(log, request.offset)?;
@@ -154,7 +156,7 @@ impl Partition {
         let start = log.start_read(request.offset, request.max_bytes, upper, request.min_one_message)?;
         let mut read = Read {
             has_later_segments: log.has_visible_later_segment(request.offset, upper),
-            ..Read::without_records(log, state.role.epoch())
+            ..Read::without_records(log, &state)
         };
         let info = match start {
             ReadStart::Found(info) => info,
@@ -204,7 +206,7 @@ impl Partition {
                 log_start_offset: start,
             });
         }
-        let mut read = Read::without_records(log, state.role.epoch());
+        let mut read = Read::without_records(log, &state);
         let remote = RemoteRead {
             partition: tiered::id_of(self),
             offset: request.offset,
@@ -285,12 +287,13 @@ pub(super) fn diverging(log: &PartitionLog, request: &ReadRequest) -> Result<Opt
 
 impl Read {
     /// Creates a result with the partition's offsets and no records.
-    fn without_records(log: &PartitionLog, leader_epoch: LeaderEpoch) -> Self {
+    fn without_records(log: &PartitionLog, state: &State) -> Self {
         Self {
             high_watermark: log.high_watermark(),
             last_stable_offset: log.last_stable_offset(),
             log_start_offset: log.log_start_offset(),
-            leader_epoch,
+            leader_epoch: state.role.epoch(),
+            directory_id: state.directory_id,
             region: None,
             available_bytes: 0,
             has_later_segments: false,

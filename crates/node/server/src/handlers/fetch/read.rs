@@ -159,6 +159,8 @@ impl Fetch<Unstarted> {
     /// final result here and are not read.
     fn record_positions(&mut self, session: &Session<'_>, (replica, broker_epoch): Follower) {
         let (reads, visits) = (std::mem::take(&mut self.reading.1), std::mem::take(&mut self.visits));
+        self.reading.1.reserve(reads.len());
+        self.visits.reserve(visits.len());
         let fetches = reads.iter().zip(&visits).map(|((partition, read), visit)| {
             let fetch = ReplicaFetch {
                 replica,

@@ -154,7 +154,7 @@ pub(super) fn respond(
             }
         }
     }
-    let mut slots = Vec::new();
+    let mut slots = Vec::with_capacity(fetched.iter().filter_map(PartitionResult::region).count());
     for one in fetched {
         (broker.metrics.topics).count_fetch(one.partition.as_deref(), one.read.as_ref().err());
         if let (Some(partition), Some(region)) = (&one.partition, one.region())
@@ -205,7 +205,7 @@ fn partition_data(
                 None => Records::default(),
                 Some(region) => {
                     let (len, slot) = (region.len, slots.len() as u32);
-                    let directory = fetched.partition.as_ref().map(|partition| partition.directory_id());
+                    let directory = Some(read.directory_id);
                     slots.push(RecordsSlot { region, directory });
                     Records::External { len, slot }
                 }
