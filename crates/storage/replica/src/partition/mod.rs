@@ -173,7 +173,7 @@ impl Partition {
     }
 
     /// Like [`Self::park`], but an event also marks `slot` as ready in the request's [`Wake`].
-    pub(crate) fn park_at(&self, wake: &Wake, slot: usize, events: Events) -> ParkGuard {
+    pub fn park_at(&self, wake: &Wake, slot: usize, events: Events) -> ParkGuard {
         self.waiting.get().park(wake, slot, events)
     }
 

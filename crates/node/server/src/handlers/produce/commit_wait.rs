@@ -12,28 +12,31 @@ use super::state::{PartitionAppend, PendingCommit};
 /// Waits until the append to each partition of a request has been committed or has failed. Appends that are still pending
 /// at the timeout get an error.
 pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, time_left: Duration) {
-    let wake = Wake::new();
-    let partitions: Vec<_> = appends
-        .iter()
-        .filter(|append| append.pending_commit.is_some())
-        .filter_map(|append| append.partition.clone())
-        .collect();
+    appends.retain(|append| append.pending_commit.is_some());
+    let wake = Wake::with_slots(appends.len());
     let waits_for_replicas = appends.iter().any(|append| {
         append
             .pending_commit
             .is_some_and(|pending_commit| pending_commit.is_acks_all)
     });
-    let _parked: Vec<_> = partitions
-        .iter()
-        .map(|partition| partition.park(&wake, Events::OF_COMMIT))
-        .collect();
+    let park = |(slot, append): (usize, &&mut PartitionAppend)| {
+        let partition = append.partition.as_ref();
+        partition.map(|partition| partition.park_at(&wake, slot, Events::OF_COMMIT))
+    };
+    let mut parked: Vec<_> = appends.iter().enumerate().map(park).collect();
     let all = async {
+        let mut ready: Vec<usize> = (0..appends.len()).collect();
         loop {
-            appends.retain_mut(|append| !is_complete(append));
-            if appends.is_empty() {
+            for slot in ready {
+                if is_complete(appends[slot]) {
+                    parked[slot] = None;
+                }
+            }
+            if parked.iter().all(Option::is_none) {
                 return;
             }
             wake.woken().await;
+            ready = wake.take_ready();
         }
     };
     // The producer's timeout applies only to replication. A local flush either completes or fails.
@@ -42,7 +45,9 @@ pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, tim
     }
     if time::timeout(time_left, all).await.is_err() {
         for append in appends {
-            fail(append, ErrorCode::REQUEST_TIMED_OUT);
+            if !is_complete(append) {
+                fail(append, ErrorCode::REQUEST_TIMED_OUT);
+            }
         }
     }
 }
