@@ -60,8 +60,8 @@ pub use partition_dir::LogEnv;
 pub use partition_log::{
     ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, CompactionGaps, DueFiles,
     FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogView, MissingTopicId, OpenState,
-    PartitionLog, ReadInfo, ReadSearch, ReadStart, Reconciliation, ReconciliationStep, RecoveryProgress, RemoteState,
-    RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, TimeLookup, Writeback,
+    PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation, ReconciliationStep, RecoveryProgress,
+    RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, TimeLookup, Writeback,
 };
 pub use producer_state::VerificationGuard;
 pub use region::{FileRegion, SegmentExtent};

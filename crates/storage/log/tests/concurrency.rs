@@ -110,13 +110,12 @@ fn batches_are_validated_before_their_offsets_are_assigned() {
     let (mut log, _) = log_with_batches(1);
     let check = log.batch_validator();
     let mut batches = [batch(5), batch(6)];
-    let mut slices: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
-    let checked = slices
-        .iter_mut()
-        .map(|batch| (check.check(batch, AppendOrigin::Client), None));
-    let checked = checked.collect();
+    let checked = batches.each_mut().map(|batch| {
+        let checked = check.check(batch, AppendOrigin::Client);
+        (batch.as_mut_slice(), checked, None)
+    });
     append(&mut log, 1);
-    let infos = log.append_checked(&mut slices, checked, leader(AppendOrigin::Client));
+    let infos = log.append_checked(checked, leader(AppendOrigin::Client));
     let firsts: Vec<i64> = infos.into_iter().map(|info| info.unwrap().first_offset.0).collect();
     assert_eq!(firsts, [4, 6]);
     assert_eq!(

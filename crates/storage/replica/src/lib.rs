@@ -51,7 +51,7 @@ pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
-    Append, AppendAttempt, AppendResult, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
+    Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
     PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
 };

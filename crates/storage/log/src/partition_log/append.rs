@@ -13,6 +13,7 @@ use std::sync::Arc;
 use klamm_records::validate::CheckedBatch;
 use klamm_records::{BatchHeader, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
+use smallvec::SmallVec;
 
 use super::producer_checks::ProducerChanges;
 use super::{BatchValidator, PartitionLog};
@@ -20,6 +21,9 @@ use crate::active_segment::ActiveSegment;
 use crate::error::{LogError, Result};
 use crate::producer_state::{CompletedTxn, VerificationGuard};
 use crate::transaction_index::AbortedTxn;
+
+/// One value for each batch of an append. Most appends have a single batch, which needs no allocation.
+pub type PerBatch<T> = SmallVec<[T; 1]>;
 
 /// The source of an append, which determines the checks that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +80,7 @@ pub(super) struct PreparedAppend<'a> {
 /// Batches that the log's in-memory state already includes, but that are not written to the segment file yet.
 #[derive(Debug, Default)]
 pub(super) struct StagedBatches<'a> {
-    batches: Vec<Cow<'a, [u8]>>,
+    batches: PerBatch<Cow<'a, [u8]>>,
     bytes: usize,
     /// The log end offset without the staged batches.
     written_end: Offset,
@@ -106,31 +110,26 @@ impl PartitionLog {
 
     /// Like [`Self::append_as_leader`], but appends several batches that arrived together, in order.
     pub fn append_all_as_leader(&mut self, batches: &mut [&mut [u8]], append: LeaderAppend) -> Vec<Result<AppendInfo>> {
-        let checks = batches
-            .iter_mut()
-            .map(|batch| (self.validator().check(batch, append.origin), append.verification));
-        let checked = checks.collect();
-        self.append_checked(batches, checked, append)
+        let validator = self.batch_validator();
+        let checked = batches.iter_mut().map(|batch| {
+            let checked = validator.check(batch, append.origin);
+            (&mut **batch, checked, append.verification)
+        });
+        self.append_checked(checked, append).into_vec()
     }
 
     /// Appends batches that arrived together, in order. Each comes with the result of [`BatchValidator::check`] and, if its
     /// transaction was verified, the verification guard. A rejected batch does not affect later ones. If a write or the
     /// sync fails, all batches are reported as failed.
-    pub fn append_checked(
+    pub fn append_checked<'a>(
         &mut self,
-        batches: &mut [&mut [u8]],
-        checked: Vec<(Result<CheckedBatch>, Option<VerificationGuard>)>,
+        batches: impl IntoIterator<Item = (&'a mut [u8], Result<CheckedBatch>, Option<VerificationGuard>)>,
         append: LeaderAppend,
-    ) -> Vec<Result<AppendInfo>> {
-        assert_eq!(
-            batches.len(),
-            checked.len(),
-            "each batch must have one validation result"
-        );
+    ) -> PerBatch<Result<AppendInfo>> {
         let (mut staged, mut out_of_space) = (StagedBatches::default(), Ok(()));
-        let checked = batches.iter_mut().zip(checked);
-        let mut results: Vec<_> = checked
-            .map(|(batch, (checked, verification))| {
+        let mut results: PerBatch<Result<AppendInfo>> = batches
+            .into_iter()
+            .map(|(batch, checked, verification)| {
                 // After one batch is rejected for lack of disk space, reject the later batches too, so that they are not
                 // appended ahead of its retry.
                 out_of_space.as_ref().map_err(copy_error)?;

@@ -46,7 +46,7 @@ use std::sync::{Arc, OnceLock};
 
 use klamm_types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
-pub use self::append::{AppendInfo, AppendOrigin, LeaderAppend};
+pub use self::append::{AppendInfo, AppendOrigin, LeaderAppend, PerBatch};
 pub use self::batch_validator::BatchValidator;
 pub use self::cleaning::CleanableRange;
 pub use self::close::ClosePlan;

@@ -5,7 +5,7 @@ use klamm_records::{Batch, BatchHeader, Batches, DecompressionLimits};
 use klamm_types::{ProducerId, Timestamp};
 
 use super::PartitionLog;
-use super::append::{AppendInfo, AppendOrigin, PreparedAppend, corrupt};
+use super::append::{AppendInfo, AppendOrigin, PerBatch, PreparedAppend, corrupt};
 use crate::error::{LogError, Result};
 use crate::producer_append::ProducerAppend;
 use crate::producer_state::{CompletedTxn, VerificationGuard};
@@ -13,7 +13,7 @@ use crate::producer_state::{CompletedTxn, VerificationGuard};
 /// The producer and transaction state changes of an append.
 #[derive(Debug, Default)]
 pub(super) struct ProducerChanges {
-    pub(super) producers: Vec<ProducerAppend>,
+    pub(super) producers: PerBatch<ProducerAppend>,
     pub(super) completed: Vec<CompletedTxn>,
 }
 
@@ -103,7 +103,7 @@ impl PartitionLog {
 /// Returns the producer's entry in the list of an append's producers, adding the entry if necessary. A linear search
 /// suffices, because an append rarely has more than one producer.
 fn producer_of(
-    producers: &mut Vec<ProducerAppend>,
+    producers: &mut PerBatch<ProducerAppend>,
     id: ProducerId,
     new: impl FnOnce() -> ProducerAppend,
 ) -> &mut ProducerAppend {

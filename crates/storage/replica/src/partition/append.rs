@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use klamm_io::DiskThreads;
-use klamm_log::{AppendInfo, AppendOrigin, BatchValidator, LeaderAppend, LogError, VerificationGuard};
+use klamm_log::{AppendInfo, AppendOrigin, BatchValidator, LeaderAppend, LogError, PerBatch, VerificationGuard};
 use klamm_records::validate::CheckedBatch;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::{Partition, PartitionError, State, check_not_stalled};
+use super::{Partition, PartitionError, State, StateGuard, check_not_stalled};
 use crate::disk_guard::Writer;
 use crate::waiting::{Event, Events};
 
@@ -45,14 +45,8 @@ pub struct AppendResult {
     pub is_flushed: bool,
 }
 
-/// The outcome of [`Partition::try_append_all`].
-#[derive(Debug)]
-pub enum AppendAttempt<'a> {
-    /// The result of each batch.
-    Done(Vec<Result<AppendResult, PartitionError>>),
-    /// No batch was appended. A disk thread must pass them to [`Partition::sync_and_append`] in order.
-    NeedsSync(Vec<Submission<'a>>),
-}
+/// The result of each batch of an append.
+pub type AppendResults = PerBatch<Result<AppendResult, PartitionError>>;
 
 /// The replication status of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +136,7 @@ impl Partition {
 
     /// Like [`Self::append`], for a batch that may already be validated or verified.
     pub fn append_one(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
-        let mut appended = self.append_all(vec![batch], append)?;
+        let mut appended = self.append_with_sync(&mut [batch], append)?;
         appended.pop().expect("appending one batch must return one result")
     }
 
@@ -169,27 +163,34 @@ impl Partition {
     /// Fails if no batch can be appended, for example because of the role, the ISR size or an offline log.
     pub fn append_all(
         &self,
-        batches: Vec<Submission<'_>>,
+        mut batches: Vec<Submission<'_>>,
         append: Append,
     ) -> Result<Vec<Result<AppendResult, PartitionError>>, PartitionError> {
-        // Coordinators append on request threads, and cannot postpone a write that rolls the log.
-        match DiskThreads::allow_inline_sync(|| self.append_batches(batches, append, true))? {
-            AppendAttempt::Done(results) => Ok(results),
-            AppendAttempt::NeedsSync(_) => unreachable!("an append that may sync is never postponed"),
-        }
+        self.append_with_sync(&mut batches, append).map(AppendResults::into_vec)
     }
 
-    /// Like [`Self::append_all`], for a request thread: returns the batches if a segment roll may need a sync.
-    pub fn try_append_all<'a>(
+    fn append_with_sync(
         &self,
-        batches: Vec<Submission<'a>>,
+        batches: &mut [Submission<'_>],
         append: Append,
-    ) -> Result<AppendAttempt<'a>, PartitionError> {
+    ) -> Result<AppendResults, PartitionError> {
+        // Coordinators append on request threads, and cannot postpone a write that rolls the log.
+        let results = DiskThreads::allow_inline_sync(|| self.append_batches(batches, append, true))?;
+        Ok(results.expect("an append that may sync is never postponed"))
+    }
+
+    /// Like [`Self::append_all`], for a request thread. If a segment roll may need a sync, appends no batch and returns
+    /// `None`. A disk thread must then pass the batches to [`Self::sync_and_append`] in order.
+    pub fn try_append_all(
+        &self,
+        batches: &mut [Submission<'_>],
+        append: Append,
+    ) -> Result<Option<AppendResults>, PartitionError> {
         self.append_batches(batches, append, false)
     }
 
-    /// Appends a batch from [`AppendAttempt::NeedsSync`], after running the syncs for its roll without the partition
-    /// lock. Blocks, so it is only for disk threads.
+    /// Appends a batch that [`Self::try_append_all`] postponed, after running the syncs for its roll without the
+    /// partition lock. Blocks, so it is only for disk threads.
     pub fn sync_and_append(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
         let _files = self.hold_files();
         let checked = batch.checked.iter().flatten();
@@ -201,48 +202,49 @@ impl Partition {
         self.append_one(batch, append)
     }
 
-    fn append_batches<'a>(
+    /// Locks the state if the role, the ISR and the disk allow an append.
+    fn lock_to_append(&self, append: Append) -> Result<StateGuard<'_>, PartitionError> {
+        let state = self.lock_for_request(LeaderEpoch::NONE)?;
+        state.check_in_sync(append)?;
+        check_not_stalled(&state.disk)?;
+        Ok(state)
+    }
+
+    fn append_batches(
         &self,
-        batches: Vec<Submission<'a>>,
+        batches: &mut [Submission<'_>],
         append: Append,
         may_sync: bool,
-    ) -> Result<AppendAttempt<'a>, PartitionError> {
-        let (check, throttle_ms) = {
-            let state = self.lock_for_request(LeaderEpoch::NONE)?;
-            state.check_in_sync(append)?;
-            check_not_stalled(&state.disk)?;
-            let writer = match append.origin {
-                AppendOrigin::Client => Writer::Producer,
-                AppendOrigin::Coordinator | AppendOrigin::Replication | AppendOrigin::RaftLeader => Writer::Node,
-            };
-            let bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
-            let throttle_ms = state.disk.admit(bytes, writer).ok_or(PartitionError::DiskFull)?;
-            (
-                state.log()?.batch_validator(),
-                throttle_ms.max(state.disk.backlog().throttle_ms()),
-            )
+    ) -> Result<Option<AppendResults>, PartitionError> {
+        let mut state = self.lock_to_append(append)?;
+        let writer = match append.origin {
+            AppendOrigin::Client => Writer::Producer,
+            AppendOrigin::Coordinator | AppendOrigin::Replication | AppendOrigin::RaftLeader => Writer::Node,
         };
-        // Validate without holding the lock. The role may change in the meantime.
-        let checked = batches.into_iter().map(|batch| {
-            let checked = batch.checked.unwrap_or_else(|| check.check(batch.bytes, append.origin));
-            (batch.bytes, (checked, batch.verification))
-        });
-        let (mut batches, checked): (Vec<_>, Vec<Checks>) = checked.unzip();
-        let mut state = self.lock_for_request(LeaderEpoch::NONE)?;
-        state.check_in_sync(append)?;
-        // Check the disk again, because another append may have stalled on it during validation.
-        let disk = state.disk.clone();
-        check_not_stalled(&disk)?;
-        let valid = checked.iter().filter_map(|(checked, _)| checked.as_ref().ok());
+        let bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
+        let throttle_ms = state.disk.admit(bytes, writer).ok_or(PartitionError::DiskFull)?;
+        let throttle_ms = throttle_ms.max(state.disk.backlog().throttle_ms());
+        if batches.iter().any(|batch| batch.checked.is_none()) {
+            // Validate without holding the lock. The role may change, or the disk may stall, in the meantime.
+            let validator = state.log()?.batch_validator();
+            drop(state);
+            for batch in batches.iter_mut().filter(|batch| batch.checked.is_none()) {
+                batch.checked = Some(validator.check(batch.bytes, append.origin));
+            }
+            state = self.lock_to_append(append)?;
+        }
+        let valid = batches.iter().filter_map(|batch| batch.checked.as_ref()?.as_ref().ok());
         if !may_sync && state.log()?.append_may_sync(valid) {
-            let postponed = batches.into_iter().zip(checked).map(to_submission);
-            return Ok(AppendAttempt::NeedsSync(postponed.collect()));
+            return Ok(None);
         }
         let leader_append = state.leader_append(append);
-        let log = state.log_mut()?;
-        let infos = disk
-            .latency()
-            .measure(|| log.append_checked(&mut batches, checked, leader_append));
+        let State { log, disk, .. } = &mut *state;
+        let log = log.as_mut().ok_or(PartitionError::Offline)?;
+        let checked = batches.iter_mut().map(|batch| {
+            let checked = batch.checked.take().expect("every batch was validated above");
+            (&mut *batch.bytes, checked, batch.verification)
+        });
+        let infos = disk.latency().measure(|| log.append_checked(checked, leader_append));
         if infos
             .iter()
             .flat_map(|info| info.as_ref().err())
@@ -254,14 +256,14 @@ impl Partition {
         let events = infos.iter().any(Result::is_ok).then(|| state.events_after_append());
         let sized = infos.into_iter().zip(batches.iter());
         let appended = sized
-            .map(|(info, batch)| state.finish_append(info?, append, batch.len(), throttle_ms))
+            .map(|(info, batch)| state.finish_append(info?, append, batch.bytes.len(), throttle_ms))
             .collect();
         self.queue_disk_work(&state);
         drop(state);
         if let Some(events) = events {
             self.waiting.wake(events);
         }
-        Ok(AppendAttempt::Done(appended))
+        Ok(Some(appended))
     }
 }
 
@@ -315,16 +317,5 @@ impl State {
             leader_epoch: self.role.epoch(),
             info,
         })
-    }
-}
-
-/// The validation result of a batch, and the guard of its transaction verification.
-type Checks = (klamm_log::Result<CheckedBatch>, Option<VerificationGuard>);
-
-fn to_submission((bytes, (checked, verification)): (&mut [u8], Checks)) -> Submission<'_> {
-    Submission {
-        bytes,
-        checked: Some(checked),
-        verification,
     }
 }

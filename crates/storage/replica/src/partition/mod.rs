@@ -35,7 +35,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, Interest, LazyWaitQueue, ParkGuard, ReadyQueue, WaitQueue, Wake};
 
-pub use append::{Append, AppendAttempt, AppendResult, Commit, Submission};
+pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};

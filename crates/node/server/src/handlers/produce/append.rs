@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
-use klamm_replica::{Append, AppendAttempt, AppendResult, Partition, PartitionError, Submission};
+use klamm_replica::{Append, AppendResult, Partition, PartitionError, Submission};
 use klamm_types::ErrorCode;
 
 use super::state::{CopiedRecords, PartitionAppend, PendingCommit};
@@ -39,19 +39,18 @@ pub(super) fn append_all(
 ) -> PostponedBatches {
     let mut postponed = Vec::new();
     if appends.len() == 1 {
-        append_to_partition(broker, appends, &[(None, 0)], records, &mut postponed);
+        append_to_partition(broker, appends, &[(None, 0)], &mut records, &mut postponed);
         return postponed;
     }
     let destinations = appends.iter().map(destination);
     let mut order: Vec<(Option<Destination>, usize)> = destinations.zip(0..).collect();
     // The sort is stable, so each partition's batches stay in order.
     order.sort_by_key(|(destination, _)| destination.map(|(partition, _)| partition));
+    let mut batches = Vec::new();
     for entries in order.chunk_by(|(a, _), (b, _)| a == b) {
-        let batches = entries
-            .iter()
-            .map(|(_, index)| mem::take(&mut records[*index]))
-            .collect();
-        append_to_partition(broker, appends, entries, batches, &mut postponed);
+        batches.clear();
+        batches.extend(entries.iter().map(|(_, index)| mem::take(&mut records[*index])));
+        append_to_partition(broker, appends, entries, &mut batches, &mut postponed);
     }
     postponed
 }
@@ -93,7 +92,7 @@ fn append_to_partition(
     broker: &Broker,
     appends: &mut [PartitionAppend],
     entries: &[(Option<Destination>, usize)],
-    batches: Vec<Submission<'_>>,
+    batches: &mut [Submission<'_>],
     postponed: &mut PostponedBatches,
 ) {
     let Some(first) = entries.first().map(|(_, index)| &appends[*index]) else {
@@ -102,26 +101,27 @@ fn append_to_partition(
     let Some(partition) = first.partition.clone() else {
         return;
     };
-    let verified = entries.iter().zip(batches).map(|((_, index), batch)| Submission {
-        verification: appends[*index].verification,
-        ..batch
-    });
+    for ((_, index), batch) in entries.iter().zip(batches.iter_mut()) {
+        batch.verification = appends[*index].verification;
+    }
     // Batches with a different `acks` must not overtake the postponed batches of their partition.
     let last_postponed = postponed
         .last()
         .and_then(|(index, _)| appends[*index].partition.as_ref());
     let attempt = if last_postponed.is_some_and(|last| Arc::ptr_eq(last, &partition)) {
-        Ok(AppendAttempt::NeedsSync(verified.collect()))
+        Ok(None)
     } else {
-        partition.try_append_all(verified.collect(), append_options(first))
+        partition.try_append_all(batches, append_options(first))
     };
     match attempt {
-        Ok(AppendAttempt::NeedsSync(batches)) => {
-            let copies = batches.into_iter().map(|batch| (batch.bytes.to_vec(), batch.checked));
+        Ok(None) => {
+            let copies = batches
+                .iter_mut()
+                .map(|batch| (batch.bytes.to_vec(), batch.checked.take()));
             postponed.extend(entries.iter().map(|(_, index)| *index).zip(copies));
             return;
         }
-        Ok(AppendAttempt::Done(results)) => {
+        Ok(Some(results)) => {
             for ((_, index), appended) in entries.iter().zip(&results) {
                 record_result(&mut appends[*index], broker, appended.as_ref());
             }
