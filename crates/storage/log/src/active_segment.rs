@@ -6,7 +6,7 @@ use std::ops::{Deref, Range};
 use std::sync::OnceLock;
 
 use klamm_io::{FileHandle, OpenMode};
-use klamm_records::{BatchHeader, Batches};
+use klamm_records::BatchHeader;
 use klamm_types::{Offset, Timestamp};
 
 use crate::error::{DiskContext, Result};
@@ -162,11 +162,17 @@ impl ActiveSegment {
         self.is_deferred
     }
 
-    /// Appends buffers of complete batches with a single write.
+    /// Appends buffers of complete batches with a single write. `headers` has the header of each batch.
     ///
     /// # Errors
     /// If the write fails, none of its bytes belong to the segment, and the file is truncated back if possible.
-    pub(crate) fn append(&mut self, dir: &PartitionDir, buffers: &[&[u8]], now: Timestamp) -> Result<()> {
+    pub(crate) fn append(
+        &mut self,
+        dir: &PartitionDir,
+        buffers: &[&[u8]],
+        headers: impl Iterator<Item = BatchHeader>,
+        now: Timestamp,
+    ) -> Result<()> {
         let position = self.size;
         let log_name = self.log_name();
         let bytes: usize = buffers.iter().map(|buffer| buffer.len()).sum();
@@ -185,8 +191,8 @@ impl ActiveSegment {
         self.segment.size += bytes as u32;
         self.segment.modified = now;
         let mut position = position;
-        for batch in buffers.iter().flat_map(|buffer| Batches::new(buffer)).flatten() {
-            self.index_batch(dir, position, batch.header())?;
+        for batch in headers {
+            self.index_batch(dir, position, &batch)?;
             let (offsets, size_bytes) = ([batch.base_offset(), batch.last_offset()], batch.size_bytes() as u32);
             self.recent.push(offsets, position, size_bytes, now);
             position += size_bytes;

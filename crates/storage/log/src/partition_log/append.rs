@@ -69,6 +69,8 @@ pub struct AppendInfo {
 #[derive(Clone, Debug)]
 pub(super) struct PreparedAppend<'a> {
     pub(super) bytes: Cow<'a, [u8]>,
+    /// The header of the first batch, which is usually the only one.
+    pub(super) first_header: BatchHeader,
     pub(super) first_offset: Offset,
     pub(super) last_offset: Offset,
     pub(super) max_timestamp: Timestamp,
@@ -80,10 +82,19 @@ pub(super) struct PreparedAppend<'a> {
 /// Batches that the log's in-memory state already includes, but that are not written to the segment file yet.
 #[derive(Debug, Default)]
 pub(super) struct StagedBatches<'a> {
-    batches: PerBatch<Cow<'a, [u8]>>,
+    batches: PerBatch<PreparedAppend<'a>>,
     bytes: usize,
     /// The log end offset without the staged batches.
     written_end: Offset,
+}
+
+impl PreparedAppend<'_> {
+    /// Returns the header and the bytes of each batch, without decoding the first header again.
+    pub(super) fn batches(&self) -> impl Iterator<Item = (BatchHeader, &[u8])> {
+        let (first, rest) = self.bytes.split_at(self.first_header.size_bytes());
+        let rest = Batches::new(rest).flatten();
+        std::iter::once((self.first_header, first)).chain(rest.map(|batch| (*batch.header(), batch.bytes())))
+    }
 }
 
 impl PartitionLog {
@@ -176,6 +187,7 @@ impl PartitionLog {
         );
         let prepared = PreparedAppend {
             bytes,
+            first_header: validated.header,
             first_offset: validated.first_offset,
             last_offset: validated.last_offset,
             max_timestamp: validated.max_timestamp,
@@ -256,7 +268,7 @@ impl PartitionLog {
         staged: &mut StagedBatches<'a>,
     ) -> Result<()> {
         self.create_deferred_files()?;
-        self.assign_epochs(&prepared.bytes);
+        self.assign_epochs(&prepared);
         if self.active.size() == 0 || !self.active.can_index(&self.dir, staged.batches.len() + 1)? {
             // Write the staged batches first, because the decision to roll depends on the state of the segment after those
             // batches.
@@ -292,8 +304,8 @@ impl PartitionLog {
             staged.written_end = self.log_end_offset;
         }
         staged.bytes += prepared.bytes.len();
-        staged.batches.push(prepared.bytes);
         self.log_end_offset = prepared.last_offset + 1;
+        staged.batches.push(prepared);
         for producer in &changes.producers {
             self.producers.update(producer, now);
         }
@@ -335,16 +347,17 @@ impl PartitionLog {
     }
 
     fn write_staged(&mut self, staged: &mut StagedBatches<'_>) -> Result<()> {
+        if staged.batches.is_empty() {
+            return Ok(());
+        }
         let (staged, now) = (mem::take(staged), self.dir.env.clock.wall());
-        let (dir, segment) = (&self.dir, &mut self.active);
-        let written = match staged.batches.as_slice() {
-            [] => return Ok(()),
-            [batch] => segment.append(dir, &[batch], now),
-            batches => {
-                let buffers: Vec<&[u8]> = batches.iter().map(AsRef::as_ref).collect();
-                segment.append(dir, &buffers, now)
-            }
-        };
+        let buffers: PerBatch<&[u8]> = staged.batches.iter().map(|prepared| &*prepared.bytes).collect();
+        let headers = staged
+            .batches
+            .iter()
+            .flat_map(PreparedAppend::batches)
+            .map(|(header, _)| header);
+        let written = self.active.append(&self.dir, &buffers, headers, now);
         if written.is_err() {
             // Move the log end offset back, so that the log keeps serving the written records but never serves the
             // unwritten records.
@@ -395,8 +408,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn assign_epochs(&mut self, bytes: &[u8]) {
-        for batch in Batches::new(bytes).flatten() {
+    fn assign_epochs(&mut self, prepared: &PreparedAppend<'_>) {
+        for (batch, _) in prepared.batches() {
             match batch.magic() {
                 2 => self.epochs.assign(batch.leader_epoch(), batch.base_offset()),
                 // Clear the leader epoch cache: older message formats have no leader epochs, and followers must not be

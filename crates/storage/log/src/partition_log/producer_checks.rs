@@ -1,7 +1,7 @@
 //! Producer checks for an append: duplicate detection, sequence validation and transaction verification.
 
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
-use klamm_records::{Batch, BatchHeader, Batches, DecompressionLimits};
+use klamm_records::{Batch, BatchHeader, DecompressionLimits};
 use klamm_types::{ProducerId, Timestamp};
 
 use super::PartitionLog;
@@ -26,11 +26,8 @@ impl PartitionLog {
     ) -> Result<std::result::Result<ProducerChanges, AppendInfo>> {
         let origin = prepared.origin;
         let mut changes = ProducerChanges::default();
-        for batch in Batches::new(&prepared.bytes)
-            .flatten()
-            .filter(|batch| batch.has_producer_id())
-        {
-            let header = batch.header();
+        for (header, bytes) in prepared.batches().filter(|(header, _)| header.has_producer_id()) {
+            let header = &header;
             if origin == AppendOrigin::Client
                 && let Some(duplicate) = self.find_duplicate(header)
             {
@@ -44,7 +41,9 @@ impl PartitionLog {
                 ProducerAppend::new(id, self.producers.get(id), self.producers.verification(id), origin)
             });
             if header.is_control() {
-                if let Some((marker, timestamp)) = end_txn_marker(&batch)? {
+                if let Some(batch) = Batch::parse(bytes).map_err(corrupt)?
+                    && let Some((marker, timestamp)) = end_txn_marker(&batch)?
+                {
                     let completed = producer.append_marker(
                         marker,
                         header.producer_epoch(),

@@ -100,6 +100,7 @@ impl PartitionLog {
                     start = end - batch.size_bytes();
                     parts.push(PreparedAppend {
                         bytes: Cow::Borrowed(batch.bytes()),
+                        first_header: *batch.header(),
                         first_offset: batch.first_offset().max(next_offset).min(batch.base_offset()),
                         last_offset: batch.last_offset(),
                         max_timestamp: batch.max_timestamp(),
