@@ -3,7 +3,7 @@
 //! A batch becomes visible to readers only after the call that writes the batch has returned.
 
 use std::ops::{Deref, Range};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use klamm_io::{FileHandle, OpenMode};
 use klamm_records::BatchHeader;
@@ -17,6 +17,7 @@ use crate::offset_index::{OffsetIndex, OffsetPosition};
 use crate::partition_dir::PartitionDir;
 use crate::recent_batches::RecentBatches;
 use crate::segment::{BatchLocation, Indexes, ListedFiles, Segment, SegmentOptions};
+use crate::tail_cache::SegmentTail;
 use crate::time_index::{TimeIndex, TimestampOffset};
 use crate::transaction_index::AbortedTxn;
 
@@ -190,14 +191,20 @@ impl ActiveSegment {
         }
         self.segment.size += bytes as u32;
         self.segment.modified = now;
-        let mut position = position;
+        let (start, mut position) = (position, position);
         for batch in headers {
             self.index_batch(dir, position, &batch)?;
             let (offsets, size_bytes) = ([batch.base_offset(), batch.last_offset()], batch.size_bytes() as u32);
             self.recent.push(offsets, position, size_bytes, now);
             position += size_bytes;
         }
+        self.recent.cache(start, buffers, now);
         Ok(())
+    }
+
+    /// Returns the segment's entry in the tail cache.
+    pub(crate) fn tail(&self, dir: &PartitionDir) -> Arc<SegmentTail> {
+        self.recent.tail(&dir.env.tail_cache)
     }
 
     /// Like [`Segment::locate`], but returns `None` instead of reading a file.

@@ -9,6 +9,7 @@ use crate::error::{DiskContext, Result};
 use crate::file_name::{FileName, FileState};
 use crate::open_files::OpenFiles;
 use crate::removal::RemovalCounts;
+use crate::tail_cache::TailCache;
 
 /// The external dependencies of a log.
 #[derive(Clone, Debug)]
@@ -19,6 +20,7 @@ pub struct LogEnv {
     /// The open file cache, shared by all logs.
     pub files: Arc<OpenFiles>,
     pub removals: Arc<RemovalCounts>,
+    pub tail_cache: Arc<TailCache>,
 }
 
 /// A handle to a partition directory. Clones are cheap and keep the old path after a rename.

@@ -3,10 +3,12 @@
 //! Followers and caught-up consumers read these batches. Finding them here needs no index lookup and no file read.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
 
 use klamm_types::{Offset, Timestamp};
 
 use crate::segment::BatchLocation;
+use crate::tail_cache::{SegmentTail, TailCache};
 
 #[derive(Debug, Default)]
 pub(crate) struct RecentBatches {
@@ -14,6 +16,8 @@ pub(crate) struct RecentBatches {
     batches: VecDeque<RecentBatch>,
     /// No batch that precedes `batches` has this offset or a higher one.
     first_offset: Offset,
+    /// The contents of the last batches. The first read creates it.
+    tail: OnceLock<Arc<SegmentTail>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +47,20 @@ impl RecentBatches {
         });
     }
 
+    /// Passes the bytes of the batches that were just pushed to the tail cache.
+    pub(crate) fn cache(&self, position: u32, pieces: &[&[u8]], now: Timestamp) {
+        let Some(tail) = self.tail.get() else { return };
+        let expired = self
+            .batches
+            .partition_point(|batch| now.ms_since(batch.appended_at) > CACHED_MS);
+        let keep_from = self.batches.get(expired).map_or(position, |batch| batch.position);
+        tail.append(position.into(), pieces, keep_from.into());
+    }
+
+    pub(crate) fn tail(&self, cache: &Arc<TailCache>) -> Arc<SegmentTail> {
+        self.tail.get_or_init(|| SegmentTail::new(cache)).clone()
+    }
+
     /// Returns the first batch that ends at or after `offset`, or `None` if that may be a batch that is not recorded here.
     pub(crate) fn find(&self, offset: Offset) -> Option<BatchLocation> {
         if offset < self.first_offset {
@@ -61,6 +79,8 @@ impl RecentBatches {
 
 /// The number of batches to remember. A reader that is further behind reads much data with each index lookup.
 const BATCHES_MAX: usize = 32;
+/// An append evicts older batches from the tail cache, so that a partition with little traffic needs little memory.
+const CACHED_MS: i64 = 200;
 
 #[cfg(test)]
 mod tests {

@@ -14,6 +14,7 @@ use crate::batch_reader::HeaderReader;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{FileKind, FileName};
 use crate::read_ahead::ReadAhead;
+use crate::tail_cache::SegmentTail;
 
 /// A range of a file. It stays readable after the file has been deleted; a truncation may cut it short.
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub struct FileRegion {
     pub len: u32,
     /// The log's layout version when the region was located.
     pub(crate) layout_version: LayoutVersion,
+    /// The segment's entry in the tail cache, if the region is small and recent enough to be found there.
+    pub(crate) tail: Option<Arc<SegmentTail>>,
     /// The segment's read-ahead state, or `None` if the records were appended so recently that they must be in the page
     /// cache.
     pub(crate) read_ahead: Option<Arc<ReadAhead>>,
@@ -56,6 +59,7 @@ impl FileRegion {
                 size_bytes: len,
             },
             position: 0,
+            tail: None,
             len,
             layout_version: LayoutVersion {
                 truncations: u64::MAX,
@@ -99,6 +103,16 @@ impl FileRegion {
 
     pub(crate) fn range(&self) -> Range<u64> {
         self.position..self.position + u64::from(self.len)
+    }
+
+    /// Returns whether [`Self::copy_from_tail_cache`] can succeed.
+    pub fn may_be_in_tail_cache(&self) -> bool {
+        self.tail.is_some()
+    }
+
+    /// Appends the region's bytes to `out`. Returns `false` if they must be read from the file instead.
+    pub fn copy_from_tail_cache(&self, out: &mut Vec<u8>) -> bool {
+        self.tail.as_ref().is_some_and(|tail| tail.copy_to(self.range(), out))
     }
 
     /// Reads the bytes of the region. `dir` is the log's directory, used in errors.

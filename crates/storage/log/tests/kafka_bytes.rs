@@ -123,5 +123,6 @@ fn env() -> LogEnv {
         random: Arc::new(OsRandom),
         files: Arc::default(),
         removals: Arc::default(),
+        tail_cache: Arc::default(),
     }
 }

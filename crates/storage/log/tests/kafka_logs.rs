@@ -127,6 +127,7 @@ fn open_all(dir: &KafkaDir, is_clean: bool, clock: SimClock) -> BTreeMap<TopicPa
         random: Arc::new(OsRandom),
         files: Arc::default(),
         removals: Arc::default(),
+        tail_cache: Arc::default(),
     };
     let config = Arc::new(LogConfig::default());
     let mut logs = BTreeMap::new();

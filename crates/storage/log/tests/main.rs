@@ -20,4 +20,5 @@ mod removals;
 mod rolling;
 mod scrubbing;
 mod simulated;
+mod tail_cache;
 mod tiering;

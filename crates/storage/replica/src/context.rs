@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use klamm_config::{NodeConfig, Overrides, TopicConfig};
 use klamm_io::Io;
-use klamm_log::{LogConfig, LogEnv, OpenFiles, RemovalCounts};
+use klamm_log::{LogConfig, LogEnv, OpenFiles, RemovalCounts, TailCache};
 use klamm_metadata::{ConfigResource, MetadataImage};
 use klamm_types::NodeId;
 
@@ -38,6 +38,7 @@ impl BrokerContext {
                 random: io.random.clone(),
                 files: open_files.clone(),
                 removals: Arc::default(),
+                tail_cache: Arc::default(),
             }),
             open_files,
             work: Arc::default(),
@@ -78,6 +79,10 @@ impl BrokerContext {
 
     pub(crate) fn removals(&self) -> &RemovalCounts {
         &self.log_env.removals
+    }
+
+    pub(crate) fn tail_cache(&self) -> &Arc<TailCache> {
+        &self.log_env.tail_cache
     }
 
     pub(crate) fn log_env(&self) -> Arc<LogEnv> {

@@ -112,6 +112,7 @@ impl MetadataLog {
         }
         let env = LogEnv {
             removals: Arc::default(),
+            tail_cache: Arc::default(),
             disk: io.disk.clone(),
             clock: io.clock.clone(),
             random: io.random.clone(),

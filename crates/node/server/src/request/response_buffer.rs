@@ -1,7 +1,8 @@
 //! A connection's unsent responses, in order.
 //!
 //! A response consists of bytes interleaved with file regions: headers and small fields come from memory, and record
-//! batches go from the page cache to the socket. Several responses are sent in one write.
+//! batches go from the page cache to the socket, unless they are in the tail cache. Several responses are sent in one
+//! write.
 
 use std::time::Duration;
 
@@ -96,20 +97,40 @@ impl ResponseBuffer {
             self.bytes.truncate(start);
             return Err(e);
         }
-        for splice in splices {
-            if let Some(RecordsSlot { region, directory }) = slots.get(splice.slot as usize) {
-                self.region_bytes += region.len as usize;
-                let file = region.file.clone();
-                self.regions.push(PlacedRegion {
-                    at: splice.position,
-                    file,
-                    position: region.position,
-                    len: u64::from(region.len),
-                    directory: *directory,
-                });
+        let Some(first) = splices.first() else { return Ok(()) };
+        // Records from the tail cache are inserted between the encoded fields, so that the response is sent as one buffer.
+        let cached = slots.iter().filter(|slot| slot.region.may_be_in_tail_cache());
+        let cached_bytes: usize = cached.map(|slot| slot.region.len as usize).sum();
+        let fields = self.bytes.split_off(first.position);
+        self.bytes
+            .reserve(fields.len() + cached_bytes.min(CACHED_RECORDS_BYTES_MAX));
+        let mut copied = 0;
+        for splice in &splices {
+            let end = splice.position - first.position;
+            self.bytes.extend_from_slice(&fields[copied..end]);
+            copied = end;
+            if let Some(slot) = slots.get(splice.slot as usize) {
+                self.push_records(slot);
             }
         }
+        self.bytes.extend_from_slice(&fields[copied..]);
         Ok(())
+    }
+
+    /// Appends records, either as a copy from the tail cache or as a file region.
+    fn push_records(&mut self, RecordsSlot { region, directory }: &RecordsSlot) {
+        let fits = self.bytes.len() + region.len as usize <= CACHED_RECORDS_BYTES_MAX;
+        if fits && region.copy_from_tail_cache(&mut self.bytes) {
+            return;
+        }
+        self.region_bytes += region.len as usize;
+        self.regions.push(PlacedRegion {
+            at: self.bytes.len(),
+            file: region.file.clone(),
+            position: region.position,
+            len: u64::from(region.len),
+            directory: *directory,
+        });
     }
 
     /// Counts the errors of a response that is not written with [`Self::reply`].
@@ -311,3 +332,5 @@ const BUFFERED_BYTES_MAX: usize = 128 * 1024;
 /// Limits the total size of the buffered file regions. File regions use no memory, but a larger write would be no more
 /// efficient.
 const BUFFERED_REGION_BYTES_MAX: usize = 1024 * 1024;
+/// The buffer size up to which records are copied from the tail cache. It limits the memory that a slow reader holds.
+const CACHED_RECORDS_BYTES_MAX: usize = 256 * 1024;

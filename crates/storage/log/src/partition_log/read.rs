@@ -9,6 +9,7 @@ use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
 use crate::region::{FileRegion, LayoutVersion, SegmentExtent};
 use crate::segment::{BatchLocation, Segment};
+use crate::tail_cache::TAIL_BYTES_MAX;
 use crate::transaction_index::{self, AbortedTxn};
 
 /// The upper limit of a fetch.
@@ -204,6 +205,13 @@ impl PartitionLog {
             }));
         };
         let (mut info, region_end) = region_from(&self.dir, &self.active, found, &request, end.position, log_end)?;
+        if let Some(region) = info
+            .region
+            .as_mut()
+            .filter(|region| region.len <= TAIL_BYTES_MAX as u32)
+        {
+            region.tail = Some(self.active.tail(&self.dir));
+        }
         // The bound needs an index search, and matters only if a transaction was aborted at or after `from`.
         if is_committed && self.has_active_aborted_txns(from)? {
             let upper = offset_bound(&self.dir, &self.active, region_end)?.unwrap_or(self.log_end_offset);
@@ -374,6 +382,7 @@ fn region_from(
             size_bytes: segment.size(),
         },
         position: u64::from(found.position),
+        tail: None,
         len,
         layout_version: request.layout_version,
         read_ahead: (!is_just_written).then(|| segment.read_ahead()),

@@ -23,6 +23,7 @@ pub(crate) fn env(disk: &SimDisk, clock: &SimClock) -> LogEnv {
         random: Arc::new(SimRandom::new(7)),
         files: Arc::default(),
         removals: Arc::default(),
+        tail_cache: Arc::default(),
     }
 }
 

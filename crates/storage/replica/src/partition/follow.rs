@@ -420,6 +420,7 @@ mod tests {
             random: Arc::new(SimRandom::new(1)),
             files: Arc::default(),
             removals: Arc::default(),
+            tail_cache: Arc::default(),
         };
         let log = PartitionLog::open(env, Path::new("/logs/t-0"), Arc::default(), OpenState::default()).unwrap();
         let config = PartitionConfig {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
 use klamm_io::TaskKind;
+use klamm_log::TailCache;
 
 use crate::maintenance::{
     Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Schedule, Scheduler, Scrubber,
@@ -74,6 +75,8 @@ impl Maintenance {
         );
         let schedule = every(config.duration(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS));
         scheduler.spawn(LogRetention, schedule, retention, Retention::expire_producers);
+        let (schedule, tail_cache) = (every(TAIL_CACHE_INTERVAL), scheduler.context.tail_cache());
+        scheduler.spawn(LogRetention, schedule, tail_cache, TailCache::release_unused);
     }
 }
 
@@ -84,3 +87,5 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(10);
 const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which the topic IDs of new partitions are synced together.
 const TOPIC_ID_INTERVAL: Duration = Duration::from_secs(1);
+/// A partition leaves the tail cache after one to two of these intervals without a read.
+const TAIL_CACHE_INTERVAL: Duration = Duration::from_secs(10);

@@ -28,6 +28,8 @@ impl Collect for ReplicaManager {
             (&ISR_CHANGES, self.isr.pending_count()),
             (&OPEN_FILES, self.context.open_files.count()),
             (&OPEN_FILES_MAX, self.context.open_files.files_max()),
+            (&TAIL_CACHE, self.context.tail_cache().size_bytes()),
+            (&TAIL_CACHE_MAX, self.context.tail_cache().bytes_max()),
         ] {
             samples.push(Sample::count(metric, Vec::new(), count));
         }
@@ -302,6 +304,8 @@ metrics! {
         "ISR expansions requested by this broker as leader";
     ISR_CHANGES "klamm_replica_isr_changes_wanted" None,
         "Partitions led by this broker with an ISR change that has not been sent to the controller yet";
+    TAIL_CACHE "klamm_log_tail_cache_bytes" None, "Memory that caches recent small batches";
+    TAIL_CACHE_MAX "klamm_log_tail_cache_max_bytes" None, "Maximum memory for caching recent small batches";
     OPEN_FILES "klamm_log_open_files" None, "Number of open log files";
     OPEN_FILES_MAX "klamm_log_open_files_max" None, "Maximum number of log files that are kept open";
 }
