@@ -79,7 +79,11 @@ impl ResponseBuffer {
         slots: &[RecordsSlot],
     ) -> Result<(), EncodeError> {
         let start = self.bytes.len();
-        self.bytes.reserve(USUAL_REPLY_BYTES_MAX);
+        let cached = slots.iter().filter(|slot| slot.region.may_be_in_tail_cache());
+        let cached_bytes: usize = cached.map(|slot| slot.region.len as usize).sum();
+        let fields_bytes = USUAL_REPLY_BYTES_MAX * (1 + slots.len());
+        self.bytes
+            .reserve(CACHED_RECORDS_BYTES_MAX.min(fields_bytes + cached_bytes));
         let mut e = Encoder::from_vec(std::mem::take(&mut self.bytes));
         e.i32(0);
         e.i32(to.correlation_id);
@@ -99,11 +103,7 @@ impl ResponseBuffer {
         }
         let Some(first) = splices.first() else { return Ok(()) };
         // Records from the tail cache are inserted between the encoded fields, so that the response is sent as one buffer.
-        let cached = slots.iter().filter(|slot| slot.region.may_be_in_tail_cache());
-        let cached_bytes: usize = cached.map(|slot| slot.region.len as usize).sum();
         let fields = self.bytes.split_off(first.position);
-        self.bytes
-            .reserve(fields.len() + cached_bytes.min(CACHED_RECORDS_BYTES_MAX));
         let mut copied = 0;
         for splice in &splices {
             let end = splice.position - first.position;
@@ -308,7 +308,10 @@ impl ResponseBuffer {
         self.throttle_time_at = None;
         self.region_bytes = 0;
         self.bytes.clear();
-        self.bytes.shrink_to(RETAINED_BYTES_MAX);
+        // Free a large buffer, because shrinking it would copy its stale contents.
+        if self.bytes.capacity() > RETAINED_BYTES_MAX {
+            self.bytes = Vec::new();
+        }
     }
 
     /// Releases the memory of an idle or waiting connection.
