@@ -21,6 +21,7 @@ mod node;
 mod produce;
 mod quotas;
 mod read_errors;
+mod request_costs;
 mod sasl;
 mod share_groups;
 mod share_idle_partitions;

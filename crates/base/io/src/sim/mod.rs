@@ -2,6 +2,7 @@
 //!
 //! The same seed produces the same run. [`Trace`] verifies this by hashing every observable event.
 
+mod allocator;
 mod bucket;
 mod clock;
 mod disk;
@@ -12,6 +13,7 @@ mod pause;
 mod random;
 mod trace;
 
+pub use allocator::CountingAllocator;
 pub use bucket::{BucketBehavior, SimBucket};
 pub use clock::SimClock;
 pub use disk::{DiskOp, Fault, FaultKind, SimDisk};
