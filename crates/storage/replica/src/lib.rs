@@ -40,6 +40,7 @@ mod strays;
 mod throttle;
 mod topic_table;
 mod waiting;
+mod wake_batch;
 mod write_backlog;
 mod write_latency;
 
@@ -62,3 +63,4 @@ pub use remote_tier::{
 };
 pub use replica_manager::ReplicaManager;
 pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
+pub use wake_batch::batch_fetch_wakeups;

@@ -19,6 +19,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::wake_batch::wake_session;
+
 /// An event on a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -183,6 +185,10 @@ impl Interest {
 }
 
 impl ReadyQueue {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Takes the slots that had events since the last call. A slot may occur more than once.
     pub fn take(&self) -> Vec<u32> {
         std::mem::take(&mut *self.0.slots.lock())
@@ -372,7 +378,7 @@ impl Entry {
             Waiter::Session(ready, urgent) => {
                 ready.0.slots.lock().push(self.slot);
                 if urgent.overlap(events) {
-                    ready.wake();
+                    wake_session(ready);
                     return false;
                 }
                 self.events = *urgent;

@@ -9,6 +9,7 @@ use klamm_io::time;
 use klamm_protocol::messages::fetch_request::FetchRequestRef;
 use klamm_replica::{
     FetchDecision, Isolation, MultiRead, Partition, PartitionError, Read, ReadLimits, ReadRequest, ReplicaFetch,
+    batch_fetch_wakeups,
 };
 use klamm_types::{ErrorCode, NodeId, Offset};
 
@@ -105,7 +106,7 @@ pub(super) fn prepare(session: &Session<'_>, request: &FetchRequestRef<'_>) -> R
     }
     if let Some(follower) = follower {
         klamm_io::record_replication();
-        fetch.record_positions(session, follower);
+        batch_fetch_wakeups(|| fetch.record_positions(session, follower));
     }
     // Partitions that exist come first.
     fetch.completed.sort_by_key(PartitionResult::is_unknown);

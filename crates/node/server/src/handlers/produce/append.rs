@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use klamm_log::AppendOrigin;
 use klamm_records::validate::Budget;
-use klamm_replica::{Append, AppendResult, Partition, PartitionError, Submission};
+use klamm_replica::{Append, AppendResult, Partition, PartitionError, Submission, batch_fetch_wakeups};
 use klamm_types::ErrorCode;
 
 use super::state::{CopiedRecords, PartitionAppend, PendingCommit};
@@ -46,11 +46,19 @@ pub(super) fn append_all(
     let mut order: Vec<(Option<Destination>, usize)> = destinations.zip(0..).collect();
     // The sort is stable, so each partition's batches stay in order.
     order.sort_by_key(|(destination, _)| destination.map(|(partition, _)| partition));
-    let mut batches = Vec::new();
-    for entries in order.chunk_by(|(a, _), (b, _)| a == b) {
-        batches.clear();
-        batches.extend(entries.iter().map(|(_, index)| mem::take(&mut records[*index])));
-        append_to_partition(broker, appends, entries, &mut batches, &mut postponed);
+    let bytes: usize = records.iter().map(|batch| batch.bytes.len()).sum();
+    let mut append_each = || {
+        let mut batches = Vec::new();
+        for entries in order.chunk_by(|(a, _), (b, _)| a == b) {
+            batches.clear();
+            batches.extend(entries.iter().map(|(_, index)| mem::take(&mut records[*index])));
+            append_to_partition(broker, appends, entries, &mut batches, &mut postponed);
+        }
+    };
+    if bytes <= BATCHED_WAKEUP_BYTES_MAX {
+        batch_fetch_wakeups(append_each);
+    } else {
+        append_each();
     }
     postponed
 }
@@ -195,3 +203,6 @@ fn includes_log_start(error: ErrorCode) -> bool {
             | ErrorCode::UNKNOWN_TOPIC_ID
     )
 }
+
+/// Larger appends wake waiting fetches after each partition, so that replication overlaps with the remaining writes.
+const BATCHED_WAKEUP_BYTES_MAX: usize = 128 << 10;
