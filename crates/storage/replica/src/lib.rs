@@ -40,6 +40,7 @@ mod strays;
 mod throttle;
 mod topic_table;
 mod waiting;
+mod wake_batch;
 mod write_backlog;
 mod write_latency;
 
@@ -51,7 +52,7 @@ pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
-    Append, AppendAttempt, AppendResult, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
+    Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
     PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
 };
@@ -62,3 +63,4 @@ pub use remote_tier::{
 };
 pub use replica_manager::ReplicaManager;
 pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
+pub use wake_batch::batch_fetch_wakeups;

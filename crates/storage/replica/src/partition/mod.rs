@@ -35,7 +35,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, Interest, LazyWaitQueue, ParkGuard, ReadyQueue, WaitQueue, Wake};
 
-pub use append::{Append, AppendAttempt, AppendResult, Commit, Submission};
+pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
@@ -173,7 +173,7 @@ impl Partition {
     }
 
     /// Like [`Self::park`], but an event also marks `slot` as ready in the request's [`Wake`].
-    pub(crate) fn park_at(&self, wake: &Wake, slot: usize, events: Events) -> ParkGuard {
+    pub fn park_at(&self, wake: &Wake, slot: usize, events: Events) -> ParkGuard {
         self.waiting.get().park(wake, slot, events)
     }
 
