@@ -10,9 +10,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use klamm_io::metrics::Counter;
 use klamm_io::net::{ReadHalf, WriteHalf};
-use klamm_io::{ConnectOptions, Io, Part, Stream, TaskKind, time};
+use klamm_io::{Io, Part, Stream, TaskKind, time};
 use klamm_protocol::header::{decode_response_header, encode_request_header};
 use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
 use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -21,29 +20,7 @@ use klamm_types::ErrorCode;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::authenticator::{AuthenticationChannel, Authenticator};
-use crate::{ClientError, ClientSecurity};
-
-/// The configuration of one connection.
-#[derive(Clone, Debug)]
-pub struct ConnectionConfig {
-    pub client_id: String,
-    pub connect_timeout: Duration,
-    pub request_timeout: Duration,
-    /// The maximum number of in-flight requests. Further requests wait.
-    pub in_flight_max: usize,
-    pub security: ClientSecurity,
-    /// The counters to update, which several connections may share.
-    pub counters: Option<Arc<ConnectionCounters>>,
-}
-
-/// Counts requests and responses and their bytes, excluding authentication and requests without a response.
-#[derive(Debug)]
-pub struct ConnectionCounters {
-    pub requests: Counter,
-    pub request_bytes: Counter,
-    pub responses: Counter,
-    pub response_bytes: Counter,
-}
+use crate::{ClientError, ConnectionConfig, connector};
 
 /// A handle to a connection. Clones share the connection, which closes when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -93,39 +70,16 @@ pub(crate) struct PendingResponse {
     pub(crate) reply: oneshot::Sender<Bytes>,
 }
 
-impl Default for ConnectionConfig {
-    fn default() -> Self {
-        Self {
-            client_id: "klamm".to_owned(),
-            connect_timeout: Duration::from_secs(10),
-            request_timeout: Duration::from_secs(30),
-            in_flight_max: 64,
-            security: ClientSecurity::default(),
-            counters: None,
-        }
-    }
-}
-
 impl Connection {
     /// Connects and negotiates the API versions.
     pub async fn open(io: &Io, host: &str, port: u16, config: ConnectionConfig) -> Result<Self, ClientError> {
         let endpoint = format!("{host}:{port}");
-        let connect_error = |error| ClientError::Connect {
-            endpoint: endpoint.clone(),
-            error: Arc::new(error),
-        };
         let addresses = io.net.resolve(host, port).await;
         let addresses = addresses.map_err(|error| ClientError::UnknownHost {
             endpoint: endpoint.clone(),
             error: Arc::new(error),
         })?;
-        let options = ConnectOptions {
-            timeout: config.connect_timeout,
-            ..ConnectOptions::default()
-        };
-        let stream = io.net.connect_any(&addresses, &options).await.map_err(connect_error)?;
-        let stream = start_tls(stream, host, &config).await;
-        let stream = stream.map_err(|error| handshake_error(&endpoint, error))?;
+        let stream = connector::connect(io, host, &endpoint, &addresses, &config).await?;
         let mut shared = Shared::start(io, host, endpoint, config, stream);
         (shared.versions, shared.features) = shared.negotiate().await?;
         Ok(Self(Arc::new(shared)))
@@ -199,33 +153,6 @@ impl Connection {
             .encode(request, self.negotiated_version::<R>()?, self.0.next_correlation())?;
         self.0.enqueue(OutgoingRequest { frame, pending: None }).await
     }
-}
-
-/// Performs the TLS handshake within the connect timeout, if TLS is configured.
-async fn start_tls(stream: Stream, host: &str, config: &ConnectionConfig) -> std::io::Result<Stream> {
-    match &config.security.tls {
-        None => Ok(stream),
-        Some(tls) => time::timeout(config.connect_timeout, Box::pin(stream.connect_tls(tls.config(), host))).await?,
-    }
-}
-
-/// Converts an I/O error from the TLS handshake into a client error. Only a TLS protocol error is fatal. A closed
-/// connection is retriable, because it can mean either a plaintext listener or a server that is shutting down.
-fn handshake_error(endpoint: &str, error: std::io::Error) -> ClientError {
-    let endpoint = endpoint.to_owned();
-    let error = match error.kind() {
-        ErrorKind::InvalidData => {
-            let error = Arc::new(error);
-            return ClientError::Handshake { endpoint, error };
-        }
-        kind @ (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => std::io::Error::new(
-            kind,
-            format!("{error}; if this persists, check that the listener uses TLS"),
-        ),
-        _ => error,
-    };
-    let error = Arc::new(error);
-    ClientError::Connect { endpoint, error }
 }
 
 impl Shared {

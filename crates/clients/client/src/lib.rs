@@ -14,6 +14,8 @@ mod authenticator;
 mod batch;
 mod client;
 mod connection;
+mod connection_config;
+mod connector;
 mod consumer;
 mod coordinator;
 mod error;
@@ -44,7 +46,8 @@ pub use admin::{
     create_topics_request, new_topic, resource_type,
 };
 pub use client::{Client, ClientConfig, ClusterNode, Endpoint, EndpointKind, Target};
-pub use connection::{Connection, ConnectionConfig, ConnectionCounters};
+pub use connection::Connection;
+pub use connection_config::{ConnectionConfig, ConnectionCounters};
 pub use consumer::{
     AbortedTransactions, ConsumedRecord, ConsumerConfig, IsolationLevel, PartitionConsumer, StartOffset,
 };

@@ -1,0 +1,43 @@
+//! The settings and counters of a connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_io::metrics::Counter;
+
+use crate::ClientSecurity;
+
+/// The configuration of one connection.
+#[derive(Clone, Debug)]
+pub struct ConnectionConfig {
+    pub client_id: String,
+    pub connect_timeout: Duration,
+    pub request_timeout: Duration,
+    /// The maximum number of in-flight requests. Further requests wait.
+    pub in_flight_max: usize,
+    pub security: ClientSecurity,
+    /// The counters to update, which several connections may share.
+    pub counters: Option<Arc<ConnectionCounters>>,
+}
+
+/// Counts requests and responses and their bytes, excluding authentication and requests without a response.
+#[derive(Debug)]
+pub struct ConnectionCounters {
+    pub requests: Counter,
+    pub request_bytes: Counter,
+    pub responses: Counter,
+    pub response_bytes: Counter,
+}
+
+impl Default for ConnectionConfig {
+    fn default() -> Self {
+        Self {
+            client_id: "klamm".to_owned(),
+            connect_timeout: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(30),
+            in_flight_max: 64,
+            security: ClientSecurity::default(),
+            counters: None,
+        }
+    }
+}
