@@ -47,8 +47,8 @@ type Features = BTreeMap<String, i16>;
 struct State {
     is_closed: AtomicBool,
     closed: Notify,
-    /// The error with which the connection was rejected. A rejection can arrive after the connection is open, because with
-    /// TLS 1.3 the server verifies the client certificate after the client has completed the handshake.
+    /// The error with which the connection was rejected or abandoned. A rejection can arrive after the connection is open,
+    /// because with TLS 1.3 the server verifies the client certificate after the client has completed the handshake.
     rejection: OnceLock<ClientError>,
     /// Whether any request other than ApiVersions has received a response. A SASL listener responds to other requests only
     /// after authentication.
@@ -83,6 +83,28 @@ impl Connection {
         let mut shared = Shared::start(io, host, endpoint, config, stream);
         (shared.versions, shared.features) = shared.negotiate().await?;
         Ok(Self(Arc::new(shared)))
+    }
+
+    /// Like [`Connection::open`], for a broker. When `fenced` completes, the connection attempt or the open connection is
+    /// abandoned, and its requests fail with a retriable error.
+    pub async fn open_until_fenced(
+        io: &Io,
+        host: &str,
+        port: u16,
+        config: ConnectionConfig,
+        fenced: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<Self, ClientError> {
+        let error = ClientError::Disconnected {
+            endpoint: format!("{host}:{port}"),
+            reason: "the broker was fenced or has registered again".to_owned(),
+        };
+        abandon_on(
+            io,
+            Box::pin(fenced),
+            error,
+            Box::pin(Self::open(io, host, port, config)),
+        )
+        .await
     }
 
     pub fn endpoint(&self) -> &str {
@@ -153,6 +175,31 @@ impl Connection {
             .encode(request, self.negotiated_version::<R>()?, self.0.next_correlation())?;
         self.0.enqueue(OutgoingRequest { frame, pending: None }).await
     }
+}
+
+/// Opens a connection that fails with `error` as soon as `event` occurs, during or after its setup.
+async fn abandon_on(
+    io: &Io,
+    mut event: impl Future<Output = ()> + Send + Unpin + 'static,
+    error: ClientError,
+    opening: impl Future<Output = Result<Connection, ClientError>>,
+) -> Result<Connection, ClientError> {
+    let connection = tokio::select! {
+        biased;
+        () = &mut event => return Err(error),
+        opened = opening => opened?,
+    };
+    // The guard also passes on the close notification if this task consumes it.
+    let guard = CloseOnDrop(connection.0.state.clone());
+    io.tasks.spawn(TaskKind::Client, async move {
+        tokio::select! {
+            biased;
+            () = guard.0.closed.notified() => {}
+            () = event => { let _ = guard.0.rejection.set(error); }
+        }
+        drop(guard);
+    });
+    Ok(connection)
 }
 
 impl Shared {

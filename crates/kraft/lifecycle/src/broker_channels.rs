@@ -1,4 +1,7 @@
 //! Connections to other brokers over the inter-broker listener. They are opened on first use and shared.
+//!
+//! A connection belongs to one registration of its broker. It closes, and its requests fail, when the metadata shows that
+//! the broker is fenced or has registered again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +13,8 @@ use klamm_client::{
 };
 use klamm_io::{Io, LogRateLimiter, Monotonic, time};
 use klamm_protocol::Request;
-use klamm_quorum::MetadataCache;
-use klamm_types::{NodeId, TopicPartition, Uuid};
+use klamm_quorum::{MetadataCache, PublishedImage};
+use klamm_types::{BrokerEpoch, NodeId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 /// A pool of connections to other brokers. Clones share it.
@@ -32,8 +35,15 @@ struct Shared {
 }
 
 /// A connection slot. Its lock is held while connecting, so that concurrent callers share one connection.
-type Channel = tokio::sync::Mutex<Option<(Address, Connection)>>;
-type Address = (String, u16);
+type Channel = tokio::sync::Mutex<Option<(Destination, Connection)>>;
+
+/// The inter-broker address of one registration of a broker.
+#[derive(Debug, PartialEq, Eq)]
+struct Destination {
+    epoch: BrokerEpoch,
+    host: String,
+    port: u16,
+}
 
 impl BrokerChannels {
     /// Creates an empty pool. `listener` is the name of the inter-broker listener.
@@ -133,16 +143,19 @@ impl Shared {
     }
 
     async fn connection(&self, to: NodeId, lane: u8) -> Result<Connection, ClientError> {
-        let address = self.address(to).ok_or(ClientError::UnknownNode(to.0))?;
+        let destination = self.destination(to).ok_or(ClientError::UnknownNode(to.0))?;
         let channel = self.channels.lock().entry((to, lane)).or_default().clone();
         let mut open = channel.lock().await;
         if let Some((connected_to, connection)) = &*open
-            && *connected_to == address
+            && *connected_to == destination
             && !connection.is_closed()
         {
             return Ok(connection.clone());
         }
-        let connection = Connection::open(&self.io, &address.0, address.1, self.connection.clone()).await;
+        let fenced = wait_until_fenced(self.metadata.clone(), to, destination.epoch);
+        let config = self.connection.clone();
+        let connection =
+            Connection::open_until_fenced(&self.io, &destination.host, destination.port, config, fenced).await;
         let connection = connection.inspect_err(|error| {
             // Log authentication failures here, because callers retry silently after any failure.
             if error.is_authentication_failure() && self.authentication_warnings.is_due(self.io.clock.monotonic()) {
@@ -152,24 +165,34 @@ impl Shared {
                 );
             }
         })?;
-        *open = Some((address, connection.clone()));
+        *open = Some((destination, connection.clone()));
         Ok(connection)
     }
 
-    /// Returns the broker's inter-broker address, or `None` if the broker is fenced or unknown.
-    fn address(&self, broker: NodeId) -> Option<Address> {
+    /// Returns `None` if the broker is fenced or unknown, or lacks the inter-broker listener.
+    fn destination(&self, broker: NodeId) -> Option<Destination> {
         let published = self.metadata.load();
         let registration = published
             .image
             .cluster
             .broker(broker)
             .filter(|broker| !broker.is_fenced)?;
-        let endpoint = registration
-            .listeners
-            .iter()
-            .find(|endpoint| endpoint.name == self.listener)?;
-        Some((endpoint.host.clone(), endpoint.port))
+        let endpoint = registration.listener(&self.listener)?;
+        Some(Destination {
+            epoch: registration.epoch,
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+        })
     }
+}
+
+/// Waits until the broker's registration with this epoch is fenced, replaced or removed.
+async fn wait_until_fenced(metadata: MetadataCache, broker: NodeId, epoch: BrokerEpoch) {
+    let is_fenced = move |published: &PublishedImage| {
+        let registration = published.image.cluster.broker(broker);
+        registration.is_none_or(|registration| registration.is_fenced || registration.epoch != epoch)
+    };
+    metadata.wait_for(is_fenced).await;
 }
 
 /// The timeout for querying one leader for unread records. It is well below the usual metrics scrape timeout of ten

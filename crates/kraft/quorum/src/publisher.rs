@@ -115,6 +115,15 @@ impl MetadataCache {
         self.wait_until(|latest| latest.last_offset >= end - 1).await;
     }
 
+    /// Waits until the latest image satisfies the predicate. Never completes if the publisher exits before that.
+    pub async fn wait_for(&self, predicate: impl Fn(&PublishedImage) -> bool) {
+        let mut published = self.published.clone();
+        let result = published.wait_for(|_| predicate(&self.current.load().original)).await;
+        if result.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Waits until the latest image satisfies the predicate, or the publisher exits.
     pub async fn wait_until(&self, predicate: impl Fn(&PublishedImage) -> bool) {
         let mut published = self.published.clone();

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use klamm_client::{ClientSecurity, Connection, ConnectionConfig};
+use klamm_io::watch;
 use klamm_metadata::{ClusterImage, MetadataDelta};
 use klamm_types::{BrokerEpoch, NodeId, Uuid};
 
@@ -17,6 +18,8 @@ pub(crate) struct ClusterView {
     context: Arc<BrokerContext>,
     active: ArcSwap<ActiveBrokers>,
     cluster: ArcSwap<ClusterImage>,
+    /// Publishes `cluster` to the connections that close when their broker is fenced.
+    updates: watch::Sender<Arc<ClusterImage>>,
     /// The identity of this broker process, which is set when replication starts.
     identity: OnceLock<Identity>,
 }
@@ -27,6 +30,7 @@ impl ClusterView {
             context: context.clone(),
             active: ArcSwap::default(),
             cluster: ArcSwap::default(),
+            updates: watch::Sender::new(Arc::default()),
             identity: OnceLock::new(),
         })
     }
@@ -50,6 +54,7 @@ impl ClusterView {
         let active: Arc<ActiveBrokers> = Arc::new(active.map(|broker| (broker.id, broker.epoch)).collect());
         let before = self.active.swap(active.clone());
         self.cluster.store(Arc::new(cluster.clone()));
+        self.updates.send_replace(self.cluster.load_full());
         before.iter().any(|(id, epoch)| active.get(id) != Some(epoch))
     }
 
@@ -62,15 +67,34 @@ impl ClusterView {
         Some((endpoint.host.clone(), endpoint.port))
     }
 
+    /// Returns a future that completes when the broker's current registration becomes fenced, or is replaced or removed.
+    pub(crate) fn next_fencing(&self, broker: NodeId) -> impl Future<Output = ()> + Send + use<> {
+        let state = move |cluster: &ClusterImage| cluster.broker(broker).map(|found| (found.epoch, found.is_fenced));
+        let mut updates = self.updates.subscribe();
+        let mut known = state(&updates.borrow_and_update());
+        async move {
+            while updates.changed().await.is_ok() {
+                let current = state(&updates.borrow_and_update());
+                let unfenced = known.map(|(epoch, _)| (epoch, false));
+                if current != known && current != unfenced {
+                    return;
+                }
+                known = current;
+            }
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Opens a connection for a maintenance task, which `purpose` names in the client ID. The error is a message for the log.
     pub(crate) async fn connect(&self, broker: NodeId, purpose: &str) -> Result<Connection, String> {
+        let fenced = self.next_fencing(broker);
         let (host, port) = self.address_of(broker).ok_or("the broker is not registered")?;
         let config = ConnectionConfig {
             client_id: format!("broker-{}-{purpose}", self.context.node_id),
             security: self.client_security(),
             ..ConnectionConfig::default()
         };
-        let connection = Connection::open(&self.context.io, &host, port, config).await;
+        let connection = Connection::open_until_fenced(&self.context.io, &host, port, config, fenced).await;
         connection.map_err(|error| error.to_string())
     }
 

@@ -346,6 +346,7 @@ impl Fetcher {
         }
         self.session.restart();
         let leader = self.id.leader;
+        let fenced = self.fetchers.cluster.next_fencing(leader);
         let (host, port) = self.fetchers.cluster.address_of(leader).ok_or_else(|| {
             let missing = self.fetchers.cluster.missing_listener_of(leader);
             missing.map_or(FetchFailure::NotRegistered, FetchFailure::NoListener)
@@ -356,7 +357,7 @@ impl Fetcher {
             security: self.fetchers.cluster.client_security(),
             ..ConnectionConfig::default()
         };
-        let connection = Connection::open(&self.context.io, &host, port, config).await;
+        let connection = Connection::open_until_fenced(&self.context.io, &host, port, config, fenced).await;
         let connection = connection.map_err(FetchFailure::Failed)?;
         self.connection = Some(connection.clone());
         self.leader_check = LeaderCheck::default();

@@ -1,0 +1,86 @@
+//! Tests how long network faults between the nodes interrupt writes and transactions.
+
+use std::time::Duration;
+
+use klamm_client::{
+    Client, ClientConfig, CoordinatorKey, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord,
+};
+use klamm_io::time;
+
+use super::cluster::{SimulatedCluster, with_properties};
+
+#[test]
+fn a_marker_for_a_fenced_broker_is_resent_to_the_new_leader() {
+    with_properties("transaction.state.log.num.partitions=1", |cluster| async move {
+        let coordinator = client(&cluster, 1)
+            .coordinator(CoordinatorKey::TransactionalId("id"))
+            .await
+            .unwrap()
+            .id as usize;
+        let leader = next(coordinator);
+        create_topic(&cluster, leader).await;
+        let config = ProducerConfig {
+            transactional_id: Some("id".to_owned()),
+            ..ProducerConfig::default()
+        };
+        let producer = Producer::new(client(&cluster, coordinator), config);
+        producer.init_transactions().await.unwrap();
+        write(&cluster, &producer).await;
+        // The coordinator's log must commit without the leader, or the marker would not be sent before the fencing.
+        let plan = format!(
+            r#"{{"version":1,"partitions":[{{"topic":"__transaction_state","partition":0,"replicas":[{coordinator},{}]}}]}}"#,
+            next(leader)
+        );
+        cluster.write("/plan.json", &plan);
+        cluster
+            .output("reassign-partitions --execute --reassignment-json-file /plan.json")
+            .await;
+        time::sleep(Duration::from_secs(2)).await;
+
+        // A frozen process keeps its connections open, so only the metadata shows that it is gone.
+        cluster.pause(leader);
+        // Prevent the producer from sending FindCoordinator to the frozen node.
+        cluster.net.reset(cluster.tools.ip, cluster.host(leader).ip);
+        time::sleep(Duration::from_millis(10)).await;
+        let start = cluster.now();
+        producer.commit().await.unwrap();
+        assert!(cluster.now() - start < Duration::from_secs(2));
+        time::sleep(Duration::from_secs(18)).await;
+        let described = cluster
+            .output_from(coordinator, "transactions describe --transactional-id id")
+            .await;
+        assert!(described.contains("CompleteCommit"), "{described}");
+        assert!(
+            cluster.now() - start < Duration::from_secs(29),
+            "the request timeout has not expired"
+        );
+    });
+}
+
+fn next(id: usize) -> usize {
+    id % 3 + 1
+}
+
+async fn create_topic(cluster: &SimulatedCluster, leader: usize) {
+    let replicas = format!("{leader}:{}:{}", next(leader), next(next(leader)));
+    let command = format!("topics --create --topic t --replica-assignment {replicas} --config min.insync.replicas=2");
+    cluster.output(&command).await;
+}
+
+fn client(cluster: &SimulatedCluster, bootstrap: usize) -> Client {
+    let servers = vec![Endpoint::new(&format!("n{bootstrap}"), 9092)];
+    Client::new(cluster.io(), ClientConfig::new(servers, EndpointKind::Brokers))
+}
+
+/// Writes a record with `acks=all`, and returns the latency.
+async fn write(cluster: &SimulatedCluster, producer: &Producer) -> Duration {
+    let start = cluster.now();
+    let record = ProducerRecord {
+        topic: "t".to_owned(),
+        value: Some("v".into()),
+        ..ProducerRecord::default()
+    };
+    let delivery = producer.send(record, cluster.io().clock.wall().0).await.unwrap();
+    delivery.await.unwrap();
+    cluster.now() - start
+}
