@@ -2,6 +2,7 @@
 //!
 //! [`Node`] is a running node, on a real or simulated machine. [`command`] implements the command-line interface.
 
+mod address_prefetch;
 mod agent_server;
 mod broker_listeners;
 mod broker_metadata;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::{Endpoint, NodeConfig};
-use klamm_io::{FatalError, Io, SocketAddr, time};
+use klamm_io::{FatalError, Io, Net, SocketAddr, time};
 use klamm_lifecycle::LocalSource;
 use klamm_metadata::BrokerRegistration;
 use klamm_quorum::{ChangeLog, MetadataCache, MetadataPublisher, PublishedImage, QuorumHandle, SnapshotConfig};
@@ -19,6 +19,7 @@ use klamm_sasl::{JaasConfiguration, NodeSasl};
 use klamm_server::{Audit, Authorization, BoundListener, NodeSecurity};
 use klamm_types::NodeId;
 
+use crate::address_prefetch;
 use crate::agent_server::{AgentServer, AgentSettings};
 use crate::broker_listeners::addresses;
 use crate::broker_server::{BrokerServer, BrokerUpdates};
@@ -52,7 +53,8 @@ pub struct Node {
 
 impl Node {
     /// Starts a node. On return, a broker serves clients and a controller is active or on standby.
-    pub async fn start(io: Io, options: NodeOptions) -> Result<Self, StartError> {
+    pub async fn start(mut io: Io, options: NodeOptions) -> Result<Self, StartError> {
+        io.net = Net::with_address_cache(&io);
         let tasks = io.tasks.clone();
         tokio::select! {
             biased;
@@ -112,6 +114,7 @@ impl Node {
         if let Some(http) = &mut http {
             http.mark_started(&shared, broker.as_ref());
         }
+        address_prefetch::start(&shared);
         shared.open_audit_topic();
         start_balancing(&shared, broker.as_ref());
         shared.audit.record_start();

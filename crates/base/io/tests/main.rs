@@ -1,5 +1,6 @@
 //! The integration tests of this crate, linked into one binary.
 
+mod address_cache;
 mod addresses;
 mod network;
 mod real_disk;

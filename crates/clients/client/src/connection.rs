@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use klamm_io::net::{ReadHalf, WriteHalf};
+use klamm_io::net::{ReadHalf, Resolution, WriteHalf};
 use klamm_io::{Io, Part, Stream, TaskKind, time};
 use klamm_protocol::header::{decode_response_header, encode_request_header};
 use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -74,15 +74,23 @@ impl Connection {
     /// Connects and negotiates the API versions.
     pub async fn open(io: &Io, host: &str, port: u16, config: ConnectionConfig) -> Result<Self, ClientError> {
         let endpoint = format!("{host}:{port}");
-        let addresses = io.net.resolve(host, port).await;
-        let addresses = addresses.map_err(|error| ClientError::UnknownHost {
+        let resolution = io.net.resolve_cached(host, port).await;
+        let Resolution { addresses, pending } = resolution.map_err(|error| ClientError::UnknownHost {
             endpoint: endpoint.clone(),
             error: Arc::new(error),
         })?;
-        let stream = connector::connect(io, host, &endpoint, &addresses, &config).await?;
-        let mut shared = Shared::start(io, host, endpoint, config, stream);
-        (shared.versions, shared.features) = shared.negotiate().await?;
-        Ok(Self(Arc::new(shared)))
+        let opening = Box::pin(async {
+            let stream = connector::connect(io, host, &endpoint, &addresses, &config).await?;
+            let mut shared = Shared::start(io, host, endpoint.clone(), config, stream);
+            (shared.versions, shared.features) = shared.negotiate().await?;
+            Ok::<Self, ClientError>(Self(Arc::new(shared)))
+        });
+        let Some(lookup) = pending else { return opening.await };
+        let error = ClientError::Disconnected {
+            endpoint: endpoint.clone(),
+            reason: "the host's address has changed".to_owned(),
+        };
+        abandon_on(io, Box::pin(lookup.wait_until_outdated()), error, opening).await
     }
 
     /// Like [`Connection::open`], for a broker. When `fenced` completes, the connection attempt or the open connection is

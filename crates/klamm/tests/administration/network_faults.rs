@@ -1,9 +1,10 @@
 //! Tests how long network faults between the nodes interrupt writes and transactions.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use klamm_client::{
-    Client, ClientConfig, CoordinatorKey, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord,
+    Admin, Client, ClientConfig, CoordinatorKey, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord,
 };
 use klamm_io::time;
 
@@ -55,6 +56,37 @@ fn a_marker_for_a_fenced_broker_is_resent_to_the_new_leader() {
             "the request timeout has not expired"
         );
     });
+}
+
+#[test]
+fn slow_name_lookups_do_not_delay_a_controller_failover() {
+    let [fast, slow] = [0, 5].map(|delay| {
+        let outage = &Cell::new(Duration::ZERO);
+        with_properties("connections.max.idle.ms=5000", |mut cluster| async move {
+            let quorum = Admin::new(client(&cluster, 1))
+                .describe_quorum()
+                .await
+                .unwrap()
+                .unwrap();
+            let controller = quorum.partition.leader_id as usize;
+            create_topic(&cluster, controller).await;
+            // Let the idle connections between the followers close.
+            time::sleep(Duration::from_secs(12)).await;
+            for id in 1..=3 {
+                cluster
+                    .net
+                    .set_lookup_delay(cluster.host(id).ip, Duration::from_secs(delay));
+            }
+            cluster.kill(controller);
+            let producer = Producer::new(client(&cluster, next(controller)), ProducerConfig::default());
+            outage.set(write(&cluster, &producer).await);
+        });
+        outage.get()
+    });
+    assert!(
+        slow < fast + Duration::from_secs(3),
+        "{slow:?}, against {fast:?} with fast lookups"
+    );
 }
 
 fn next(id: usize) -> usize {

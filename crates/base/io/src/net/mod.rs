@@ -2,12 +2,14 @@
 //!
 //! `TCP_NODELAY` and keep-alive are always enabled, as in Kafka's `Selector` and `SocketServer`.
 
+mod address_cache;
 mod address_policy;
 mod connect_any;
 mod file_read_error;
 mod local_host;
 mod send;
 mod stream;
+mod system_resolver;
 mod tcp;
 mod tls;
 mod tls_buffers;
@@ -18,6 +20,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use address_cache::AddressCache;
+pub use address_cache::{PendingLookup, Resolution};
 pub use address_policy::AddressPolicy;
 pub use file_read_error::FileReadError;
 pub use send::{Part, Progress};
@@ -29,7 +33,7 @@ use crate::object_store::ObjectStore;
 
 /// The real network or a simulated one.
 #[derive(Clone, Debug)]
-pub struct Net(NetKind, AddressPolicy);
+pub struct Net(NetKind, AddressPolicy, Option<Arc<AddressCache>>);
 
 #[derive(Clone, Debug)]
 enum NetKind {
@@ -82,18 +86,18 @@ impl Default for ConnectOptions {
 
 impl Net {
     pub fn real() -> Self {
-        Self(NetKind::Real, AddressPolicy::default())
+        Self(NetKind::Real, AddressPolicy::default(), None)
     }
 
     /// Creates a handle through which the simulated host with the address `host` accesses the simulated network.
     #[cfg(feature = "sim")]
     pub fn simulated(net: crate::sim::SimNet, host: IpAddr) -> Self {
-        Self(NetKind::Sim(net, host), AddressPolicy::default())
+        Self(NetKind::Sim(net, host), AddressPolicy::default(), None)
     }
 
     #[must_use]
     pub fn with_address_policy(self, policy: AddressPolicy) -> Self {
-        Self(self.0, policy)
+        Self(self.0, policy, None)
     }
 
     pub fn is_real(&self) -> bool {
@@ -156,9 +160,9 @@ impl Net {
         let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = in_brackets.unwrap_or(host);
         let addresses: Vec<SocketAddr> = match &self.0 {
-            NetKind::Real => tokio::net::lookup_host((host, port)).await?.collect(),
+            NetKind::Real => system_resolver::resolve(host, port).await?,
             #[cfg(feature = "sim")]
-            NetKind::Sim(net, from) => net.resolve(*from, host, port)?,
+            NetKind::Sim(net, from) => net.resolve(*from, host, port).await?,
         };
         let mut addresses: Vec<SocketAddr> = addresses.into_iter().map(address_policy::unmap_ipv4).collect();
         self.1.apply(&mut addresses);

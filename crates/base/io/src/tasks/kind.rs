@@ -62,6 +62,8 @@ task_kinds! {
     NetworkTurns "network-turns" Abort StopNode;
     /// Sends requests to one node and matches the responses.
     Client "client" Abort Log;
+    /// Resolves the host names of other nodes.
+    NameLookup "name-lookup" Abort Log;
     /// Owns the quorum's state and the metadata log.
     Quorum "quorum" Wait StopNode;
     /// Owns the active controller's state machine.

@@ -65,6 +65,9 @@ struct State {
     behavior: NetBehavior,
     listeners: BTreeMap<SocketAddr, ListenerState>,
     names: BTreeMap<String, Vec<IpAddr>>,
+    /// The duration of each name lookup, by the host that performs it.
+    lookup_delays: BTreeMap<IpAddr, Duration>,
+    is_dns_down: bool,
     /// The `(from, to)` pairs of hosts for which traffic is blocked in that direction.
     blocked: BTreeSet<(IpAddr, IpAddr)>,
     /// Hosts without power, which neither accept nor refuse connections.
@@ -119,6 +122,16 @@ impl SimNet {
     /// Makes `name` resolve to `ips`, in that order.
     pub fn register_name_with_addresses(&self, name: &str, ips: &[IpAddr]) {
         self.0.state.lock().names.insert(name.to_owned(), ips.to_vec());
+    }
+
+    /// Delays the name lookups that `host` starts from now on.
+    pub fn set_lookup_delay(&self, host: IpAddr, delay: Duration) {
+        self.0.state.lock().lookup_delays.insert(host, delay);
+    }
+
+    /// Sets whether all name lookups fail with a temporary error.
+    pub fn set_dns_down(&self, is_down: bool) {
+        self.0.state.lock().is_dns_down = is_down;
     }
 
     /// Blocks traffic from `from` to `to`. The other direction is unaffected.
@@ -238,11 +251,18 @@ impl SimNet {
         })
     }
 
-    pub(crate) fn resolve(&self, host: IpAddr, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn resolve(&self, host: IpAddr, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let ips = match name.parse::<IpAddr>() {
             Ok(ip) => vec![ip],
             Err(_) if name == "localhost" => vec![host],
             Err(_) => {
+                let delay = self.0.state.lock().lookup_delays.get(&host).copied();
+                if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+                    tokio::time::sleep(delay).await;
+                }
+                if self.0.state.lock().is_dns_down {
+                    return Err(io::Error::other("the name servers are unavailable"));
+                }
                 let known = self.0.state.lock().names.get(name).cloned();
                 known.ok_or_else(|| io::Error::new(ErrorKind::NotFound, format!("no address for host {name}")))?
             }
