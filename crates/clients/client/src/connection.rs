@@ -502,6 +502,11 @@ impl FrameReader {
                         endpoint: self.endpoint.clone(),
                         error: Arc::new(error),
                     });
+                } else if error.kind() == ErrorKind::TimedOut {
+                    let _ = self.state.rejection.set(ClientError::Disconnected {
+                        endpoint: self.endpoint.clone(),
+                        reason: "TCP packets are not acknowledged; check the host and firewalls".to_owned(),
+                    });
                 }
                 Ok(false)
             }

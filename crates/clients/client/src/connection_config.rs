@@ -13,6 +13,8 @@ pub struct ConnectionConfig {
     pub client_id: String,
     pub connect_timeout: Duration,
     pub request_timeout: Duration,
+    /// See [`klamm_io::ConnectOptions::dead_peer_timeout`].
+    pub dead_peer_timeout: Option<Duration>,
     /// The maximum number of in-flight requests. Further requests wait.
     pub in_flight_max: usize,
     pub security: ClientSecurity,
@@ -35,6 +37,7 @@ impl Default for ConnectionConfig {
             client_id: "klamm".to_owned(),
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(30),
+            dead_peer_timeout: None,
             in_flight_max: 64,
             security: ClientSecurity::default(),
             counters: None,

@@ -17,6 +17,7 @@ pub(crate) async fn connect(
 ) -> Result<Stream, ClientError> {
     let options = ConnectOptions {
         timeout: config.connect_timeout,
+        dead_peer_timeout: config.dead_peer_timeout,
         ..ConnectOptions::default()
     };
     let stream = io.net.connect_any(addresses, &options).await;

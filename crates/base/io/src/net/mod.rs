@@ -70,6 +70,9 @@ impl Default for ListenOptions {
 pub struct ConnectOptions {
     /// The connection setup timeout, after which connecting fails with `ErrorKind::TimedOut`.
     pub timeout: Duration,
+    /// The time after which the established connection fails with `ErrorKind::TimedOut` if the peer's kernel acknowledges
+    /// neither data nor keepalive probes. `None` uses the kernel's defaults, which are minutes to hours.
+    pub dead_peer_timeout: Option<Duration>,
     pub send_buffer_bytes: Option<u32>,
     pub receive_buffer_bytes: Option<u32>,
 }
@@ -78,6 +81,7 @@ impl Default for ConnectOptions {
     fn default() -> Self {
         Self {
             timeout: Duration::from_secs(10),
+            dead_peer_timeout: None,
             send_buffer_bytes: None,
             receive_buffer_bytes: None,
         }
@@ -201,7 +205,10 @@ impl Net {
             match &self.0 {
                 NetKind::Real => Ok(Stream::plain(Transport::Tcp(tcp::connect(address, options).await?))),
                 #[cfg(feature = "sim")]
-                NetKind::Sim(net, host) => Ok(Stream::plain(Transport::Sim(net.connect(*host, address).await?))),
+                NetKind::Sim(net, host) => {
+                    let stream = net.connect(*host, address, options.dead_peer_timeout).await?;
+                    Ok(Stream::plain(Transport::Sim(stream)))
+                }
             }
         });
         connected.await?

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
@@ -138,5 +139,41 @@ pub(super) async fn connect(address: SocketAddr, options: &ConnectOptions) -> io
     socket.set_keepalive(true)?;
     let stream = socket.connect(address).await?;
     stream.set_nodelay(true)?;
+    if let Some(timeout) = options.dead_peer_timeout
+        && let Err(error) = set_dead_peer_timeout(&stream, timeout)
+    {
+        // Some sandboxes lack these options. Request timeouts still apply.
+        tracing::debug!(%address, %error, "cannot configure TCP keepalive");
+    }
     Ok(stream)
+}
+
+/// Sets `TCP_USER_TIMEOUT`, which limits both retransmissions and keepalive probes. The socket must be connected, because
+/// the option would also shorten the connection setup timeout.
+fn set_dead_peer_timeout(stream: &TcpStream, timeout: Duration) -> Result<(), Errno> {
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_user_timeout(stream, u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX))
+}
+
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_dead_peer_timeout_is_set_on_the_socket() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let options = ConnectOptions {
+            dead_peer_timeout: Some(Duration::from_secs(4)),
+            ..ConnectOptions::default()
+        };
+        let test = async {
+            let stream = connect(listener.local_addr().unwrap(), &options).await.unwrap();
+            assert_eq!(sockopt::tcp_user_timeout(&stream), Ok(4000));
+            assert_eq!(sockopt::tcp_keepidle(&stream), Ok(KEEPALIVE_INTERVAL));
+        };
+        crate::block_on(test).unwrap();
+    }
 }

@@ -62,6 +62,37 @@ fn a_request_to_a_frozen_controller_is_resent_to_its_successor() {
 }
 
 #[test]
+fn the_dead_peer_timeout_replaces_a_dropped_connection_and_spares_a_paused_controller() {
+    for (is_paused, timeout, expected_seconds) in [(false, Some(4), 4), (false, None, 30), (true, Some(4), 20)] {
+        sim::run(1, |simulation| async move {
+            let (server, broker) = (simulation.host("c"), simulation.host("b"));
+            let (script, io) = (controller(&server), broker.io());
+            let (_status, status_receiver) = watch::channel(led_by("c", 1));
+            let [retry, socket] = [60, 30].map(Duration::from_secs);
+            let mut config = ControllerChannelConfig::new("forwarding", NodeId(1), "CONTROLLER", retry, socket);
+            config.connection.dead_peer_timeout = timeout.map(Duration::from_secs);
+            let channel = ControllerChannel::new(&io, config, status_receiver);
+            let request = BrokerHeartbeatRequest::default();
+            channel.send(&request, |_| false).await.unwrap();
+            let start = io.clock.monotonic();
+            let fault = async {
+                if is_paused {
+                    server.pause();
+                    time::sleep(Duration::from_secs(20)).await;
+                    server.resume();
+                } else {
+                    simulation.net.forget_connections(server.ip, broker.ip);
+                }
+            };
+            let ((), result) = tokio::join!(biased; fault, channel.send(&request, |_| false));
+            result.unwrap();
+            assert_eq!(io.clock.monotonic().since(start).as_secs(), expected_seconds);
+            assert_eq!(script.lock().heartbeats.len(), 2, "no request is handled twice");
+        });
+    }
+}
+
+#[test]
 fn a_missing_controller_listener_is_reported() {
     sim::run(1, |simulation| async move {
         let io = simulation.host("b").io();

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::task::Waker;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -39,6 +40,8 @@ pub(super) struct Connection {
     random: SimRandom,
     trace: Trace,
     start: Instant,
+    /// The client's [`crate::ConnectOptions::dead_peer_timeout`].
+    dead_peer_timeout: Option<Duration>,
     /// The client-to-server pipe and the server-to-client pipe.
     pipes: Mutex<[Pipe; 2]>,
 }
@@ -53,6 +56,8 @@ struct Pipe {
     end: Option<Instant>,
     /// The time at which the reader sees the connection reset.
     reset: Option<Instant>,
+    /// The time at which the reader's dead peer timeout expires, unless packets pass in both directions before then.
+    expiry: Option<Instant>,
     /// Delivery is suspended by a network partition.
     is_blocked: bool,
     /// Whether a host has lost power. If so, the pipe delivers nothing except a connection reset.
@@ -80,6 +85,7 @@ impl Connection {
         random: SimRandom,
         trace: Trace,
         start: Instant,
+        dead_peer_timeout: Option<Duration>,
     ) -> Self {
         Self {
             id,
@@ -88,6 +94,7 @@ impl Connection {
             random,
             trace,
             start,
+            dead_peer_timeout,
             pipes: Mutex::default(),
         }
     }
@@ -106,13 +113,16 @@ impl Connection {
         let mut pipes = self.pipes.lock();
         let pipe = &mut pipes[side.other() as usize];
         pipe.reader = Some(waker.clone());
+        if pipe.expiry.is_some_and(|due| due <= now) {
+            return Err(ErrorKind::TimedOut.into());
+        }
         if pipe.is_blocked {
-            return Ok(Arrival::Pending);
+            return Ok(pipe.expiry.map_or(Arrival::Pending, Arrival::At));
         }
         if pipe.reset.is_some_and(|due| due <= now) {
             return Err(ErrorKind::ConnectionReset.into());
         }
-        let mut next = pipe.reset;
+        let mut next = pipe.reset.into_iter().chain(pipe.expiry).min();
         if !pipe.is_powered_off {
             match pipe.segments.front_mut() {
                 Some((due, bytes)) if *due <= now => {
@@ -212,9 +222,11 @@ impl Connection {
     }
 
     pub(super) fn power_off(&self) {
-        for pipe in self.pipes.lock().iter_mut() {
+        let mut pipes = self.pipes.lock();
+        for pipe in pipes.iter_mut() {
             pipe.is_powered_off = true;
         }
+        self.update_expiry(&mut pipes);
     }
 
     /// Suspends or resumes delivery from one host to another.
@@ -226,6 +238,23 @@ impl Connection {
                 pipe.is_blocked = is_blocked;
                 wake(&mut pipe.reader);
             }
+        }
+        self.update_expiry(&mut pipes);
+    }
+
+    /// Starts or cancels the client's dead peer timeout. An acknowledgement needs both directions.
+    fn update_expiry(&self, pipes: &mut [Pipe; 2]) {
+        let Some(timeout) = self.dead_peer_timeout else { return };
+        let now = Instant::now();
+        let is_silent = pipes.iter().any(|pipe| pipe.is_blocked || pipe.is_powered_off);
+        let [to_server, to_client] = pipes;
+        if to_client.expiry.is_some_and(|due| due <= now) {
+            // The client's kernel has discarded the connection with its undelivered data.
+            to_server.reset.get_or_insert(now);
+            wake(&mut to_server.reader);
+        } else {
+            to_client.expiry = is_silent.then_some(to_client.expiry.unwrap_or(now + timeout));
+            wake(&mut to_client.reader);
         }
     }
 

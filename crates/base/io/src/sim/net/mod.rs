@@ -176,6 +176,17 @@ impl SimNet {
         });
     }
 
+    /// Simulates a firewall that loses its state: drops all packets of the existing connections between two different hosts.
+    /// New connections work.
+    pub fn forget_connections(&self, one: IpAddr, other: IpAddr) {
+        self.0.trace.record("forget", &[trace_id(one), trace_id(other)]);
+        self.for_each(|connection| {
+            if one != other && connection.touches(one) && connection.touches(other) {
+                connection.power_off();
+            }
+        });
+    }
+
     /// Simulates a process crash on `host`: resets its connections and refuses new ones.
     pub fn kill(&self, host: IpAddr) {
         self.0.trace.record("kill", &[trace_id(host)]);
@@ -271,7 +282,12 @@ impl SimNet {
     }
 
     /// Connects to `address`. Waits indefinitely for an unreachable host, so the caller must apply a timeout.
-    pub(crate) async fn connect(&self, host: IpAddr, address: SocketAddr) -> io::Result<SimStream> {
+    pub(crate) async fn connect(
+        &self,
+        host: IpAddr,
+        address: SocketAddr,
+        dead_peer_timeout: Option<Duration>,
+    ) -> io::Result<SimStream> {
         let to = if address.ip().is_loopback() { host } else { address.ip() };
         let address = SocketAddr::new(to, address.port());
         loop {
@@ -283,7 +299,7 @@ impl SimNet {
                 changed.await;
                 continue;
             }
-            if let Some(stream) = self.establish(host, address)? {
+            if let Some(stream) = self.establish(host, address, dead_peer_timeout)? {
                 return Ok(stream);
             }
             // The backlog is full, so the SYN is dropped and retransmitted after a second.
@@ -291,7 +307,12 @@ impl SimNet {
         }
     }
 
-    fn establish(&self, host: IpAddr, address: SocketAddr) -> io::Result<Option<SimStream>> {
+    fn establish(
+        &self,
+        host: IpAddr,
+        address: SocketAddr,
+        dead_peer_timeout: Option<Duration>,
+    ) -> io::Result<Option<SimStream>> {
         let mut state = self.0.state.lock();
         let listener = state.listeners.get(&address).filter(|listener| listener.is_open);
         let listener = listener.ok_or(ErrorKind::ConnectionRefused)?;
@@ -308,6 +329,7 @@ impl SimNet {
             self.0.random.fork(&format!("connection {id}")),
             self.0.trace.clone(),
             self.0.start,
+            dead_peer_timeout,
         ));
         state.connections.retain(|_, weak| weak.strong_count() > 0);
         state.connections.insert(id, Arc::downgrade(&connection));
