@@ -50,6 +50,7 @@ pub(crate) fn controller_channel(
         .map_or("CONTROLLER", String::as_str);
     let socket_timeout = config.duration(keys::CONTROLLER_SOCKET_TIMEOUT_MS);
     let mut channel = ControllerChannelConfig::new(name, config.node_id(), listener, retry_timeout, socket_timeout);
+    channel.connection.dead_peer_timeout = config.dead_peer_timeout(keys::CONTROLLER_SOCKET_TIMEOUT_MS);
     channel.connection.security = shared.security.client(listener);
     ControllerChannel::new(io, channel, quorum.watch())
 }

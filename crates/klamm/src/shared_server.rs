@@ -128,6 +128,7 @@ impl SharedServer {
             client_id: client_id.to_owned(),
             request_timeout: self.config.duration(keys::REQUEST_TIMEOUT_MS),
             security: self.inter_broker_security(),
+            dead_peer_timeout: self.config.dead_peer_timeout(keys::REQUEST_TIMEOUT_MS),
             ..ConnectionConfig::default()
         };
         let (listener, _) = self.config.listeners().inter_broker();

@@ -121,6 +121,13 @@ impl NodeConfig {
         }
     }
 
+    /// Returns the time after which an internal connection closes if its TCP packets are not acknowledged. Returns `None` if
+    /// self-healing is disabled, or if the operator has set `request_timeout`, the Kafka timeout of that connection.
+    pub fn dead_peer_timeout(&self, request_timeout: Key<i32>) -> Option<Duration> {
+        let applies = self.get(keys::KLAMM_SELF_HEALING_ENABLE) && !self.properties.contains(request_timeout.name());
+        applies.then_some(DEAD_PEER_TIMEOUT)
+    }
+
     pub fn values(&self) -> &Values {
         &self.values
     }
@@ -311,3 +318,6 @@ fn parse_listeners(
         voters,
     })
 }
+
+/// Long enough for three keepalive probes.
+const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(4);

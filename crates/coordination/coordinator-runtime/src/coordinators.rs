@@ -121,6 +121,7 @@ impl Coordinators {
                 client_id: format!("broker-{}-{purpose}", config.node_id()),
                 request_timeout: timeout,
                 security: security.clone(),
+                dead_peer_timeout: config.dead_peer_timeout(keys::REQUEST_TIMEOUT_MS),
                 ..ConnectionConfig::default()
             };
             BrokerChannels::new(io, metadata.clone(), listener, connection)

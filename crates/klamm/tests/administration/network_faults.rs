@@ -89,6 +89,35 @@ fn slow_name_lookups_do_not_delay_a_controller_failover() {
     );
 }
 
+#[test]
+fn connections_that_a_firewall_drops_are_replaced() {
+    for (properties, expected_seconds) in [
+        ("replica.lag.time.max.ms=60000", 3..6),
+        ("replica.lag.time.max.ms=60000\nreplica.socket.timeout.ms=15000", 14..18),
+        ("replica.lag.time.max.ms=60000\nklamm.self.healing.enable=false", 29..35),
+    ] {
+        with_properties(properties, |cluster| async move {
+            let quorum = Admin::new(client(&cluster, 1))
+                .describe_quorum()
+                .await
+                .unwrap()
+                .unwrap();
+            let leader = next(quorum.partition.leader_id as usize);
+            create_topic(&cluster, leader).await;
+            let producer = Producer::new(client(&cluster, leader), ProducerConfig::default());
+            write(&cluster, &producer).await;
+            cluster
+                .net
+                .forget_connections(cluster.host(leader).ip, cluster.host(next(leader)).ip);
+            let latency = write(&cluster, &producer).await;
+            assert!(
+                expected_seconds.contains(&latency.as_secs()),
+                "{properties}: {latency:?}"
+            );
+        });
+    }
+}
+
 fn next(id: usize) -> usize {
     id % 3 + 1
 }

@@ -1,6 +1,7 @@
 //! The quorum's settings, built from the node's configuration.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use klamm_client::ClientSecurity;
 use klamm_config::{NodeConfig, keys};
@@ -20,6 +21,8 @@ pub struct QuorumConfig {
     pub log: MetadataLogConfig,
     /// The security settings for connections to other controllers.
     pub security: ClientSecurity,
+    /// See [`NodeConfig::dead_peer_timeout`].
+    pub dead_peer_timeout: Option<Duration>,
     /// `klamm.quorum.state.backup.enable`
     pub has_state_backup: bool,
 }
@@ -60,6 +63,7 @@ impl QuorumConfig {
             },
             log: MetadataLogConfig::new(node),
             security: ClientSecurity::default(),
+            dead_peer_timeout: node.dead_peer_timeout(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
             has_state_backup: node.get(keys::KLAMM_QUORUM_STATE_BACKUP_ENABLE),
         }
     }

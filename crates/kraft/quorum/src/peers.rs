@@ -8,15 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_client::{ClientError, ClientSecurity, Connection, ConnectionConfig};
+use klamm_client::{ClientError, Connection, ConnectionConfig};
 use klamm_io::{Io, LogRateLimiter, TaskHandle, TaskKind, Tasks, time};
 use klamm_raft::message::{Failure, Request, Response};
-use klamm_raft::{CorrelationId, Endpoint, Event, Peer, RaftConfig};
+use klamm_raft::{CorrelationId, Endpoint, Event, Peer};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
+use crate::config::QuorumConfig;
 use crate::error::QuorumError;
 use crate::leader_check::{LeaderCheckError, check_leader};
 use crate::metadata_log::MetadataLog;
@@ -77,12 +78,12 @@ impl Peers {
     pub(crate) fn new(
         io: &Io,
         scope: &Tasks,
-        raft: &RaftConfig,
-        security: ClientSecurity,
+        config: &QuorumConfig,
         log: Arc<Mutex<MetadataLog>>,
     ) -> (Self, mpsc::Receiver<PeerResponse>) {
         let (responses_in, responses) = mpsc::channel(RESPONSES_MAX);
         io.metrics.queue("quorum-responses", &responses_in);
+        let raft = &config.raft;
         let timeout = Duration::from_millis(raft.timeouts.request_timeout_ms.max(1));
         let client = PeerClient {
             io: io.clone(),
@@ -90,7 +91,8 @@ impl Peers {
                 client_id: format!("raft-client-{}", raft.local.key.id),
                 connect_timeout: timeout,
                 request_timeout: timeout,
-                security,
+                dead_peer_timeout: config.dead_peer_timeout,
+                security: config.security.clone(),
                 counters: Some(channel_counters(&io.metrics)),
                 ..ConnectionConfig::default()
             },

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use klamm_client::{ClientSecurity, Connection, ConnectionConfig};
+use klamm_config::keys;
 use klamm_io::watch;
 use klamm_metadata::{ClusterImage, MetadataDelta};
 use klamm_types::{BrokerEpoch, NodeId, Uuid};
@@ -92,6 +93,7 @@ impl ClusterView {
         let config = ConnectionConfig {
             client_id: format!("broker-{}-{purpose}", self.context.node_id),
             security: self.client_security(),
+            dead_peer_timeout: self.context.config().dead_peer_timeout(keys::REPLICA_SOCKET_TIMEOUT_MS),
             ..ConnectionConfig::default()
         };
         let connection = Connection::open_until_fenced(&self.context.io, &host, port, config, fenced).await;

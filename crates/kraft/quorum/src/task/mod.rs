@@ -86,7 +86,7 @@ impl Quorum {
         let mut effects = Effects::new();
         let log = Arc::new(Mutex::new(log));
         let metrics = RaftMetrics::register(io, &config.raft);
-        let (peers, responses) = Peers::new(io, &scope, &config.raft, config.security, log.clone());
+        let (peers, responses) = Peers::new(io, &scope, &config, log.clone());
         let raft = Raft::start(config.raft, start, now_ms(io), &mut effects)?;
         let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
         io.metrics.queue("quorum", &commands_in);

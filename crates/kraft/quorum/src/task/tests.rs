@@ -51,6 +51,7 @@ fn config(dir: &Path) -> QuorumConfig {
         },
         log: MetadataLogConfig::default(),
         security: ClientSecurity::default(),
+        dead_peer_timeout: None,
     }
 }
 

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_client::ConnectionConfig;
-use klamm_config::NodeConfig;
 use klamm_config::strimzi::{StaticQuotaConfig, StorageQuotaConfig};
+use klamm_config::{NodeConfig, keys};
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::{Io, Monotonic, TaskKind, time};
 use klamm_lifecycle::BrokerChannels;
@@ -57,6 +57,7 @@ impl StaticQuota {
             let connection = ConnectionConfig {
                 client_id: "klamm-storage-quota".to_owned(),
                 security: security.client(listener),
+                dead_peer_timeout: config.dead_peer_timeout(keys::REQUEST_TIMEOUT_MS),
                 ..ConnectionConfig::default()
             };
             let brokers = BrokerChannels::new(io, metadata.clone(), listener, connection);

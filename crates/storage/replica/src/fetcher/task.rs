@@ -355,6 +355,7 @@ impl Fetcher {
             client_id: format!("broker-{}-fetcher-{}", self.context.node_id, self.id.number),
             request_timeout: self.context.config().duration(keys::REPLICA_SOCKET_TIMEOUT_MS),
             security: self.fetchers.cluster.client_security(),
+            dead_peer_timeout: self.context.config().dead_peer_timeout(keys::REPLICA_SOCKET_TIMEOUT_MS),
             ..ConnectionConfig::default()
         };
         let connection = Connection::open_until_fenced(&self.context.io, &host, port, config, fenced).await;
