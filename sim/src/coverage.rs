@@ -83,6 +83,8 @@ coverage! {
     SeveralCrashed "crashes of several nodes simultaneously";
     AllCrashed "crashes of all nodes simultaneously";
     Paused "process pauses";
+    LookupsDelayed "periods of slow name lookups";
+    ConnectionsForgotten "nodes whose connections a firewall dropped";
     NodesPartitioned "network partitions between nodes";
     Killed "kills of the process";
     KilledDuringDiskChange "kills during a disk operation";

@@ -23,6 +23,7 @@ pub mod history;
 pub mod holes;
 pub mod link;
 pub mod nemesis;
+pub mod network_faults;
 pub mod operations;
 pub mod operator;
 pub mod outages;

@@ -6,6 +6,7 @@ use klamm_io::Random;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimRandom};
 
 use crate::durability::StopKind;
+use crate::network_faults::NetworkFault;
 use crate::swarm::Faults;
 
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub enum FaultEvent {
     Pause { duration: Duration },
     /// The network between nodes is partitioned.
     NodePartition { shape: PartitionShape, duration: Duration },
+    /// The network is impaired without being partitioned.
+    Network { fault: NetworkFault, duration: Duration },
     /// The node is killed once the duration `after` has passed since a topic's deletion and recreation started.
     Recreation { after: Duration },
     /// One of several log directories is missing or full until the node's next restart.
@@ -77,6 +80,7 @@ pub fn draw(random: &SimRandom, faults: &Faults) -> FaultEvent {
         (faults.pause, pause),
         (faults.cut, node_partition),
         (faults.cut, node_partition),
+        (faults.cut, network_fault),
         (faults.recreation, recreation),
         (faults.directory_away, directory_away),
         (faults.old_copy, old_copy),
@@ -146,6 +150,18 @@ fn node_partition(random: &SimRandom, _: &Faults) -> FaultEvent {
     FaultEvent::NodePartition {
         shape: shapes[random.below(shapes.len() as u64) as usize],
         duration: Duration::from_millis(random.between(100, 12_000)),
+    }
+}
+
+fn network_fault(random: &SimRandom, _: &Faults) -> FaultEvent {
+    let fault = if random.one_in(2) {
+        NetworkFault::SlowLookups(Duration::from_millis(random.between(50, 5000)))
+    } else {
+        NetworkFault::ForgottenConnections
+    };
+    FaultEvent::Network {
+        fault,
+        duration: Duration::from_millis(random.between(5000, 10_000)),
     }
 }
 

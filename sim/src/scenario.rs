@@ -20,6 +20,7 @@ use crate::damage;
 use crate::durability::StopKind;
 use crate::link::Link;
 use crate::nemesis::{self, FaultEvent};
+use crate::network_faults;
 use crate::server::crashed;
 use crate::swarm::Swarm;
 use crate::tiering;
@@ -216,6 +217,9 @@ impl Scenario {
             FaultEvent::Pause { duration } => self.pause(node, duration).await,
             FaultEvent::NodePartition { shape, duration } => {
                 self.partition_nodes(shape, node, duration, simulation).await
+            }
+            FaultEvent::Network { fault, duration } => {
+                network_faults::inject(self, fault, node, duration, &simulation.net).await
             }
             FaultEvent::Recreation { after } => self.kill_in_recreation(node, after).await,
             FaultEvent::DirectoryUnavailable { is_full } => {
