@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -55,6 +55,7 @@ struct State {
     has_received_response: AtomicBool,
     /// Set while authentication waits for a Kerberos KDC or an identity provider. See [`AuthenticationChannel`].
     is_awaiting_credentials: AtomicBool,
+    received_bytes: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -121,6 +122,11 @@ impl Connection {
 
     pub fn is_closed(&self) -> bool {
         self.0.state.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of bytes received so far, including those of an incomplete response.
+    pub fn received_bytes(&self) -> usize {
+        self.0.state.received_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the lowest and highest version that the server supports, by API key.
@@ -494,7 +500,10 @@ impl FrameReader {
         let additional = self.buffer.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         self.buffer.reserve(additional);
         match self.read.read_buf(&mut self.buffer).await {
-            Ok(count) => Ok(count > 0),
+            Ok(count) => {
+                self.state.received_bytes.fetch_add(count, Ordering::Relaxed);
+                Ok(count > 0)
+            }
             Err(error) => {
                 if error.kind() == ErrorKind::InvalidData {
                     // Keep the first error, which is the root cause.

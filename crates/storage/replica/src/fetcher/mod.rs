@@ -14,6 +14,7 @@ mod max_wait;
 mod pacer;
 mod reconciler;
 mod session;
+mod stall_check;
 mod task;
 
 use std::sync::{Arc, OnceLock, Weak};

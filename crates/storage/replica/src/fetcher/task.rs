@@ -18,6 +18,7 @@ use super::leader_check::LeaderCheck;
 use super::log_updater::{LogUpdater, Outcome};
 use super::pacer::{FetchPacer, Turn};
 use super::session::{FetcherSession, Replica, ReplicaMap};
+use super::stall_check::StallCheck;
 use crate::context::BrokerContext;
 use crate::fetcher_table::{FetcherId, Inbox};
 use crate::partition::{FetchPosition, FetcherKind, Partition};
@@ -36,6 +37,7 @@ pub(super) struct Fetcher {
     pacer: Option<FetchPacer>,
     connection: Option<Connection>,
     leader_check: LeaderCheck,
+    stall_check: StallCheck,
     /// Partitions to sync before a fetch acknowledges their records to the leader.
     unsynced: Vec<Arc<Partition>>,
     /// When a fetch was last interrupted for newly added partitions.
@@ -61,6 +63,7 @@ impl Fetcher {
     pub(super) fn new(fetchers: Arc<Fetchers>, id: FetcherId, inbox: Arc<Inbox>) -> Self {
         let is_catch_up = id.kind == FetcherKind::CatchUp;
         Self {
+            stall_check: StallCheck::new(&fetchers, id.leader),
             pacer: is_catch_up.then(|| FetchPacer::new(&fetchers.throttles.copy_budget, &fetchers.catch_up_size)),
             context: fetchers.context.clone(),
             fetchers,
@@ -400,10 +403,11 @@ impl Fetcher {
             ..identity
         };
         let wait = self.context.config().duration(keys::REPLICA_FETCH_WAIT_MAX_MS);
-        connection
-            .send_with_extra_timeout(&request, wait)
-            .await
-            .map_err(FetchFailure::Failed)
+        tokio::select! {
+            biased;
+            response = connection.send_with_extra_timeout(&request, wait) => response.map_err(FetchFailure::Failed),
+            error = self.stall_check.wait_for_stall(&connection) => Err(FetchFailure::Failed(error)),
+        }
     }
 
     async fn process_response(&mut self, response: FetchResponse) {
