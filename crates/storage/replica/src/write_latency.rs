@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use klamm_io::{Clock, time};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
@@ -26,6 +27,7 @@ pub(crate) struct WriteLatency {
     write_started: Notify,
     /// The number of consecutive checks that have found the same write in flight.
     hung_checks: AtomicU32,
+    probe_requested: Notify,
 }
 
 impl WriteLatency {
@@ -53,6 +55,33 @@ impl WriteLatency {
     /// Returns for how long the watchdog has observed the current hang, or zero if there is none.
     pub(crate) fn hung_for(&self) -> Duration {
         CHECK_INTERVAL * self.hung_checks.load(Ordering::Relaxed)
+    }
+
+    /// Locks a mutex whose holder may call this disk. Returns `None` if the mutex stays locked while a call is overdue.
+    pub(crate) fn lock_unless_stuck<'a, T>(&self, mutex: &'a Mutex<T>) -> Option<MutexGuard<'a, T>> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let timeout = if self.is_hung() {
+                Duration::from_millis(1)
+            } else {
+                CHECK_INTERVAL
+            };
+            let guard = mutex.try_lock_for(timeout);
+            if guard.is_some() || self.has_overdue_call() {
+                return guard;
+            }
+            waited += timeout;
+            if waited >= STALL_THRESHOLD {
+                // The holder may hang in a call that the watchdog does not track, such as a rename.
+                self.probe_requested.notify_one();
+                waited = Duration::ZERO;
+            }
+        }
+    }
+
+    /// Waits until a thread suspects that the disk hangs.
+    pub(crate) async fn probe_requested(&self) {
+        self.probe_requested.notified().await;
     }
 
     /// Runs a disk call that is normally as fast as an append, so that the watchdog notices if it hangs.

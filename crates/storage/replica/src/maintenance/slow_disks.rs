@@ -42,6 +42,9 @@ impl SlowDiskMonitor {
                         biased;
                         () = scope.cancelled() => return,
                         () = directory.disk_guard().latency().stalled() => {}
+                        () = directory.disk_guard().latency().probe_requested() => {
+                            monitor.time_write(&directory).await;
+                        }
                     }
                     monitor.wait_for_recovery(&directory).await;
                 }

@@ -162,7 +162,7 @@ impl Partition {
 
     /// Returns the lowest log start offset among the replicas on active brokers.
     pub(crate) fn low_watermark(&self, active: &ActiveBrokers) -> Result<Offset, PartitionError> {
-        let state = self.lock_as_leader(LeaderEpoch::NONE)?;
+        let state = self.lock_for_request(LeaderEpoch::NONE)?;
         let start = state.log()?.log_start_offset();
         let leader = state.role.leader()?;
         Ok(leader.low_watermark(start, |node| active.contains_key(&node)))

@@ -257,9 +257,9 @@ impl Partition {
         has_new_leader_epoch
     }
 
-    /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline.
+    /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline or stuck.
     pub fn size_and_lag(&self) -> Option<(u64, i64)> {
-        let state = self.state.lock();
+        let state = self.state.lock_unless_stuck()?;
         let log = state.log.as_ref()?;
         Some((log.size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
     }

@@ -143,16 +143,17 @@ impl StateLock {
     /// Locks the state, unless the disk hangs or starts to hang during the wait. The holder of the lock may then never
     /// release it, and a new holder must not call the disk.
     pub(super) fn lock_unless_hung(&self) -> Result<StateGuard<'_>, PartitionError> {
-        let mut locked = self.state.try_lock();
-        while locked.is_none() && !self.is_disk_hung() {
-            locked = self.state.try_lock_for(BLOCKED_AFTER);
-            if self.disk.load().latency().has_overdue_call() {
-                break;
-            }
-        }
-        let locked = locked.filter(|state| !state.disk.latency().is_hung());
-        Ok(StateGuard {
-            state: locked.ok_or(PartitionError::Stalled)?,
+        let is_usable = |state: &StateGuard<'_>| !state.disk.latency().is_hung();
+        self.lock_unless_stuck()
+            .filter(is_usable)
+            .ok_or(PartitionError::Stalled)
+    }
+
+    /// Locks the state, unless the holder of the lock waits for an overdue disk call. The caller must not call the disk.
+    pub(super) fn lock_unless_stuck(&self) -> Option<StateGuard<'_>> {
+        let wait = || self.disk.load_full().latency().lock_unless_stuck(&self.state);
+        Some(StateGuard {
+            state: self.state.try_lock().or_else(wait)?,
             may_have_changed: false,
         })
     }

@@ -121,6 +121,12 @@ fn collect_directories(directories: &LogDirectories, moves: &DirectoryMoves, sam
     }
     for directory in directories.online() {
         let labels = vec![("logDirectory", directory.log_dir().path().display().to_string())];
+        let hang_seconds = directory.disk_guard().latency().hung_for().as_secs();
+        samples.push(Sample::gauge(
+            &HANG,
+            labels.clone(),
+            hang_seconds.try_into().unwrap_or(i64::MAX),
+        ));
         let backlog = directory.disk_guard().backlog();
         for (metric, bytes) in [(&BACKLOG, backlog.bytes()), (&BACKLOG_MAX, backlog.bytes_max())] {
             samples.push(Sample::gauge(
@@ -255,6 +261,7 @@ metrics! {
         Some("kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec"), "Bytes of records that followers fetched";
     BUSY_PARTITIONS "klamm_replica_busy_partitions" None,
         "Partitions whose logs are being opened, renamed or located on disk";
+    HANG "klamm_log_directory_hang_seconds" None, "Seconds for which a write to the log directory has been overdue";
     BLOCKED_PARTITIONS "klamm_replica_blocked_partitions" None,
         "Partitions whose metrics are missing from this scrape because they wait for a disk";
     UNCLEANABLE "kafka_log_logcleanermanager_uncleanable_partitions_count"
