@@ -1,6 +1,6 @@
 //! Follower replication, as in Kafka's `ReplicaFetcherThread`. Each leader has several tasks that fetch its partitions,
 //! and up to `num.replica.fetchers` catch-up tasks for throttled replicas that lag (decision 23). There is one thread per task,
-//! up to the number of cores.
+//! up to the number of cores. Log directories share neither tasks nor threads, because an append may never return.
 //!
 //! A task is notified when a partition starts following its leader, changes leader epoch, or stops following. It exits
 //! when it has no partitions.
@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_io::{NetworkThreads, TaskKind};
+use klamm_io::{NetworkThreads, TaskKind, ThreadHandle};
 use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -29,6 +29,7 @@ use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
 use crate::failures::FailureHandler;
 use crate::fetcher_table::{FetcherId, FetcherTable};
+use crate::log_directories::LogDirectories;
 use crate::maintenance::{Checkpointer, Cleaner, Flusher};
 use crate::partition::{FetcherKind, Partition};
 use crate::throttle::Throttles;
@@ -42,6 +43,7 @@ use task::Fetcher;
 pub(crate) struct Fetchers {
     context: Arc<BrokerContext>,
     cluster: Arc<ClusterView>,
+    directories: Arc<LogDirectories>,
     fetcher_table: Arc<FetcherTable>,
     throttles: Arc<Throttles>,
     catch_up_size: Arc<Mutex<FetchSize>>,
@@ -58,6 +60,7 @@ impl Fetchers {
     pub(crate) fn new(
         context: &Arc<BrokerContext>,
         cluster: &Arc<ClusterView>,
+        directories: &Arc<LogDirectories>,
         fetcher_table: &Arc<FetcherTable>,
         throttles: &Arc<Throttles>,
         (flusher, checkpointer, cleaner): (&Arc<Flusher>, &Arc<Checkpointer>, &Arc<Cleaner>),
@@ -66,6 +69,7 @@ impl Fetchers {
         Arc::new(Self {
             context: context.clone(),
             cluster: cluster.clone(),
+            directories: directories.clone(),
             fetcher_table: fetcher_table.clone(),
             throttles: throttles.clone(),
             catch_up_size: Arc::default(),
@@ -99,13 +103,20 @@ impl Fetchers {
         let id = self.fetcher_of(partition, leader, kind);
         if let Some(inbox) = self.fetcher_table.assign(id, partition) {
             let fetchers = self.clone();
-            if let Err(error) = threads.grow(self.count().min(self.context.io.cpu_count)) {
-                tracing::warn!(%error, "cannot start a replica fetcher thread; the fetcher shares an existing thread");
-            }
-            threads.least_loaded().spawn(TaskKind::ReplicaFetcher, |scope| {
+            self.thread_for(id, &threads).spawn(TaskKind::ReplicaFetcher, |scope| {
                 Fetcher::new(fetchers, id, inbox).run(scope)
             });
         }
+    }
+
+    /// Chooses a thread for the work of a fetcher, and starts the thread if necessary.
+    fn thread_for(&self, id: FetcherId, threads: &NetworkThreads) -> ThreadHandle {
+        let (disks, cpu_count) = (self.directories.all().len(), self.context.io.cpu_count);
+        let index = (disks > 1).then(|| thread_index(id, disks, cpu_count));
+        if let Err(error) = threads.grow(index.map_or(self.count().min(cpu_count), |index| index + 1)) {
+            tracing::warn!(%error, "cannot start a replica fetcher thread; the fetcher shares an existing thread");
+        }
+        index.map_or_else(|| threads.least_loaded(), |index| threads.thread(index))
     }
 
     /// Returns the number of followers whose reconciliation is running or queued.
@@ -119,7 +130,7 @@ impl Fetchers {
             && self.reconciler.register(partition)
         {
             let task = |scope| Reconciler::run(self.clone(), partition.clone(), scope);
-            threads.spawn(fetcher.number, TaskKind::ReplicaFetcher, task);
+            self.thread_for(fetcher, &threads).spawn(TaskKind::ReplicaFetcher, task);
         }
     }
 
@@ -147,9 +158,13 @@ impl Fetchers {
         } else {
             1
         };
+        let (directories, directory_id) = (self.directories.all(), partition.disk().directory_id());
+        let disk = directories.iter().position(|directory| directory.id() == directory_id);
+        let disks = directories.len().max(1);
+        let number = fetcher_number(partition.topic_id().0[15], index, count, cpu_count / disks);
         FetcherId {
             leader,
-            number: fetcher_number(partition.topic_id().0[15], index, count, cpu_count),
+            number: number * disks + disk.unwrap_or(0),
             kind,
         }
     }
@@ -183,6 +198,12 @@ fn fetcher_number(topic_byte: u8, index: u32, configured: usize, cpu_count: usiz
     (usize::from(topic_byte) + slot as usize) % derived
 }
 
+/// Returns the thread of a fetcher. Both the fetcher's number and the result, modulo `disks`, are the log directory's index.
+fn thread_index(id: FetcherId, disks: usize, cpu_count: usize) -> usize {
+    let slot = id.leader.0.unsigned_abs() as usize + 3 * (id.number / disks);
+    slot % (cpu_count / disks).max(1) * disks + id.number % disks
+}
+
 const CORES_PER_FETCHER: usize = 4;
 /// Each fetcher needs a connection, a response buffer and one of the leader's fetch sessions.
 const DERIVED_FETCHERS_MAX: usize = 4;
@@ -193,6 +214,18 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn fetchers_of_different_disks_share_no_thread() {
+        for (disks, cpu_count) in [(2, 1), (3, 2), (2, 16), (5, 16)] {
+            for (leader, number) in (0..40).map(NodeId).zip((0..11).cycle()) {
+                let kind = FetcherKind::Regular;
+                let index = thread_index(FetcherId { leader, number, kind }, disks, cpu_count);
+                assert_eq!(index % disks, number % disks);
+                assert!(index < cpu_count.max(disks));
+            }
+        }
+    }
 
     #[test]
     fn the_partitions_of_one_leader_spread_over_fetchers_on_a_large_host() {

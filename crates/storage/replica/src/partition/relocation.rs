@@ -21,6 +21,11 @@ impl Partition {
         copy
     }
 
+    /// Returns the disk that currently stores the log. Takes no lock.
+    pub(crate) fn disk(&self) -> arc_swap::Guard<Arc<DiskGuard>> {
+        self.state.disk.load()
+    }
+
     /// Replaces this replica's log with the log of `copy` if both logs have the same records. Returns whether the log was
     /// replaced. The old log is stored in `replaced`, for deletion, before either partition lock is released. Call this
     /// only on a disk thread, because it renames a directory.

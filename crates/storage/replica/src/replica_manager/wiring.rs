@@ -86,6 +86,7 @@ pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Di
         fetchers: Fetchers::new(
             context,
             cluster,
+            directories,
             fetcher_table,
             throttles,
             (flusher, checkpointer, &maintenance.cleaner),
