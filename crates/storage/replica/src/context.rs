@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use klamm_config::{NodeConfig, Overrides, TopicConfig};
-use klamm_io::Io;
+use klamm_io::{Io, TaskKind, Tasks};
 use klamm_log::{LogConfig, LogEnv, OpenFiles, RemovalCounts};
 use klamm_metadata::{ConfigResource, MetadataImage};
 use klamm_types::NodeId;
+use tokio::sync::Notify;
 
 use crate::log_settings;
 use crate::partition::{PartitionConfig, WorkQueues};
@@ -20,6 +21,8 @@ pub(crate) struct BrokerContext {
     pub(crate) open_files: Arc<OpenFiles>,
     /// The partitions that the background tasks must visit.
     pub(crate) work: Arc<WorkQueues>,
+    /// Wakes its current waiters when a disk starts to hang.
+    pub(crate) disk_hang_started: Notify,
     log_env: Arc<LogEnv>,
     /// The current configuration, including dynamic values.
     config: ArcSwap<NodeConfig>,
@@ -41,10 +44,29 @@ impl BrokerContext {
             }),
             open_files,
             work: Arc::default(),
+            disk_hang_started: Notify::new(),
             io,
             node_id,
             config: ArcSwap::new(config),
         })
+    }
+
+    /// Runs `jobs` on the disk threads, and waits until they finish or a disk starts to hang. In that case they finish in
+    /// `scope`, so the caller can continue with the other disks. The jobs must skip the disks that already hang.
+    pub(crate) async fn run_until_disk_hangs<F>(&self, scope: &Tasks, jobs: Vec<F>)
+    where
+        F: FnOnce() + Send + 'static,
+    {
+        let (hang_started, threads) = (self.disk_hang_started.notified(), self.io.disk_threads.clone());
+        let mut running = Box::pin(async move {
+            threads.run_all(jobs).await;
+        });
+        tokio::select! {
+            biased;
+            () = &mut running => return,
+            () = hang_started => {}
+        }
+        scope.spawn(TaskKind::Checkpoints, running);
     }
 
     pub(crate) fn config(&self) -> Arc<NodeConfig> {

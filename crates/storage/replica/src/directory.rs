@@ -287,6 +287,10 @@ impl Directory {
         unwritten(&checkpointed).try_for_each(|stale| self.log_dir.retain_in_checkpoint(stale, is_hosted))
     }
 
+    pub(crate) fn mark_checkpoint_unwritten(&self, checkpoint: OffsetCheckpoint) {
+        self.checkpointed.lock().remove(checkpoint.file_name());
+    }
+
     pub(crate) fn mark_unclosed(&self) {
         self.has_unclosed.store(true, Ordering::Relaxed);
     }

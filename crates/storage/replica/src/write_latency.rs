@@ -129,10 +129,9 @@ impl WriteLatency {
             let closed = self.generation.fetch_xor(1, Ordering::SeqCst);
             time::sleep(STALL_THRESHOLD).await;
             while self.in_flight[closed].load(Ordering::SeqCst) > 0 {
-                if !self.is_stalled() {
+                if self.hung_checks.fetch_add(1, Ordering::Relaxed) == 0 && self.is_hung() {
                     on_hang();
                 }
-                self.hung_checks.fetch_add(1, Ordering::Relaxed);
                 time::sleep(CHECK_INTERVAL).await;
             }
             self.hung_checks.store(0, Ordering::Relaxed);

@@ -307,6 +307,27 @@ fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
 }
 
 #[test]
+fn concurrent_checkpoints_skip_only_the_hung_disk() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let appending = broker.start_hung_append().await;
+        let start_writer = |()| {
+            let manager = broker.manager.clone();
+            thread::spawn(move || (0..10).all(|_| manager.checkpoint_log_starts().contains(&directory_id(1))))
+        };
+        for writer in [(); 4].map(start_writer) {
+            wait_until(|| writer.is_finished()).await;
+            assert!(writer.join().unwrap());
+        }
+        wait_until(|| broker.manager.checkpoint_log_starts() == [directory_id(1)]).await;
+        broker.disk.release();
+        appending.join().unwrap();
+        wait_until(|| broker.manager.checkpoint_log_starts().is_empty()).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
 fn a_spare_thread_runs_the_jobs_behind_a_hung_job() {
     let test = async {
         let threads = DiskThreads::start(1, 4).unwrap();

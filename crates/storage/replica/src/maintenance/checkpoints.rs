@@ -11,6 +11,7 @@ use klamm_types::{Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use crate::context::BrokerContext;
+use crate::directory::Directory;
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
 use crate::move_table::MoveTable;
@@ -26,11 +27,16 @@ pub(crate) struct Checkpointer {
     move_table: Arc<MoveTable>,
     flush_queue: Arc<FlushQueue>,
     failures: Arc<FailureHandler>,
-    /// Held while a checkpoint is collected and written, so that an older checkpoint never replaces a newer checkpoint.
-    serial_lock: Mutex<()>,
+    /// The number of the latest round. Held while a round collects its entries, so a higher number means newer entries.
+    round: Mutex<u64>,
+    /// The latest attempts of each log directory. Held during a write, so that older entries never replace newer ones.
+    attempts: BTreeMap<Uuid, Mutex<Attempts>>,
     /// Held while the checkpoints are rewritten after partitions were removed.
     removals: Mutex<()>,
 }
+
+/// For each file name, the latest round that tried to write the file, and whether it succeeded.
+type Attempts = BTreeMap<&'static str, (u64, bool)>;
 
 impl Checkpointer {
     pub(crate) fn new(
@@ -48,15 +54,32 @@ impl Checkpointer {
             move_table: move_table.clone(),
             flush_queue: flush_queue.clone(),
             failures: failures.clone(),
-            serial_lock: Mutex::default(),
+            round: Mutex::default(),
+            attempts: directories
+                .all()
+                .iter()
+                .map(|directory| (directory.id(), Mutex::default()))
+                .collect(),
             removals: Mutex::default(),
         })
     }
 
-    /// Writes all checkpoints. Blocks on disk I/O.
+    /// Writes all checkpoints. Blocks on disk I/O, also on a hung disk. Afterwards, each file is either current or marked
+    /// as unwritten, and no earlier round can replace it.
     pub(crate) fn checkpoint_all(&self) {
+        let first_round = *self.round.lock() + 1;
         self.write(&[OffsetCheckpoint::Replication]);
         self.checkpoint_logs();
+        for directory in self.directories.online() {
+            let mut attempts = self.attempts[&directory.id()].lock();
+            for checkpoint in LOG_CHECKPOINTS.into_iter().chain([OffsetCheckpoint::Replication]) {
+                let latest = attempts.entry(checkpoint.file_name()).or_default();
+                if latest.0 < first_round {
+                    *latest = (first_round, false);
+                    directory.mark_checkpoint_unwritten(checkpoint);
+                }
+            }
+        }
     }
 
     /// Writes all checkpoints after partition directories were renamed, and before their names are reused. After a
@@ -143,7 +166,7 @@ impl Checkpointer {
     /// durable. Returns the IDs of the directories whose log start offsets were not written.
     fn write_with_log_starts(&self, checkpoints: &[OffsetCheckpoint]) -> Vec<Uuid> {
         let start = |partition: Arc<Partition>| {
-            let offset = partition.log_start_offset()?;
+            let offset = partition.inspect_unless_hung(PartitionLog::log_start_offset)?;
             Some((partition, offset))
         };
         let advanced = self.work.partitions(Work::LogStartCheckpoint);
@@ -162,7 +185,9 @@ impl Checkpointer {
     /// Writes these checkpoints of all log directories, in order. Returns those that were not written, with the ID of
     /// their directory.
     fn write(&self, checkpoints: &[OffsetCheckpoint]) -> Vec<(OffsetCheckpoint, Uuid)> {
-        let _serial_lock = self.serial_lock.lock();
+        let mut latest_round = self.round.lock();
+        *latest_round += 1;
+        let round = *latest_round;
         checkpoints
             .iter()
             .for_each(|checkpoint| self.work.mark_current(*checkpoint));
@@ -177,10 +202,14 @@ impl Checkpointer {
         // A future log is listed under its partition's name.
         let mut partitions = self.work.partitions(Work::Stored);
         partitions.extend(self.move_table.copies());
-        let logs: Vec<_> = partitions
-            .iter()
-            .filter_map(|partition| LogEntries::of(partition))
-            .collect();
+        let (mut logs, mut stuck) = (Vec::new(), Vec::new());
+        for partition in &partitions {
+            match LogEntries::of(partition) {
+                Ok(entries) => logs.extend(entries),
+                Err(directory) => stuck.push(directory),
+            }
+        }
+        drop(latest_round);
         let mut unwritten = Vec::new();
         for ((checkpoint, directory), unopened) in files.into_iter().zip(&unopened) {
             if !directory.is_online() {
@@ -194,20 +223,45 @@ impl Checkpointer {
             // The sort is stable, so the entry of an open log replaces the entry that was read at startup.
             entries.sort_by_key(|(name, _)| *name);
             entries.dedup_by_key(|(name, _)| *name);
-            match directory.checkpoint(checkpoint, &entries) {
-                Err(e) if e.is_out_of_space() || !e.is_disk_failure() => {
-                    self.directories.warn_disk_full(&e);
-                    unwritten.push((checkpoint, directory.id()));
-                }
-                Err(e) => self.failures.fail_directory(directory.id(), &e.to_string()),
-                Ok(true) => {}
-                Ok(false) => unwritten.push((checkpoint, directory.id())),
+            if stuck.contains(&directory.id()) || !self.write_file(directory, checkpoint, &entries, round) {
+                unwritten.push((checkpoint, directory.id()));
             }
         }
         if !unwritten.is_empty() {
             self.work.mark_checkpoints_stale();
         }
         unwritten
+    }
+
+    /// Writes one file, unless a later round has already tried to. Returns `false` if the write must be retried.
+    fn write_file(
+        &self,
+        directory: &Directory,
+        checkpoint: OffsetCheckpoint,
+        entries: &[(&TopicPartition, Offset)],
+        round: u64,
+    ) -> bool {
+        let latency = directory.disk_guard().latency();
+        let Some(mut attempts) = latency.lock_unless_stuck(&self.attempts[&directory.id()]) else {
+            return false;
+        };
+        let latest = attempts.entry(checkpoint.file_name()).or_default();
+        if latest.0 >= round {
+            return latest.1;
+        }
+        let is_done = match directory.checkpoint(checkpoint, entries) {
+            Ok(is_written) => is_written,
+            Err(e) if e.is_out_of_space() || !e.is_disk_failure() => {
+                self.directories.warn_disk_full(&e);
+                false
+            }
+            Err(e) => {
+                self.failures.fail_directory(directory.id(), &e.to_string());
+                true
+            }
+        };
+        *latest = (round, is_done);
+        is_done
     }
 }
 
@@ -223,7 +277,7 @@ struct LogEntries<'a> {
 }
 
 impl<'a> LogEntries<'a> {
-    fn of(partition: &'a Partition) -> Option<Self> {
+    fn of(partition: &'a Partition) -> Result<Option<Self>, Uuid> {
         partition.inspect_in_directory(|directory, log: &PartitionLog| Self {
             name: partition.name(),
             directory,

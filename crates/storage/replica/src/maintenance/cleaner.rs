@@ -256,7 +256,7 @@ impl Cleaner {
         let is_hosted = |(topic, partition): &(Uuid, PartitionId)| self.table.identified(*topic, *partition).is_some();
         self.uncleanable.lock().retain(is_hosted);
         let (mut dirtiest, mut max_ratio): (Option<(Arc<Partition>, CleanableRange)>, f64) = (None, 0.0);
-        for partition in self.context.work.partitions(Work::Compaction) {
+        for partition in self.context.work.responsive_partitions(Work::Compaction) {
             let is_uncleanable = self.uncleanable.lock().contains(&key(&partition));
             if is_uncleanable || self.is_moving(&partition) {
                 continue;

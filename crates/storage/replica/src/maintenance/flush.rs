@@ -55,7 +55,7 @@ impl Flusher {
 
     /// Flushes the logs that are due according to `flush.ms`.
     pub(crate) fn flush_due(&self) {
-        for partition in self.context.work.partitions(Work::TimedFlush) {
+        for partition in self.context.work.responsive_partitions(Work::TimedFlush) {
             if partition.inspect_log(PartitionLog::is_flush_due) == Some(true) {
                 self.flush(&partition);
             }
@@ -94,16 +94,18 @@ impl Flusher {
                     () = time::sleep(wait), if checkpoint_due.is_some() => {
                         checkpoint_due = None;
                         let checkpointer = flusher.checkpointer.clone();
-                        flusher.context.io.disk_threads.run(move || checkpointer.checkpoint_logs()).await;
+                        let write = move || checkpointer.checkpoint_logs();
+                        flusher.context.run_until_disk_hangs(&scope, vec![write]).await;
                         flusher.flush_queue.resume_postponed();
                     }
                     () = flusher.flush_queue.wait_for_log_start_work() => {
                         let checkpointer = flusher.checkpointer.clone();
-                        flusher.context.io.disk_threads.run(move || checkpointer.checkpoint_log_starts()).await;
+                        let write = move || drop(checkpointer.checkpoint_log_starts());
+                        flusher.context.run_until_disk_hangs(&scope, vec![write]).await;
                         flusher.flush_queue.take_log_start_reports().iter().for_each(&report_log_start);
                     }
                     () = flusher.flush_queue.flushes.wait() => {
-                        flusher.run_queued_flushes().await;
+                        flusher.run_queued_flushes(&scope).await;
                         checkpoint_due.get_or_insert(now.plus(CHECKPOINT_DELAY));
                     }
                 }
@@ -111,15 +113,20 @@ impl Flusher {
         });
     }
 
-    async fn run_queued_flushes(self: &Arc<Self>) {
+    async fn run_queued_flushes(self: &Arc<Self>, scope: &Tasks) {
         let queue = self.flush_queue.flushes.take().into_iter();
         let partitions = queue.filter_map(|(topic_id, partition)| self.table.identified(topic_id, partition));
-        let jobs = partitions.map(|partition| {
+        let (hung, responsive): (Vec<_>, Vec<_>) = partitions.partition(|partition| partition.is_disk_hung());
+        for partition in hung {
+            self.flush_queue
+                .postpone(partition.topic_id(), partition.name().partition);
+        }
+        let jobs = responsive.into_iter().map(|partition| {
             let flusher = self.clone();
             move || flusher.flush_sealed(&partition)
         });
         let jobs: Vec<_> = jobs.collect();
-        self.context.io.disk_threads.run_all(jobs).await;
+        self.context.run_until_disk_hangs(scope, jobs).await;
     }
 
     /// Flushes the log's rolled segments without blocking appends.

@@ -18,6 +18,7 @@ pub(crate) struct Schedule {
     /// The interval between rounds, or `None` if the task does not repeat.
     interval: Option<Duration>,
     awaits_logs: bool,
+    skips_hung_disks: bool,
 }
 
 impl Schedule {
@@ -28,6 +29,7 @@ impl Schedule {
             first: interval,
             interval,
             awaits_logs: false,
+            skips_hung_disks: false,
         }
     }
 
@@ -45,6 +47,14 @@ impl Schedule {
         Self {
             first: Some(first).filter(|first| *first < NEVER),
             ..periodic
+        }
+    }
+
+    /// Keeps to the schedule when a disk starts to hang during a round. Rounds must skip hung disks, and may overlap.
+    pub(crate) fn skipping_hung_disks(self) -> Self {
+        Self {
+            skips_hung_disks: true,
+            ..self
         }
     }
 
@@ -91,7 +101,12 @@ impl Scheduler {
                 () = time::sleep(delay) => {}
             }
             let owner = owner.clone();
-            self.context.io.disk_threads.run(move || round(&owner)).await;
+            let job = move || round(&owner);
+            if schedule.skips_hung_disks {
+                self.context.run_until_disk_hangs(&self.tasks, vec![job]).await;
+            } else {
+                self.context.io.disk_threads.run(job).await;
+            }
             next = schedule.interval;
         }
     }

@@ -55,7 +55,10 @@ impl SlowDiskMonitor {
     /// Starts one watchdog per log directory. They stop with `tasks`.
     pub(crate) fn start_watchdogs(&self, tasks: &Tasks) {
         for directory in self.directories.all() {
-            tasks.spawn(TaskKind::DiskPace, run_watchdog(directory.clone()));
+            tasks.spawn(
+                TaskKind::DiskPace,
+                run_watchdog(self.context.clone(), directory.clone()),
+            );
         }
     }
 
@@ -102,14 +105,15 @@ impl SlowDiskMonitor {
     }
 }
 
-async fn run_watchdog(directory: Arc<Directory>) {
-    let log_hang = || {
+async fn run_watchdog(context: Arc<BrokerContext>, directory: Arc<Directory>) {
+    let on_hang = || {
+        context.disk_hang_started.notify_waiters();
         let path = directory.log_dir().path().display();
         tracing::warn!(
             "a disk operation in {path} has not returned: requests are rejected until it does; check the disk"
         );
     };
-    directory.disk_guard().latency().run_watchdog(log_hang).await;
+    directory.disk_guard().latency().run_watchdog(on_hang).await;
 }
 
 /// The number of consecutive fast writes after which a disk counts as recovered.

@@ -355,10 +355,11 @@ impl Partition {
         self.state.lock_unless_hung().ok()?.log.as_ref().map(inspect)
     }
 
-    /// Like [`Self::inspect_log`], but also passes the ID of the log directory.
-    pub(crate) fn inspect_in_directory<T>(&self, inspect: impl FnOnce(Uuid, &PartitionLog) -> T) -> Option<T> {
-        let state = self.state.lock();
-        Some(inspect(state.directory_id, state.log.as_ref()?))
+    /// Like [`Self::inspect_log`], but also passes the ID of the log directory. Fails with that ID if the partition is stuck.
+    pub(crate) fn inspect_in_directory<T>(&self, f: impl FnOnce(Uuid, &PartitionLog) -> T) -> Result<Option<T>, Uuid> {
+        let state = self.state.lock_unless_stuck();
+        let state = state.ok_or_else(|| self.disk().directory_id())?;
+        Ok(state.log.as_ref().map(|log| f(state.directory_id, log)))
     }
 
     /// Returns whether the log has a directory or had one before it went offline.

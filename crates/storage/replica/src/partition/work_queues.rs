@@ -144,6 +144,13 @@ impl WorkQueues {
         partitions
     }
 
+    /// Like [`Self::partitions`], but skips the partitions whose disk hangs when their turn comes. They stay queued.
+    pub(crate) fn responsive_partitions(&self, work: Work) -> impl Iterator<Item = Arc<Partition>> + use<> {
+        self.partitions(work)
+            .into_iter()
+            .filter(|partition| !partition.is_disk_hung())
+    }
+
     /// Returns the length of the queue for `work`.
     pub(crate) fn len(&self, work: Work) -> usize {
         self.queues[work as usize].len.load(Ordering::Relaxed)

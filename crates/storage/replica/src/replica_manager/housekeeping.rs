@@ -33,7 +33,7 @@ impl Maintenance {
 
         let every = Schedule::every;
         let delayed = |interval| Schedule::after_initial_delay(config, interval);
-        let after_loading = |interval| delayed(interval).once_logs_are_loaded();
+        let after_loading = |interval| delayed(interval).once_logs_are_loaded().skipping_hung_disks();
         let Self {
             checkpointer,
             retention,
@@ -45,7 +45,7 @@ impl Maintenance {
         scheduler.spawn(LogRetention, schedule, retention, Retention::delete_expired_segments);
         let schedule = delayed(REMOVAL_INTERVAL);
         scheduler.spawn(LogRetention, schedule, deleter, LogDeleter::remove_expired_dirs);
-        let schedule = every(REMOVAL_INTERVAL);
+        let schedule = every(REMOVAL_INTERVAL).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::remove_due_files);
         let schedule = every(FREE_SPACE_CHECK_INTERVAL);
         scheduler.spawn(
@@ -58,7 +58,8 @@ impl Maintenance {
         scheduler.spawn(Checkpoints, schedule, &self.topic_ids, TopicIdSyncer::sync_topic_ids);
         let schedule = after_loading(config.duration(keys::LOG_FLUSH_SCHEDULER_INTERVAL_MS));
         scheduler.spawn(LogFlush, schedule, &self.flusher, Flusher::flush_due);
-        let schedule = every(config.duration(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
+        let schedule =
+            every(config.duration(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS)).skipping_hung_disks();
         scheduler.spawn(
             Checkpoints,
             schedule,
@@ -72,7 +73,7 @@ impl Maintenance {
             checkpointer,
             Checkpointer::checkpoint_changed_logs,
         );
-        let schedule = every(config.duration(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS));
+        let schedule = every(config.duration(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS)).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::expire_producers);
     }
 }
