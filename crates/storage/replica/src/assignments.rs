@@ -96,6 +96,7 @@ impl DirectoryAssignments {
         });
         let hosted = reassigned.filter_map(|change| self.table.identified(change.topic.id, change.partition));
         hosted
+            .filter(|partition| !partition.is_outdated())
             .filter_map(|partition| self.misplaced(&partition, image))
             .collect()
     }
@@ -105,6 +106,7 @@ impl DirectoryAssignments {
         let opened = std::mem::take(&mut progress.new);
         let misplaced = opened
             .iter()
+            .filter(|partition| !partition.is_outdated())
             .filter_map(|partition| self.misplaced(partition, &progress.image));
         let mut misplaced: Vec<DirectoryAssignment> = misplaced.collect();
         misplaced.append(&mut progress.relocated);

@@ -11,7 +11,9 @@ use klamm_io::metrics::Reading;
 use klamm_io::sim::{DiskOp, SimDisk};
 use klamm_io::{DirEntry, Disk, DiskThreads, FileHandle, Io, Lock, OpenMode, Space, time};
 use klamm_log::AppendOrigin;
-use klamm_metadata::MetadataDelta;
+use klamm_metadata::{MetadataDelta, MetadataImage};
+use klamm_protocol::MetadataRecord;
+use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
     Append, Commit, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits, ReadRequest, ReplicaManager,
@@ -118,6 +120,7 @@ struct ThreadedBroker {
     io: Io,
     disk: Arc<HangingDisk>,
     manager: Arc<ReplicaManager>,
+    image: MetadataImage,
 }
 
 impl ThreadedBroker {
@@ -143,7 +146,27 @@ impl ThreadedBroker {
         records.iter().for_each(|record| delta.replay(record).unwrap());
         manager.apply_metadata(&delta, delta.image());
         manager.wait_for_disk_work().await;
-        Self { io, disk, manager }
+        let image = delta.into_image();
+        Self {
+            io,
+            disk,
+            manager,
+            image,
+        }
+    }
+
+    /// Returns a delta that applies `change` to each of `partitions`.
+    fn change(&self, partitions: &[Arc<Partition>], change: &PartitionChangeRecord) -> MetadataDelta {
+        let mut delta = MetadataDelta::new(self.image.clone());
+        for partition in partitions {
+            let record = PartitionChangeRecord {
+                topic_id: partition.topic_id(),
+                partition_id: partition.name().partition.0,
+                ..change.clone()
+            };
+            delta.replay(&MetadataRecord::PartitionChange(record)).unwrap();
+        }
+        delta
     }
 
     /// Starts an append to the first partition of the second directory, and waits until it hangs with the partition lock.
@@ -323,6 +346,30 @@ fn concurrent_checkpoints_skip_only_the_hung_disk() {
         broker.disk.release();
         appending.join().unwrap();
         wait_until(|| broker.manager.checkpoint_log_starts().is_empty()).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn metadata_changes_reach_a_hung_disk_when_it_returns() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let (healthy, hung) = (broker.partitions_in(0), broker.partitions_in(1));
+        let appending = broker.start_hung_append().await;
+        wait_until(|| hung[0].is_disk_hung()).await;
+        let no_leader = PartitionChangeRecord {
+            leader: -1,
+            ..Default::default()
+        };
+        let delta = broker.change(&broker.manager.partitions(), &no_leader);
+        broker.manager.apply_metadata(&delta, delta.image());
+        wait_until(|| !healthy.iter().any(|partition| partition.is_leader())).await;
+        assert!(hung.iter().all(|partition| partition.is_outdated()));
+        broker.disk.release();
+        appending.join().unwrap();
+        assert!(append(&hung[0]).is_err());
+        wait_until(|| !hung.iter().any(|partition| partition.is_outdated())).await;
+        assert!(!hung.iter().any(|partition| partition.is_leader()));
     };
     klamm_io::block_on(test).unwrap();
 }

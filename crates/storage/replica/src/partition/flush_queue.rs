@@ -32,7 +32,7 @@ pub(crate) struct PartitionQueue {
 }
 
 impl PartitionQueue {
-    pub(super) fn push(&self, topic_id: Uuid, partition: PartitionId) {
+    pub(crate) fn push(&self, topic_id: Uuid, partition: PartitionId) {
         self.partitions.lock().push((topic_id, partition));
         self.has_partitions.notify_one();
     }

@@ -1,6 +1,7 @@
-//! The `Partition` methods for a move between log directories: creating the future replica and swapping in its log.
+//! The `Partition` methods that concern its disk: whether the disk responds, and moves between log directories.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use klamm_log::{FetchIsolation, PartitionLog};
 use klamm_types::{LeaderEpoch, Uuid};
@@ -8,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::{Follower, Partition, PartitionError, Role};
 use crate::disk_guard::DiskGuard;
+use crate::waiting::Event;
 
 impl Partition {
     /// Creates a future replica on `log`. It acts as a follower of this broker, regardless of the partition's leader.
@@ -24,6 +26,21 @@ impl Partition {
     /// Returns the disk that currently stores the log. Takes no lock.
     pub(crate) fn disk(&self) -> arc_swap::Guard<Arc<DiskGuard>> {
         self.state.disk.load()
+    }
+
+    /// Returns whether the log can be locked and changed without waiting for a hung disk.
+    pub(crate) fn is_responsive(&self) -> bool {
+        !self.disk().latency().is_hung() && self.state.lock_unless_stuck().is_some()
+    }
+
+    /// Returns whether a metadata change waits for the partition's disk. Requests fail until the change is applied.
+    pub fn is_outdated(&self) -> bool {
+        self.state.is_outdated.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_outdated(&self, is_outdated: bool) {
+        self.state.is_outdated.store(is_outdated, Ordering::Release);
+        self.waiting.wake(Event::Role);
     }
 
     /// Replaces this replica's log with the log of `copy` if both logs have the same records. Returns whether the log was

@@ -2,6 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use klamm_log::{LogError, PartitionLog};
@@ -43,6 +44,8 @@ pub(super) struct StateLock {
     state: Mutex<State>,
     /// A copy of [`State::disk`] for threads that cannot get the lock. It changes only under the lock.
     pub(super) disk: ArcSwap<DiskGuard>,
+    /// Whether the role or the configuration is outdated, because the disk hung during a metadata change.
+    pub(super) is_outdated: AtomicBool,
 }
 
 /// Exclusive access to a [`State`]. After a mutable access, dropping the guard updates the work queues before it releases
@@ -143,7 +146,8 @@ impl StateLock {
     /// Locks the state, unless the disk hangs or starts to hang during the wait. The holder of the lock may then never
     /// release it, and a new holder must not call the disk.
     pub(super) fn lock_unless_hung(&self) -> Result<StateGuard<'_>, PartitionError> {
-        let is_usable = |state: &StateGuard<'_>| !state.disk.latency().is_hung();
+        let is_usable =
+            |state: &StateGuard<'_>| !state.disk.latency().is_hung() && !self.is_outdated.load(Ordering::Acquire);
         self.lock_unless_stuck()
             .filter(is_usable)
             .ok_or(PartitionError::Stalled)
@@ -159,7 +163,7 @@ impl StateLock {
     }
 
     pub(super) fn is_disk_hung(&self) -> bool {
-        self.disk.load().latency().is_hung()
+        self.disk.load().latency().is_hung() || self.is_outdated.load(Ordering::Acquire)
     }
 
     pub(super) fn try_lock_for(&self, timeout: std::time::Duration) -> Option<StateGuard<'_>> {
@@ -174,6 +178,7 @@ impl StateLock {
         Self {
             disk: ArcSwap::new(state.disk.clone()),
             state: Mutex::new(state),
+            is_outdated: AtomicBool::new(false),
         }
     }
 

@@ -6,6 +6,8 @@
 //! the next step. A partition in the table therefore always has its newest role and never coexists with the directory of an
 //! earlier topic of the same name.
 //!
+//! A partition on a hung disk is the exception: it rejects requests, and receives the newest metadata when the disk responds.
+//!
 //! Metadata from before this broker's own registration is ignored. That metadata can be older than the data on the disks,
 //! for example while the metadata log is fetched again, and acting on it would delete or truncate live logs.
 
@@ -14,12 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::NodeConfig;
-use klamm_io::{TaskKind, time};
+use klamm_io::{TaskKind, Tasks, time};
 use klamm_log::PartitionLog;
 use klamm_metadata::{MetadataDelta, MetadataImage, PartitionRegistration, ResourceType};
 use klamm_types::{TopicPartition, Uuid};
 
 use super::ReplicaManager;
+use crate::context::TopicSettings;
 use crate::directory_removal::DeletionReason;
 use crate::metadata_state::{DirectoryAssignment, DiskJob, MetadataProgress};
 use crate::opening::{OpenError, OpenPlan, Opening, Outcome};
@@ -110,6 +113,12 @@ impl ReplicaManager {
         if registration.leader == self.context.node_id && self.cluster.awaits_registration() {
             return;
         }
+        if !self.defer_if_hung(partition) {
+            self.change_role(partition, registration);
+        }
+    }
+
+    fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
         let former_leader = partition.followed();
         // Notify the fetcher only if the leader or leader epoch changed, because a notification interrupts the fetch in
         // flight.
@@ -120,6 +129,58 @@ impl ReplicaManager {
         {
             self.fetcher_table.remove_partition(partition, former_leader);
         }
+    }
+
+    /// Returns whether changes to the partition are left to [`Self::apply_deferred`]. The caller must hold the metadata lock.
+    fn defer_if_hung(&self, partition: &Partition) -> bool {
+        if !partition.is_outdated() && !partition.is_responsive() {
+            partition.set_outdated(true);
+            self.deferred.push(partition.topic_id(), partition.name().partition);
+        }
+        partition.is_outdated()
+    }
+
+    /// Starts the task that updates outdated partitions. It stops with `tasks`.
+    pub(super) fn start_applying_deferred(self: &Arc<Self>, tasks: &Tasks) {
+        let (manager, deferred, scope) = (Arc::downgrade(self), self.deferred.clone(), tasks.clone());
+        tasks.spawn(TaskKind::MetadataPublisher, async move {
+            loop {
+                tokio::select! {
+                    biased;
+                    () = scope.cancelled() => return,
+                    () = deferred.wait() => {}
+                }
+                time::sleep(RETRY_BACKOFF).await;
+                let Some(manager) = manager.upgrade() else { return };
+                manager.apply_deferred();
+            }
+        });
+    }
+
+    /// Applies the newest configuration and role to the outdated partitions whose disks respond again.
+    fn apply_deferred(&self) {
+        let mut progress = self.metadata.lock();
+        for (topic_id, id) in self.deferred.take() {
+            let Some(partition) = self.table.identified(topic_id, id) else {
+                continue;
+            };
+            if !partition.is_responsive() || self.cluster.awaits_registration() {
+                self.deferred.push(topic_id, id);
+                continue;
+            }
+            self.configure(
+                &partition,
+                self.context.settings(&partition.name().topic, &progress.image),
+            );
+            if let Some(registration) = progress.image.topics.partition(topic_id, id) {
+                self.change_role(&partition, registration);
+            }
+            partition.set_outdated(false);
+            // Report the partition as new, so that coordinators load it and its directory assignment is checked.
+            progress.new.push(partition);
+            self.metadata.notify_new();
+        }
+        self.readiness.update(&progress);
     }
 
     /// Assumes leadership of the assigned partitions once this incarnation is registered. Older controllers change no
@@ -415,16 +476,22 @@ impl ReplicaManager {
     /// Applies the current configuration to `partitions`, which must be grouped by topic.
     fn configure_all(&self, partitions: &[Arc<Partition>], image: &MetadataImage) {
         for topic_partitions in partitions.chunk_by(|a, b| a.topic_id() == b.topic_id()) {
-            let (log_config, config) = self.context.settings(&topic_partitions[0].name().topic, image);
+            let settings = self.context.settings(&topic_partitions[0].name().topic, image);
             for partition in topic_partitions {
-                partition.configure(log_config.clone(), config);
-                if let Some(copy) = self.move_table.copy_of(partition) {
-                    copy.configure(log_config.clone(), config);
+                if !self.defer_if_hung(partition) {
+                    self.configure(partition, settings.clone());
                 }
             }
         }
     }
+
+    fn configure(&self, partition: &Partition, (log_config, config): TopicSettings) {
+        partition.configure(log_config.clone(), config);
+        if let Some(copy) = self.move_table.copy_of(partition) {
+            copy.configure(log_config, config);
+        }
+    }
 }
 
-/// The backoff before reopening logs that lacked a file descriptor or disk space.
+/// The backoff before reopening logs that lacked a file descriptor or disk space, and before checking a hung disk again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);

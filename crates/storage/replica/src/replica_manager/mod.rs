@@ -37,7 +37,7 @@ use crate::metadata_state::MetadataState;
 use crate::move_table::MoveTable;
 use crate::moves::DirectoryMoves;
 use crate::opening::LogOpener;
-use crate::partition::{Partition, PartitionError, Traffic, Work};
+use crate::partition::{Partition, PartitionError, PartitionQueue, Traffic, Work};
 use crate::readiness::Readiness;
 use crate::remote_tier::RemoteTier;
 use crate::strays::StrayDirectories;
@@ -65,6 +65,8 @@ pub struct ReplicaManager {
     assignments: Arc<DirectoryAssignments>,
     fetchers: Arc<Fetchers>,
     isr: Arc<IsrTracker>,
+    /// The partitions whose metadata changes wait for a hung disk, each listed once.
+    deferred: Arc<PartitionQueue>,
     /// The accumulated traffic of removed partitions.
     past_traffic: Mutex<Traffic>,
 }
@@ -233,7 +235,7 @@ impl ReplicaManager {
     }
 
     /// Starts the maintenance tasks. They stop with `tasks`.
-    pub fn start_housekeeping(&self, tasks: &Tasks, config: &NodeConfig) {
+    pub fn start_housekeeping(self: &Arc<Self>, tasks: &Tasks, config: &NodeConfig) {
         let scheduler = Scheduler {
             context: self.context.clone(),
             metadata: self.metadata.clone(),
@@ -249,6 +251,7 @@ impl ReplicaManager {
             .start(tasks, move |follower| fetchers.fetch(follower));
         maintenance.flusher.start_group_commits(tasks, self.directories.all());
         self.moves.start(tasks);
+        self.start_applying_deferred(tasks);
         maintenance.cleaner.start(tasks, config);
         maintenance.scrubber.start(tasks);
         maintenance.slow_disks.start(tasks);

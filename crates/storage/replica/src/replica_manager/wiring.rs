@@ -93,6 +93,7 @@ pub(super) fn build_manager(context: Arc<BrokerContext>, directories: Vec<Arc<Di
             failures,
         ),
         isr: IsrTracker::new(context, table, cluster, throttles),
+        deferred: Arc::default(),
         context: shared.context,
         table: shared.table,
         directories: shared.directories,
