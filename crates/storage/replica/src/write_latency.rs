@@ -27,6 +27,8 @@ pub(crate) struct WriteLatency {
     write_started: Notify,
     /// The number of consecutive checks that have found the same write in flight.
     hung_checks: AtomicU32,
+    /// Changes whenever a stall or a hang ends.
+    recoveries: AtomicU32,
     probe_requested: Notify,
 }
 
@@ -134,7 +136,9 @@ impl WriteLatency {
                 }
                 time::sleep(CHECK_INTERVAL).await;
             }
-            self.hung_checks.store(0, Ordering::Relaxed);
+            self.recoveries
+                .fetch_add(self.has_overdue_call().into(), Ordering::SeqCst);
+            self.hung_checks.store(0, Ordering::SeqCst);
         }
     }
 
@@ -145,7 +149,14 @@ impl WriteLatency {
 
     /// Allows appends again after write latency has recovered.
     pub(crate) fn resume(&self) {
-        self.is_stalled.store(false, Ordering::Relaxed);
+        self.recoveries.fetch_add(1, Ordering::SeqCst);
+        self.is_stalled.store(false, Ordering::SeqCst);
+    }
+
+    /// Identifies the current period without a stall. Returns `None` during a stall.
+    pub(crate) fn healthy_period(&self) -> Option<u32> {
+        let is_healthy = !self.is_stalled.load(Ordering::SeqCst) && self.hung_checks.load(Ordering::SeqCst) == 0;
+        is_healthy.then(|| self.recoveries.load(Ordering::SeqCst))
     }
 }
 

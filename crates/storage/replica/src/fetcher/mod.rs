@@ -17,16 +17,18 @@ mod session;
 mod task;
 
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_io::{NetworkThreads, TaskKind, ThreadHandle};
+use klamm_io::{NetworkThreads, TaskKind, ThreadHandle, time};
 use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
+use crate::disk_guard::DiskGuard;
 use crate::failures::FailureHandler;
 use crate::fetcher_table::{FetcherId, FetcherTable};
 use crate::log_directories::LogDirectories;
@@ -119,6 +121,30 @@ impl Fetchers {
         index.map_or_else(|| threads.least_loaded(), |index| threads.thread(index))
     }
 
+    fn disk_of(&self, id: FetcherId) -> &DiskGuard {
+        let directories = self.directories.all();
+        directories[id.number % directories.len()].disk_guard()
+    }
+
+    /// Checkpoints the offsets that a fetcher's truncations have lowered. Waits for a stalled disk, which a checkpoint skips.
+    async fn checkpoint_truncations(&self, id: FetcherId) {
+        let latency = self.disk_of(id).latency();
+        loop {
+            if let Some(period) = latency.healthy_period() {
+                let checkpointer = self.checkpointer.clone();
+                self.context
+                    .io
+                    .disk_threads
+                    .run(move || checkpointer.checkpoint_logs())
+                    .await;
+                if latency.healthy_period() == Some(period) {
+                    return;
+                }
+            }
+            time::sleep(DISK_POLL_INTERVAL).await;
+        }
+    }
+
     /// Returns the number of followers whose reconciliation is running or queued.
     pub(crate) fn reconciling_count(&self) -> usize {
         self.reconciler.count()
@@ -204,6 +230,7 @@ fn thread_index(id: FetcherId, disks: usize, cpu_count: usize) -> usize {
     slot % (cpu_count / disks).max(1) * disks + id.number % disks
 }
 
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CORES_PER_FETCHER: usize = 4;
 /// Each fetcher needs a connection, a response buffer and one of the leader's fetch sessions.
 const DERIVED_FETCHERS_MAX: usize = 4;

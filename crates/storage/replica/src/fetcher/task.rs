@@ -444,9 +444,7 @@ impl Fetcher {
             }
         }
         if !truncated.is_empty() {
-            let fetchers = self.fetchers.clone();
-            let write = move || fetchers.checkpointer.checkpoint_logs();
-            self.context.io.disk_threads.run(write).await;
+            self.fetchers.checkpoint_truncations(self.id).await;
             // Refresh the truncated partitions only after the checkpoint is written, because a refresh may hand a partition
             // to another fetcher, which could append immediately.
             truncated.into_iter().for_each(|replica| self.refresh(replica));
