@@ -25,7 +25,7 @@ pub(crate) struct MetadataSubscribers {
     sockets: SocketServer,
     listeners: BrokerListeners,
     pub(crate) coordinators: CoordinatorShards,
-    assignments: DirectoryAssignments,
+    pub(crate) assignments: DirectoryAssignments,
 }
 
 /// An update that the first stage has applied to the configuration and the group coordinators.

@@ -88,7 +88,7 @@ impl BrokerServer {
         let replicas = open_replicas(io, config, directories)?;
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
         let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
-        BrokerWatchdog::start(shared, &replicas, &session, &threads);
+        BrokerWatchdog::start(shared, &replicas, &session, &threads, &subscribers.assignments);
         let incarnation = Incarnation::new(io, &replicas, session);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);

@@ -1,17 +1,19 @@
 //! Detects a broker that hangs although its heartbeats continue, replaces its blocked threads and moves its leaderships.
 //!
-//! A broker hangs if a disk operation or one of its background threads has been blocked for a session timeout. It then
-//! requests to be fenced. Unlike a directory failure, fencing ends when the broker recovers, so a false alarm costs only
-//! leader elections. The watchdog runs on the main thread. It counts its checks instead of reading the clock, so a pause of
-//! the whole process does not count as a hang.
+//! A hung disk normally loses only its own replicas (see [`DiskFailover`]). The whole broker requests to be fenced if that
+//! fails, or if one of its background threads is blocked. The watchdog runs on the main thread. It counts its checks instead of
+//! reading the clock, so a pause of the whole process does not count as a hang.
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use klamm_config::keys;
 use klamm_io::{DiskThreads, TaskKind, ThreadHandle, time};
-use klamm_lifecycle::BrokerSession;
-use klamm_replica::ReplicaManager;
+use klamm_lifecycle::{BrokerSession, DirectoryAssignments};
+use klamm_quorum::MetadataCache;
+use klamm_replica::{DiskFailover, ReplicaManager};
 use klamm_server::SocketServer;
 
 use crate::broker_threads::BrokerThreads;
@@ -22,6 +24,10 @@ pub(crate) struct BrokerWatchdog {
     session: BrokerSession,
     sockets: SocketServer,
     disk_threads: DiskThreads,
+    is_healing_enabled: bool,
+    disk_timeout: Duration,
+    /// Whether a hung disk has leaderships that directory assignments do not move.
+    needs_fencing: AtomicBool,
 }
 
 impl BrokerWatchdog {
@@ -30,21 +36,47 @@ impl BrokerWatchdog {
         replicas: &Arc<ReplicaManager>,
         session: &BrokerSession,
         threads: &BrokerThreads,
+        assignments: &DirectoryAssignments,
     ) {
         let tasks = shared.io.tasks.child("watchdog");
         replicas.start_disk_watchdogs(&tasks);
-        let watchdog = Self {
+        let watchdog = Arc::new(Self {
             replicas: replicas.clone(),
             session: session.clone(),
             sockets: shared.sockets.clone(),
             disk_threads: shared.io.disk_threads.clone(),
-        };
+            is_healing_enabled: shared.config.get(keys::KLAMM_SELF_HEALING_ENABLE),
+            disk_timeout: (session.timeout() / 2).max(DISK_TIMEOUT_MIN),
+            needs_fencing: AtomicBool::new(false),
+        });
+        if watchdog.is_healing_enabled {
+            let failover = watchdog
+                .clone()
+                .fail_over_disks(shared.metadata.clone(), assignments.clone());
+            tasks.spawn(TaskKind::DiskPace, failover);
+        }
         let mut watched = vec![threads.background.clone(), threads.markers.clone()];
         watched.extend_from_slice(&threads.coordinators);
         tasks.spawn(TaskKind::DiskPace, watchdog.run(watched));
     }
 
-    async fn run(self, threads: Vec<ThreadHandle>) {
+    async fn fail_over_disks(self: Arc<Self>, metadata: MetadataCache, assignments: DirectoryAssignments) {
+        let mut failover: DiskFailover = self.replicas.disk_failover(self.disk_timeout);
+        loop {
+            time::sleep(CHECK_INTERVAL).await;
+            if !failover.check_disks() {
+                continue;
+            }
+            let published = metadata.load();
+            let plan = move || (failover.plan(&published.image), failover);
+            let (actions, returned) = self.disk_threads.compute(plan).await;
+            failover = returned;
+            self.needs_fencing.store(actions.needs_fencing, Ordering::Relaxed);
+            assignments.report(actions.assignments).await;
+        }
+    }
+
+    async fn run(self: Arc<Self>, threads: Vec<ThreadHandle>) {
         loop {
             time::sleep(CHECK_INTERVAL).await;
             for thread in &threads {
@@ -62,14 +94,18 @@ impl BrokerWatchdog {
             let _ = self.sockets.grow_if_blocked();
             let _ = self.disk_threads.grow_if_blocked();
         }
-        if longest >= self.session.timeout() && !self.session.is_hung() {
+        let is_blocked_by_disk = disk_hung_for.min(thread_blocked_for + CHECK_INTERVAL) >= self.disk_timeout;
+        let is_hung = is_blocked_by_disk
+            || thread_blocked_for >= self.session.timeout().max(self.disk_timeout)
+            || self.needs_fencing.load(Ordering::Relaxed);
+        if is_hung && self.is_healing_enabled && !self.session.is_hung() {
             tracing::error!(
                 ?disk_hung_for,
                 ?thread_blocked_for,
                 "the broker hangs and requests to be fenced until it recovers; check its disks"
             );
             self.session.set_hung(true);
-        } else if longest.is_zero() && self.session.is_hung() {
+        } else if !is_hung && longest.is_zero() && self.session.is_hung() {
             tracing::warn!("the broker no longer hangs and requests to be unfenced");
             self.session.set_hung(false);
         }
@@ -86,6 +122,7 @@ async fn wait_until_responsive(thread: &ThreadHandle, mut on_blocked: impl FnMut
     }
 }
 
+const DISK_TIMEOUT_MIN: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

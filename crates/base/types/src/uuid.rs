@@ -35,6 +35,13 @@ impl Uuid {
         u128::from_be_bytes(self.0) < 100
     }
 
+    /// Returns the ID to which a broker assigns the replicas of this log directory while its disk hangs. No broker registers
+    /// that ID, so controllers treat it as an offline directory. The alias of an alias is the original ID.
+    #[must_use]
+    pub fn offline_alias(self) -> Self {
+        Self((u128::from_be_bytes(self.0) ^ (u128::MAX >> 8)).to_be_bytes())
+    }
+
     /// Builds a version 4 UUID from 16 random bytes. Returns `None` if the result is reserved or starts with '-'.
     pub fn from_random_bytes(mut bytes: [u8; 16]) -> Option<Self> {
         bytes[6] = bytes[6] & 0x0f | 0x40;

@@ -97,6 +97,10 @@ impl Controller {
         if !partition.replicas.contains(&broker.id) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
+        if broker.directories.contains(&directory.offline_alias()) && partition.isr.len() <= 1 {
+            // The disks of several replicas hang. Keep the last in-sync replica, so that no unclean election follows.
+            return Ok(());
+        }
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);
         let mut change = self.partition_change(&may_lead, topic, id, partition);
         change.directory = Some((broker.id, directory));

@@ -377,6 +377,18 @@ fn a_replica_that_was_reported_as_lost_leads_again_once_it_is_open() {
     assert_eq!(leader(&cluster), NodeId(1));
 }
 
+#[test]
+fn a_hung_disk_loses_its_leadership_unless_it_has_the_last_in_sync_replica() {
+    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
+    cluster.start_broker(1);
+    cluster.start_broker(2);
+    cluster.create("t", 1, 2);
+    assign(&mut cluster, 1, directory(1).offline_alias());
+    assert_eq!(leader(&cluster), NodeId(2));
+    assign(&mut cluster, 2, directory(2).offline_alias());
+    assert_eq!(leader(&cluster), NodeId(2));
+}
+
 /// Tests that broker 1 leaves the ELR when it reports that its log is shorter than at its clean shutdown.
 #[test]
 fn a_replica_that_was_reported_as_lost_leaves_the_elr() {

@@ -127,9 +127,15 @@ impl DirectoryAssignments {
         // If an empty log replaces a log whose directory was removed, first report the replica as lost, so that the
         // controller does not elect it as the last known leader. The real directory is reported once the metadata shows the
         // replica as lost.
-        let is_removed = !registered.is_reserved() && self.directories.get(registered).is_none();
+        let is_removed = !registered.is_reserved()
+            && self
+                .directories
+                .get(self.directories.resolve_alias(registered))
+                .is_none();
         let directory = if is_incomplete || (is_removed && partition.log_end_offset() == Some(Offset::ZERO)) {
             Uuid::LOST_DIRECTORY
+        } else if partition.disk().is_suspended() && registered == partition.directory_id().offline_alias() {
+            registered
         } else {
             self.move_table.reported_directory(partition)
         };

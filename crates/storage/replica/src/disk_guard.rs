@@ -4,7 +4,7 @@
 //! retention and compaction continue, so space can be freed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use klamm_io::Space;
 use klamm_log::LogDir;
@@ -27,6 +27,7 @@ pub(crate) struct DiskGuard {
     group_commits: PartitionQueue,
     /// The number of hosted replicas in the log directory.
     replicas: AtomicUsize,
+    is_suspended: AtomicBool,
 }
 
 /// The origin of a write.
@@ -48,6 +49,7 @@ impl DiskGuard {
             backlog: WriteBacklog::default(),
             group_commits: PartitionQueue::default(),
             replicas: AtomicUsize::new(0),
+            is_suspended: AtomicBool::new(false),
         }
     }
 
@@ -57,6 +59,15 @@ impl DiskGuard {
 
     pub(crate) fn latency(&self) -> &WriteLatency {
         &self.latency
+    }
+
+    /// Returns whether the disk's replicas are reported as offline because the disk hangs or has just recovered.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::SeqCst);
     }
 
     pub(crate) fn backlog(&self) -> &WriteBacklog {

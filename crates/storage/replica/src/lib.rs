@@ -16,6 +16,7 @@ mod copy_budget;
 mod corrupt_segments;
 mod directory;
 mod directory_removal;
+mod disk_failover;
 mod disk_guard;
 mod epoch_query;
 mod failures;
@@ -45,6 +46,7 @@ mod write_latency;
 
 pub use assignments::NewPartitions;
 pub use directory::Directory;
+pub use disk_failover::{DiskFailover, FailoverActions};
 pub use isr::{FetchDecision, IsrTracker};
 pub use loading::LoadingStatus;
 pub use maintenance::StrayUsage;

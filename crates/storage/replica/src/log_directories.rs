@@ -52,6 +52,11 @@ impl LogDirectories {
         &self.unusable
     }
 
+    /// Maps the offline alias of a log directory to the directory's ID, and returns any other ID unchanged.
+    pub(crate) fn resolve_alias(&self, id: Uuid) -> Uuid {
+        self.get(id.offline_alias()).map_or(id, |directory| directory.id())
+    }
+
     /// Returns the log directories whose disks are stalled.
     pub(crate) fn stalled(&self) -> impl Iterator<Item = &Arc<Directory>> {
         let is_stalled = |directory: &&Arc<Directory>| directory.is_stalled();

@@ -119,6 +119,7 @@ impl<'a> OpenPlan<'a> {
         opening: impl Iterator<Item = &'b Uuid>,
     ) -> Option<Uuid> {
         let assigned = registration.directory(self.opener.context.node_id);
+        let assigned = assigned.map(|id| self.opener.directories.resolve_alias(id));
         let mut found: Vec<_> = self
             .online()
             .filter(|directory| directory.has(&name))

@@ -375,6 +375,38 @@ fn metadata_changes_reach_a_hung_disk_when_it_returns() {
 }
 
 #[test]
+fn only_the_replicated_partitions_of_a_hung_disk_are_suspended_until_it_returns() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let replicated = [1, 0].map(|number| broker.partitions_in(number).remove(0));
+        let assigned_to = |directory| PartitionChangeRecord {
+            replicas: Some(vec![NODE.0, 99]),
+            isr: Some(vec![NODE.0, 99]),
+            directories: Some(vec![directory, directory_id(7)]),
+            ..Default::default()
+        };
+        let (real, alias) = (directory_id(1), directory_id(1).offline_alias());
+        let before = broker.change(&replicated, &assigned_to(real)).into_image();
+        let after = broker.change(&replicated[..1], &assigned_to(alias)).into_image();
+        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let reports = |image: &MetadataImage, directory| {
+            let mut failover = failover.lock();
+            failover.check_disks();
+            let planned = failover.plan(image).assignments.into_iter();
+            planned
+                .map(|found| (found.partition, found.directory))
+                .eq([(replicated[0].name().partition, directory)])
+        };
+        let appending = broker.start_hung_append().await;
+        wait_until(|| reports(&before, alias)).await;
+        broker.disk.release();
+        appending.join().unwrap();
+        wait_until(|| reports(&after, real)).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
 fn a_spare_thread_runs_the_jobs_behind_a_hung_job() {
     let test = async {
         let threads = DiskThreads::start(1, 4).unwrap();

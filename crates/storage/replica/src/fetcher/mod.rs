@@ -126,6 +126,12 @@ impl Fetchers {
         directories[id.number % directories.len()].disk_guard()
     }
 
+    /// Returns whether a fetcher must wait for its disk, because a fetch would add idle replicas to their ISRs again.
+    fn is_suspended(&self, id: FetcherId) -> bool {
+        let disk = self.disk_of(id);
+        disk.is_suspended() && disk.latency().has_overdue_call()
+    }
+
     /// Checkpoints the offsets that a fetcher's truncations have lowered. Waits for a stalled disk, which a checkpoint skips.
     async fn checkpoint_truncations(&self, id: FetcherId) {
         let latency = self.disk_of(id).latency();

@@ -100,6 +100,10 @@ impl Fetcher {
 
     /// Fetches once, or waits until there is something to fetch. Backs off before returning an error.
     async fn step(&mut self, current_backoff: &mut Backoff) -> Result<(), ()> {
+        if self.fetchers.is_suspended(self.id) {
+            time::sleep(super::DISK_POLL_INTERVAL).await;
+            return Ok(());
+        }
         let inbox = self.inbox.clone();
         if self.session.is_empty() {
             let until = self.paused.first().map(|(until, _)| *until);

@@ -26,6 +26,7 @@ use crate::closing::LogCloser;
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
 use crate::directory::Directory;
+use crate::disk_failover::DiskFailover;
 use crate::failures::FailureHandler;
 use crate::fetcher::Fetchers;
 use crate::fetcher_table::FetcherTable;
@@ -262,6 +263,17 @@ impl ReplicaManager {
     /// Starts the tasks that detect hung disks. Call it on a thread that never waits for a disk or a partition.
     pub fn start_disk_watchdogs(&self, tasks: &Tasks) {
         self.maintenance.slow_disks.start_watchdogs(tasks);
+    }
+
+    /// Creates the broker's only [`DiskFailover`], which suspends a disk once a write has been overdue for `timeout`.
+    pub fn disk_failover(&self, timeout: Duration) -> DiskFailover {
+        DiskFailover::new(
+            &self.context,
+            &self.table,
+            &self.move_table,
+            self.directories.all(),
+            timeout,
+        )
     }
 
     /// Returns the duration of the longest current hang of a disk, or zero if no disk hangs. Takes no lock.
