@@ -91,6 +91,7 @@ coverage! {
     CrashedWhileStarting "crashes while starting";
     StoppedCleanly "clean stops";
     DiskFull "full disks";
+    DiskHung "hung disks";
     WriteFailed "failed writes";
     SyncFailed "failed syncs";
     NodeStoppedItself "nodes that stopped because a disk failed";

@@ -72,6 +72,21 @@ impl Scenario {
         self.restart(node, stop_kind, Duration::ZERO).await;
     }
 
+    /// Lets one log directory hang. In a third of the cases, the node is killed before the disk returns.
+    pub(crate) async fn hang_disk(&mut self, node: usize, duration: Duration) {
+        let dirs = &self.world.swarm.log_dirs;
+        self.cluster.nodes[node].disk().inject(Fault {
+            path_contains: dirs[self.random.below(dirs.len() as u64) as usize].clone(),
+            ..Fault::once(DiskOp::Write, FaultKind::Hang)
+        });
+        self.run_for(duration).await;
+        self.cluster.nodes[node].disk().clear_faults();
+        self.world.counters.hit(Coverage::DiskHung);
+        if self.random.one_in(3) {
+            self.restart(node, StopKind::Kill, Duration::ZERO).await;
+        }
+    }
+
     /// Leaves a stale copy of partitions in another log directory, as an interrupted move or an operator might.
     pub(crate) async fn leave_stale_copy(&mut self, node: usize) {
         let stable = self

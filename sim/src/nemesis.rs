@@ -32,6 +32,8 @@ pub enum FaultEvent {
     Disk(Fault),
     /// The disk has only `bytes_left` bytes of free space.
     DiskFull { bytes_left: u64 },
+    /// A write to one log directory does not return for a while.
+    HungDisk { duration: Duration },
     /// The connections of the client with this index are reset.
     Reset { client: u64 },
     /// The network between the node and one client is partitioned.
@@ -81,6 +83,7 @@ pub fn draw(random: &SimRandom, faults: &Faults) -> FaultEvent {
         (faults.directory_away, directory_away),
         (faults.old_copy, old_copy),
         (faults.disk_full, disk_full),
+        (faults.directory_failure, hung_disk),
         (faults.write_error, write_error),
         (faults.sync_error, sync_error),
         (faults.reset, reset),
@@ -176,6 +179,12 @@ fn old_copy(_: &SimRandom, _: &Faults) -> FaultEvent {
 fn disk_full(random: &SimRandom, _: &Faults) -> FaultEvent {
     FaultEvent::DiskFull {
         bytes_left: random.below(20_000),
+    }
+}
+
+fn hung_disk(random: &SimRandom, _: &Faults) -> FaultEvent {
+    FaultEvent::HungDisk {
+        duration: Duration::from_millis(random.between(1000, 12_000)),
     }
 }
 

@@ -44,6 +44,11 @@ pub trait Disk: Send + Sync + Debug {
     /// `ErrorKind::WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Lock>;
 
+    /// Returns whether a call under `dir` counts as not having returned. The simulator's only thread cannot block in a call.
+    fn simulates_hang(&self, _dir: &Path) -> bool {
+        false
+    }
+
     /// Returns the absolute path, or `path` unchanged if there is no working directory.
     fn absolute(&self, path: &Path) -> PathBuf {
         std::path::absolute(path).unwrap_or_else(|_| path.to_owned())

@@ -122,7 +122,7 @@ impl WriteLatency {
 
     /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when a disk that is not already known to be
     /// slow starts to hang. Only one task may call this.
-    pub(crate) async fn run_watchdog(&self, on_hang: impl Fn()) {
+    pub(crate) async fn run_watchdog(&self, on_hang: impl Fn(), simulates_hang: impl Fn() -> bool) {
         loop {
             if !self.has_writes_in_flight() {
                 self.write_started.notified().await;
@@ -130,7 +130,7 @@ impl WriteLatency {
             self.is_armed.store(false, Ordering::SeqCst);
             let closed = self.generation.fetch_xor(1, Ordering::SeqCst);
             time::sleep(STALL_THRESHOLD).await;
-            while self.in_flight[closed].load(Ordering::SeqCst) > 0 {
+            while self.in_flight[closed].load(Ordering::SeqCst) > 0 || simulates_hang() {
                 if self.hung_checks.fetch_add(1, Ordering::Relaxed) == 0 && self.is_hung() {
                     on_hang();
                 }
@@ -183,7 +183,7 @@ mod tests {
     fn a_hang_lasts_only_as_long_as_one_write() {
         sim::run(1, |_| async {
             let latency = WriteLatency::default();
-            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}));
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}, || false));
             for seconds in [3, 3, 3, 20, 3] {
                 let (_write, duration) = (latency.start_write(), Duration::from_secs(seconds));
                 assert!(time::timeout(duration, watchdog.as_mut()).await.is_err());
@@ -199,7 +199,7 @@ mod tests {
     fn a_pause_of_the_process_does_not_prolong_a_hang() {
         sim::run(1, |_| async {
             let latency = WriteLatency::default();
-            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}));
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}, || false));
             let _write = latency.start_write();
             for _ in 0..3 {
                 time::sleep(Duration::from_secs(60)).await;
@@ -216,7 +216,7 @@ mod tests {
             latency.is_stalled.store(true, Ordering::Relaxed);
             let _probe = latency.start_write();
             assert!(
-                time::timeout(Duration::from_secs(3), latency.run_watchdog(|| {}))
+                time::timeout(Duration::from_secs(3), latency.run_watchdog(|| {}, || false))
                     .await
                     .is_err()
             );

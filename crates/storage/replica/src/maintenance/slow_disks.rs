@@ -113,7 +113,12 @@ async fn run_watchdog(context: Arc<BrokerContext>, directory: Arc<Directory>) {
             "a disk operation in {path} has not returned: requests are rejected until it does; check the disk"
         );
     };
-    directory.disk_guard().latency().run_watchdog(on_hang).await;
+    let simulates_hang = || context.io.disk.simulates_hang(directory.log_dir().path());
+    directory
+        .disk_guard()
+        .latency()
+        .run_watchdog(on_hang, simulates_hang)
+        .await;
 }
 
 /// The number of consecutive fast writes after which a disk counts as recovered.

@@ -59,6 +59,8 @@ pub enum FaultKind {
     BitFlip,
     /// The operation reports success and has no effect, as `syncfs` can when a write fails. Only for `SyncFileSystem`.
     Ignored,
+    /// Operations succeed, but [`crate::Disk::simulates_hang`] returns `true` until the fault is cleared.
+    Hang,
     /// The power goes off. The operation may or may not take effect.
     PowerOff,
 }
@@ -100,13 +102,17 @@ impl Fault {
         }
     }
 
+    pub(super) fn hangs(&self, dir: &std::path::Path) -> bool {
+        self.kind == FaultKind::Hang && dir.to_string_lossy().contains(&self.path_contains)
+    }
+
     /// Counts an operation and returns whether the fault triggers on it.
     pub(super) fn triggers(&mut self, op: DiskOp, path: &str) -> bool {
         let matches = match self.op {
             Some(only) => only == op,
             None => op.is_modifying(),
         };
-        if !matches || !path.contains(&self.path_contains) || self.times == 0 {
+        if !matches || !path.contains(&self.path_contains) || self.times == 0 || self.kind == FaultKind::Hang {
             return false;
         }
         if self.after > 0 {

@@ -381,6 +381,10 @@ impl Disk for SimDisk {
         })
     }
 
+    fn simulates_hang(&self, dir: &Path) -> bool {
+        self.state.lock().faults.iter().any(|fault| fault.hangs(dir))
+    }
+
     fn dirty_bytes_max(&self) -> u64 {
         64 << 20
     }
