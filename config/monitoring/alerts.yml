@@ -71,6 +71,13 @@ groups:
         annotations:
           summary: "At the last hour's rate, {{ $labels.logDirectory }} on {{ $labels.instance }} will be full within four hours."
           action: Follow "Disk full" in docs/operating/disk-failures.md before producers are throttled and then rejected.
+      - alert: DiskHung
+        expr: klamm_log_directory_hang_seconds > 10
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A write on {{ $labels.instance }} has not returned for {{ $value }} seconds."
+          action: Check the disk, and follow "Hung disk" in docs/operating/disk-failures.md.
       - alert: DamagedSegments
         expr: klamm_log_damaged_segments > 0
         for: 15m

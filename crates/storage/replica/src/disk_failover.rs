@@ -85,8 +85,7 @@ impl DiskFailover {
         for (directory, suspension) in &mut self.disks {
             let (disk, path) = (directory.disk_guard(), directory.log_dir().path().display());
             let hung_for = disk.latency().hung_for();
-            let factor = if disk.latency().is_hung() { 1 } else { SLOW_DISK_FACTOR };
-            let is_suspended = suspension.update(hung_for >= self.timeout * factor, directory.is_stalled());
+            let is_suspended = suspension.update(hung_for >= self.timeout, directory.is_stalled());
             if is_suspended && !disk.is_suspended() {
                 tracing::error!(
                     ?hung_for,
@@ -147,7 +146,7 @@ impl DiskFailover {
             && registration.directory(node) != Some(Uuid::LOST_DIRECTORY)
             && self.move_table.copy_of(partition).is_none();
         let is_leader = registration.leader == node;
-        let is_overdue = disk.latency().is_hung() && disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
+        let is_overdue = disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
         actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
         let in_sync_min = || self.context.settings(&partition.name().topic, image).1.in_sync_min;
         if can_assign && (is_leader || registration.isr.len() > in_sync_min()) {
@@ -166,8 +165,6 @@ impl FailoverActions {
     }
 }
 
-/// Multiplies the timeout of a disk whose previous write returned late, because that disk is probably only saturated.
-const SLOW_DISK_FACTOR: u32 = 4;
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(4);
 const HOLD_CHECKS_MIN: u32 = 3;
 const HOLD_CHECKS_MAX: u32 = 24;

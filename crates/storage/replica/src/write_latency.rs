@@ -44,9 +44,9 @@ impl WriteLatency {
         self.is_stalled.load(Ordering::Relaxed) || self.has_overdue_call()
     }
 
-    /// Returns whether the disk has stopped responding. A disk whose calls have returned late is only slow, and serves reads.
+    /// Returns whether the disk has stopped responding. A disk that is only slow serves reads.
     pub(crate) fn is_hung(&self) -> bool {
-        self.has_overdue_call() && !self.is_stalled.load(Ordering::Relaxed)
+        self.has_overdue_call() && !self.hung_for().is_zero()
     }
 
     /// Returns whether a call to the disk is overdue and has still not returned.
@@ -56,7 +56,8 @@ impl WriteLatency {
 
     /// Returns for how long the watchdog has observed the current hang, or zero if there is none.
     pub(crate) fn hung_for(&self) -> Duration {
-        CHECK_INTERVAL * self.hung_checks.load(Ordering::Relaxed)
+        let grace = SLOW_DISK_GRACE * u32::from(self.is_stalled.load(Ordering::Relaxed));
+        (CHECK_INTERVAL * self.hung_checks.load(Ordering::Relaxed)).saturating_sub(grace)
     }
 
     /// Locks a mutex whose holder may call this disk. Returns `None` if the mutex stays locked while a call is overdue.
@@ -120,8 +121,8 @@ impl WriteLatency {
         self.in_flight.iter().any(|count| count.load(Ordering::SeqCst) > 0)
     }
 
-    /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when a disk that is not already known to be
-    /// slow starts to hang. Only one task may call this.
+    /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when the disk starts to hang.
+    /// Only one task may call this.
     pub(crate) async fn run_watchdog(&self, on_hang: impl Fn(), simulates_hang: impl Fn() -> bool) {
         loop {
             if !self.has_writes_in_flight() {
@@ -130,8 +131,11 @@ impl WriteLatency {
             self.is_armed.store(false, Ordering::SeqCst);
             let closed = self.generation.fetch_xor(1, Ordering::SeqCst);
             time::sleep(STALL_THRESHOLD).await;
+            let mut is_reported = false;
             while self.in_flight[closed].load(Ordering::SeqCst) > 0 || simulates_hang() {
-                if self.hung_checks.fetch_add(1, Ordering::Relaxed) == 0 && self.is_hung() {
+                self.hung_checks.fetch_add(1, Ordering::Relaxed);
+                if !is_reported && self.is_hung() {
+                    is_reported = true;
                     on_hang();
                 }
                 time::sleep(CHECK_INTERVAL).await;
@@ -171,6 +175,8 @@ impl Drop for InFlightWrite<'_> {
 
 /// The stall threshold. A healthy disk never blocks a write to the page cache for this long.
 pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+/// The additional time that a call may take if the previous one returned late, because the disk is probably only saturated.
+const SLOW_DISK_GRACE: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
@@ -210,17 +216,16 @@ mod tests {
     }
 
     #[test]
-    fn the_probe_of_a_slow_disk_counts_toward_fencing_but_does_not_stop_reads() {
+    fn a_slow_disk_counts_as_hung_only_after_a_grace_period() {
         sim::run(1, |_| async {
             let latency = WriteLatency::default();
             latency.is_stalled.store(true, Ordering::Relaxed);
             let _probe = latency.start_write();
-            assert!(
-                time::timeout(Duration::from_secs(3), latency.run_watchdog(|| {}, || false))
-                    .await
-                    .is_err()
-            );
-            assert!(!latency.is_hung() && latency.hung_for() > Duration::from_secs(2));
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}, || false));
+            for is_hung in [false, true] {
+                assert!(time::timeout(SLOW_DISK_GRACE, watchdog.as_mut()).await.is_err());
+                assert_eq!(latency.is_hung(), is_hung);
+            }
         });
     }
 
