@@ -1,8 +1,9 @@
 // faults CONTROL PROGRAM ARGUMENTS...
 //
-// Runs a program on a disk that can be made slow, full or broken while it runs. The file CONTROL says so, in one line:
+// Runs a program on a disk that can be made slow, hung, full or broken while it runs. The file CONTROL says so, in one line:
 //
 //     slow PATH     every operation takes two seconds
+//     hung PATH     no operation returns until the fault ends
 //     full PATH     what needs room fails with ENOSPC
 //     broken PATH   every operation fails with EIO
 //
@@ -45,7 +46,7 @@
 #define DELAYED_MAX 4096
 #define ARRAY_LEN(array) (sizeof(array) / sizeof((array)[0]))
 
-enum fault { SOUND, SLOW, FULL, BROKEN };
+enum fault { SOUND, SLOW, HUNG, FULL, BROKEN };
 
 // Which argument names the file.
 enum names { BY_FD, BY_PATH, BY_FD_AND_PATH };
@@ -125,7 +126,7 @@ static void read_order(const char *control, struct order *order)
 	FILE *file = fopen(control, "re");
 	char word[16];
 	if (file && fscanf(file, "%15s %4095s", word, order->path) == 2)
-		order->fault = !strcmp(word, "slow") ? SLOW : !strcmp(word, "full") ? FULL : BROKEN;
+		order->fault = !strcmp(word, "slow") ? SLOW : !strcmp(word, "hung") ? HUNG : !strcmp(word, "full") ? FULL : BROKEN;
 	if (file)
 		fclose(file);
 }
@@ -210,6 +211,11 @@ static void supervise(int calls, const char *control)
 		if (poll(&ready, 1, delayed.count && wait < 0 ? 0 : wait) < 0 && errno != EINTR)
 			fail("poll");
 		while (delayed.count && delayed.calls[delayed.first].due <= now_ms()) {
+			read_order(control, &order);
+			if (order.fault == HUNG) {
+				delayed.calls[delayed.first].due = now_ms() + CONTROL_MS;
+				break;
+			}
 			answer(calls, delayed.calls[delayed.first].id, 0);
 			delayed.first = (delayed.first + 1) % DELAYED_MAX;
 			delayed.count--;
@@ -223,10 +229,10 @@ static void supervise(int calls, const char *control)
 			continue; // killed between poll and here
 		read_order(control, &order);
 		enum fault fault = fault_of(&call, &order);
-		if (fault == SLOW && delayed.count < DELAYED_MAX) {
+		if ((fault == SLOW || fault == HUNG) && delayed.count < DELAYED_MAX) {
 			size_t last = (delayed.first + delayed.count++) % DELAYED_MAX;
 			delayed.calls[last].id = call.id;
-			delayed.calls[last].due = now_ms() + SLOW_MS;
+			delayed.calls[last].due = now_ms() + (fault == SLOW ? SLOW_MS : CONTROL_MS);
 		} else {
 			answer(calls, call.id, fault == FULL ? ENOSPC : fault == BROKEN ? EIO : 0);
 		}

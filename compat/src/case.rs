@@ -425,6 +425,11 @@ pub(crate) const CASES: &[Case] = &[
         steps: Steps::Standalone(&[Implementation::Klamm], replication::power_loss),
     },
     Case {
+        name: "hung-disk",
+        required_tools: &[],
+        steps: Steps::Standalone(&[Implementation::Klamm], replication::disk_hangs),
+    },
+    Case {
         name: "network-faults",
         required_tools: &[FranzGo],
         steps: Steps::Standalone(&[Implementation::Klamm], replication::network_faults),

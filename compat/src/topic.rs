@@ -101,7 +101,7 @@ pub(crate) fn produce_in_transaction(connection: &mut Connection, topic: &str, b
     send(connection, PRODUCE_VERSION_WITHOUT_COORDINATOR, &request).map(drop)
 }
 
-fn request(topic: &str, partition: i32, batch: Vec<u8>, acks: i16) -> ProduceRequest {
+pub(crate) fn request(topic: &str, partition: i32, batch: Vec<u8>, acks: i16) -> ProduceRequest {
     let data = PartitionProduceData {
         index: partition,
         records: Some(Records::from(batch)),

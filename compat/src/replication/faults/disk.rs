@@ -16,7 +16,7 @@ use crate::program::Program;
 use crate::replication::cluster::{Partition, ReplicatedCluster};
 
 /// The node whose disks have faults.
-const VICTIM: i32 = 3;
+pub(super) const VICTIM: i32 = 3;
 const LOG_DIRECTORIES: usize = 3;
 /// The time within which an operation that started on the slow disk completes.
 const SLOW_OPERATION_TIME: Duration = Duration::from_secs(2);
@@ -24,21 +24,7 @@ const SLOW_OPERATION_TIME: Duration = Duration::from_secs(2);
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let is_short = context.options.short;
     let injector = FaultInjector::build(context.directory)?;
-    let launcher = [
-        injector.program.display().to_string(),
-        injector.control.display().to_string(),
-    ];
-    let ports = free_ports::<6>()?;
-    let nodes = (1..).zip(ports.chunks(2)).map(|(id, ports)| {
-        let controller_port = ports[1];
-        let role = Role::Combined { controller_port };
-        let node = Member::new(Klamm, role, id, ports[0], context.directory).with_log_directories(LOG_DIRECTORIES);
-        match id {
-            VICTIM => node.with_launcher(&launcher.each_ref().map(String::as_str)),
-            _ => node,
-        }
-    });
-    let cluster = ReplicatedCluster::start(nodes.collect(), &PROPERTIES)?;
+    let cluster = ReplicatedCluster::start(injector.nodes(context.directory, LOG_DIRECTORIES)?, &PROPERTIES)?;
     let directories: Vec<PathBuf> = victim(&cluster)?.log_directories().collect();
     let all = directories[0]
         .parent()
@@ -94,13 +80,13 @@ fn victim(cluster: &ReplicatedCluster) -> Result<&Member> {
     victim.context("the faulty node is missing")
 }
 
-struct FaultInjector {
+pub(super) struct FaultInjector {
     program: PathBuf,
     control: PathBuf,
 }
 
 impl FaultInjector {
-    fn build(directory: &Path) -> Result<Self> {
+    pub(super) fn build(directory: &Path) -> Result<Self> {
         let injector = Self {
             program: directory.join("faults"),
             control: directory.join("disk"),
@@ -112,7 +98,23 @@ impl FaultInjector {
         Ok(injector)
     }
 
-    fn set_fault(&self, fault: &str, path: &Path) -> Result<()> {
+    /// Returns three combined nodes, of which [`VICTIM`] runs under this injector.
+    pub(super) fn nodes(&self, directory: &Path, log_directories: usize) -> Result<Vec<Member>> {
+        let launcher = [self.program.display().to_string(), self.control.display().to_string()];
+        let ports = free_ports::<6>()?;
+        let nodes = (1..).zip(ports.chunks(2)).map(|(id, ports)| {
+            let controller_port = ports[1];
+            let role = Role::Combined { controller_port };
+            let node = Member::new(Klamm, role, id, ports[0], directory).with_log_directories(log_directories);
+            match id {
+                VICTIM => node.with_launcher(&launcher.each_ref().map(String::as_str)),
+                _ => node,
+            }
+        });
+        Ok(nodes.collect())
+    }
+
+    pub(super) fn set_fault(&self, fault: &str, path: &Path) -> Result<()> {
         Ok(fs::write(&self.control, format!("{fault} {}", path.display()))?)
     }
 }

@@ -3,6 +3,7 @@
 //! throughput, and all replicas must be in sync soon after each fault.
 
 mod disk;
+mod hung_disk;
 mod namespaces;
 mod network;
 
@@ -16,6 +17,7 @@ use super::cluster::{Partition, ReplicatedCluster};
 use super::load::{Load, Workload};
 
 pub(crate) use disk::check as disk_faults;
+pub(crate) use hung_disk::check as disk_hangs;
 pub(crate) use network::{check as network_faults, check_inside as network_faults_inside};
 
 const FAULT_DURATION: Duration = Duration::from_secs(25);
