@@ -103,6 +103,10 @@ impl Fetcher {
 
     /// Fetches once, or waits until there is something to fetch. Backs off before returning an error.
     async fn step(&mut self, current_backoff: &mut Backoff) -> Result<(), ()> {
+        if self.fetchers.is_suspended(self.id) {
+            time::sleep(super::DISK_POLL_INTERVAL).await;
+            return Ok(());
+        }
         let inbox = self.inbox.clone();
         if self.session.is_empty() {
             let until = self.paused.first().map(|(until, _)| *until);
@@ -450,9 +454,7 @@ impl Fetcher {
             }
         }
         if !truncated.is_empty() {
-            let fetchers = self.fetchers.clone();
-            let write = move || fetchers.checkpointer.checkpoint_logs();
-            self.context.io.disk_threads.run(write).await;
+            self.fetchers.checkpoint_truncations(self.id).await;
             // Refresh the truncated partitions only after the checkpoint is written, because a refresh may hand a partition
             // to another fetcher, which could append immediately.
             truncated.into_iter().for_each(|replica| self.refresh(replica));

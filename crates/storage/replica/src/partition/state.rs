@@ -2,6 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use klamm_log::{LogError, PartitionLog};
@@ -43,6 +44,8 @@ pub(super) struct StateLock {
     state: Mutex<State>,
     /// A copy of [`State::disk`] for threads that cannot get the lock. It changes only under the lock.
     pub(super) disk: ArcSwap<DiskGuard>,
+    /// Whether the role or the configuration is outdated, because the disk hung during a metadata change.
+    pub(super) is_outdated: AtomicBool,
 }
 
 /// Exclusive access to a [`State`]. After a mutable access, dropping the guard updates the work queues before it releases
@@ -143,22 +146,24 @@ impl StateLock {
     /// Locks the state, unless the disk hangs or starts to hang during the wait. The holder of the lock may then never
     /// release it, and a new holder must not call the disk.
     pub(super) fn lock_unless_hung(&self) -> Result<StateGuard<'_>, PartitionError> {
-        let mut locked = self.state.try_lock();
-        while locked.is_none() && !self.is_disk_hung() {
-            locked = self.state.try_lock_for(BLOCKED_AFTER);
-            if self.disk.load().latency().has_overdue_call() {
-                break;
-            }
-        }
-        let locked = locked.filter(|state| !state.disk.latency().is_hung());
-        Ok(StateGuard {
-            state: locked.ok_or(PartitionError::Stalled)?,
+        let is_usable =
+            |state: &StateGuard<'_>| !state.disk.latency().is_hung() && !self.is_outdated.load(Ordering::Acquire);
+        self.lock_unless_stuck()
+            .filter(is_usable)
+            .ok_or(PartitionError::Stalled)
+    }
+
+    /// Locks the state, unless the holder of the lock waits for an overdue disk call. The caller must not call the disk.
+    pub(super) fn lock_unless_stuck(&self) -> Option<StateGuard<'_>> {
+        let wait = || self.disk.load_full().latency().lock_unless_stuck(&self.state);
+        Some(StateGuard {
+            state: self.state.try_lock().or_else(wait)?,
             may_have_changed: false,
         })
     }
 
     pub(super) fn is_disk_hung(&self) -> bool {
-        self.disk.load().latency().is_hung()
+        self.disk.load().latency().is_hung() || self.is_outdated.load(Ordering::Acquire)
     }
 
     pub(super) fn try_lock_for(&self, timeout: std::time::Duration) -> Option<StateGuard<'_>> {
@@ -173,6 +178,7 @@ impl StateLock {
         Self {
             disk: ArcSwap::new(state.disk.clone()),
             state: Mutex::new(state),
+            is_outdated: AtomicBool::new(false),
         }
     }
 
