@@ -6,6 +6,7 @@ use klamm_io::Random;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimRandom};
 
 use crate::durability::StopKind;
+use crate::network_faults::NetworkFault;
 use crate::swarm::Faults;
 
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub enum FaultEvent {
     Pause { duration: Duration },
     /// The network between nodes is partitioned.
     NodePartition { shape: PartitionShape, duration: Duration },
+    /// The network is impaired without being partitioned.
+    Network { fault: NetworkFault, duration: Duration },
     /// The node is killed once the duration `after` has passed since a topic's deletion and recreation started.
     Recreation { after: Duration },
     /// One of several log directories is missing or full until the node's next restart.
@@ -32,6 +35,8 @@ pub enum FaultEvent {
     Disk(Fault),
     /// The disk has only `bytes_left` bytes of free space.
     DiskFull { bytes_left: u64 },
+    /// A write to one log directory does not return for a while.
+    HungDisk { duration: Duration },
     /// The connections of the client with this index are reset.
     Reset { client: u64 },
     /// The network between the node and one client is partitioned.
@@ -77,10 +82,12 @@ pub fn draw(random: &SimRandom, faults: &Faults) -> FaultEvent {
         (faults.pause, pause),
         (faults.cut, node_partition),
         (faults.cut, node_partition),
+        (faults.cut, network_fault),
         (faults.recreation, recreation),
         (faults.directory_away, directory_away),
         (faults.old_copy, old_copy),
         (faults.disk_full, disk_full),
+        (faults.directory_failure, hung_disk),
         (faults.write_error, write_error),
         (faults.sync_error, sync_error),
         (faults.reset, reset),
@@ -149,6 +156,18 @@ fn node_partition(random: &SimRandom, _: &Faults) -> FaultEvent {
     }
 }
 
+fn network_fault(random: &SimRandom, _: &Faults) -> FaultEvent {
+    let fault = if random.one_in(2) {
+        NetworkFault::SlowLookups(Duration::from_millis(random.between(50, 5000)))
+    } else {
+        NetworkFault::ForgottenConnections
+    };
+    FaultEvent::Network {
+        fault,
+        duration: Duration::from_millis(random.between(5000, 10_000)),
+    }
+}
+
 fn clean_stop(random: &SimRandom, faults: &Faults) -> FaultEvent {
     FaultEvent::Crash {
         stop_kind: StopKind::Clean,
@@ -176,6 +195,12 @@ fn old_copy(_: &SimRandom, _: &Faults) -> FaultEvent {
 fn disk_full(random: &SimRandom, _: &Faults) -> FaultEvent {
     FaultEvent::DiskFull {
         bytes_left: random.below(20_000),
+    }
+}
+
+fn hung_disk(random: &SimRandom, _: &Faults) -> FaultEvent {
+    FaultEvent::HungDisk {
+        duration: Duration::from_millis(random.between(1000, 12_000)),
     }
 }
 

@@ -90,9 +90,9 @@ impl BrokerServer {
         let replicas = open_replicas(io, config, directories)?;
         let remote_logs = remote_storage::connect(shared, storage, &replicas)?;
         let (coordinators, share_partitions) = start_coordinators(shared, &replicas, &subscribers, &threads);
-        BrokerWatchdog::start(shared, &replicas, &session, &threads);
         ReplicationMonitor::start(shared, &replicas, &session);
         let incarnation = Incarnation::new(io, &replicas, session.clone());
+        BrokerWatchdog::start(shared, &replicas, &session, &threads, &subscribers.assignments);
         let fetcher_threads = background.enter(|| start_replication(shared, &replicas, incarnation.id))?;
         let applied = start_applying_metadata(io, config, &replicas, updates.replicas, subscribers, background);
         let lifecycle = membership::register_broker(shared, &replicas, incarnation, &addresses, updates.lifecycle);

@@ -16,6 +16,7 @@ mod copy_budget;
 mod corrupt_segments;
 mod directory;
 mod directory_removal;
+mod disk_failover;
 mod disk_guard;
 mod epoch_query;
 mod failures;
@@ -41,11 +42,13 @@ mod strays;
 mod throttle;
 mod topic_table;
 mod waiting;
+mod wake_batch;
 mod write_backlog;
 mod write_latency;
 
 pub use assignments::NewPartitions;
 pub use directory::Directory;
+pub use disk_failover::{DiskFailover, FailoverActions};
 pub use follower_stalls::StallVerdict;
 pub use isr::{FetchDecision, IsrTracker};
 pub use loading::LoadingStatus;
@@ -53,7 +56,7 @@ pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
-    Append, AppendAttempt, AppendResult, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
+    Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
     PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
 };
@@ -64,3 +67,4 @@ pub use remote_tier::{
 };
 pub use replica_manager::ReplicaManager;
 pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
+pub use wake_batch::batch_fetch_wakeups;

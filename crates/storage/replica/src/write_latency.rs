@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use klamm_io::{Clock, time};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
@@ -26,6 +27,9 @@ pub(crate) struct WriteLatency {
     write_started: Notify,
     /// The number of consecutive checks that have found the same write in flight.
     hung_checks: AtomicU32,
+    /// Changes whenever a stall or a hang ends.
+    recoveries: AtomicU32,
+    probe_requested: Notify,
 }
 
 impl WriteLatency {
@@ -40,9 +44,9 @@ impl WriteLatency {
         self.is_stalled.load(Ordering::Relaxed) || self.has_overdue_call()
     }
 
-    /// Returns whether the disk has stopped responding. A disk whose calls have returned late is only slow, and serves reads.
+    /// Returns whether the disk has stopped responding. A disk that is only slow serves reads.
     pub(crate) fn is_hung(&self) -> bool {
-        self.has_overdue_call() && !self.is_stalled.load(Ordering::Relaxed)
+        self.has_overdue_call() && !self.hung_for().is_zero()
     }
 
     /// Returns whether a call to the disk is overdue and has still not returned.
@@ -52,7 +56,35 @@ impl WriteLatency {
 
     /// Returns for how long the watchdog has observed the current hang, or zero if there is none.
     pub(crate) fn hung_for(&self) -> Duration {
-        CHECK_INTERVAL * self.hung_checks.load(Ordering::Relaxed)
+        let grace = SLOW_DISK_GRACE * u32::from(self.is_stalled.load(Ordering::Relaxed));
+        (CHECK_INTERVAL * self.hung_checks.load(Ordering::Relaxed)).saturating_sub(grace)
+    }
+
+    /// Locks a mutex whose holder may call this disk. Returns `None` if the mutex stays locked while a call is overdue.
+    pub(crate) fn lock_unless_stuck<'a, T>(&self, mutex: &'a Mutex<T>) -> Option<MutexGuard<'a, T>> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let timeout = if self.is_hung() {
+                Duration::from_millis(1)
+            } else {
+                CHECK_INTERVAL
+            };
+            let guard = mutex.try_lock_for(timeout);
+            if guard.is_some() || self.has_overdue_call() {
+                return guard;
+            }
+            waited += timeout;
+            if waited >= STALL_THRESHOLD {
+                // The holder may hang in a call that the watchdog does not track, such as a rename.
+                self.probe_requested.notify_one();
+                waited = Duration::ZERO;
+            }
+        }
+    }
+
+    /// Waits until a thread suspects that the disk hangs.
+    pub(crate) async fn probe_requested(&self) {
+        self.probe_requested.notified().await;
     }
 
     /// Runs a disk call that is normally as fast as an append, so that the watchdog notices if it hangs.
@@ -89,9 +121,9 @@ impl WriteLatency {
         self.in_flight.iter().any(|count| count.load(Ordering::SeqCst) > 0)
     }
 
-    /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when a disk that is not already known to be
-    /// slow starts to hang. Only one task may call this.
-    pub(crate) async fn run_watchdog(&self, on_hang: impl Fn()) {
+    /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when the disk starts to hang.
+    /// Only one task may call this.
+    pub(crate) async fn run_watchdog(&self, on_hang: impl Fn(), simulates_hang: impl Fn() -> bool) {
         loop {
             if !self.has_writes_in_flight() {
                 self.write_started.notified().await;
@@ -99,14 +131,18 @@ impl WriteLatency {
             self.is_armed.store(false, Ordering::SeqCst);
             let closed = self.generation.fetch_xor(1, Ordering::SeqCst);
             time::sleep(STALL_THRESHOLD).await;
-            while self.in_flight[closed].load(Ordering::SeqCst) > 0 {
-                if !self.is_stalled() {
+            let mut is_reported = false;
+            while self.in_flight[closed].load(Ordering::SeqCst) > 0 || simulates_hang() {
+                self.hung_checks.fetch_add(1, Ordering::Relaxed);
+                if !is_reported && self.is_hung() {
+                    is_reported = true;
                     on_hang();
                 }
-                self.hung_checks.fetch_add(1, Ordering::Relaxed);
                 time::sleep(CHECK_INTERVAL).await;
             }
-            self.hung_checks.store(0, Ordering::Relaxed);
+            self.recoveries
+                .fetch_add(self.has_overdue_call().into(), Ordering::SeqCst);
+            self.hung_checks.store(0, Ordering::SeqCst);
         }
     }
 
@@ -117,7 +153,14 @@ impl WriteLatency {
 
     /// Allows appends again after write latency has recovered.
     pub(crate) fn resume(&self) {
-        self.is_stalled.store(false, Ordering::Relaxed);
+        self.recoveries.fetch_add(1, Ordering::SeqCst);
+        self.is_stalled.store(false, Ordering::SeqCst);
+    }
+
+    /// Identifies the current period without a stall. Returns `None` during a stall.
+    pub(crate) fn healthy_period(&self) -> Option<u32> {
+        let is_healthy = !self.is_stalled.load(Ordering::SeqCst) && self.hung_checks.load(Ordering::SeqCst) == 0;
+        is_healthy.then(|| self.recoveries.load(Ordering::SeqCst))
     }
 }
 
@@ -132,6 +175,8 @@ impl Drop for InFlightWrite<'_> {
 
 /// The stall threshold. A healthy disk never blocks a write to the page cache for this long.
 pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+/// The additional time that a call may take if the previous one returned late, because the disk is probably only saturated.
+const SLOW_DISK_GRACE: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
@@ -144,7 +189,7 @@ mod tests {
     fn a_hang_lasts_only_as_long_as_one_write() {
         sim::run(1, |_| async {
             let latency = WriteLatency::default();
-            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}));
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}, || false));
             for seconds in [3, 3, 3, 20, 3] {
                 let (_write, duration) = (latency.start_write(), Duration::from_secs(seconds));
                 assert!(time::timeout(duration, watchdog.as_mut()).await.is_err());
@@ -160,7 +205,7 @@ mod tests {
     fn a_pause_of_the_process_does_not_prolong_a_hang() {
         sim::run(1, |_| async {
             let latency = WriteLatency::default();
-            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}));
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}, || false));
             let _write = latency.start_write();
             for _ in 0..3 {
                 time::sleep(Duration::from_secs(60)).await;
@@ -171,17 +216,16 @@ mod tests {
     }
 
     #[test]
-    fn the_probe_of_a_slow_disk_counts_toward_fencing_but_does_not_stop_reads() {
+    fn a_slow_disk_counts_as_hung_only_after_a_grace_period() {
         sim::run(1, |_| async {
             let latency = WriteLatency::default();
             latency.is_stalled.store(true, Ordering::Relaxed);
             let _probe = latency.start_write();
-            assert!(
-                time::timeout(Duration::from_secs(3), latency.run_watchdog(|| {}))
-                    .await
-                    .is_err()
-            );
-            assert!(!latency.is_hung() && latency.hung_for() > Duration::from_secs(2));
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}, || false));
+            for is_hung in [false, true] {
+                assert!(time::timeout(SLOW_DISK_GRACE, watchdog.as_mut()).await.is_err());
+                assert_eq!(latency.is_hung(), is_hung);
+            }
         });
     }
 

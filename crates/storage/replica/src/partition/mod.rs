@@ -35,7 +35,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, Interest, LazyWaitQueue, ParkGuard, ReadyQueue, WaitQueue, Wake};
 
-pub use append::{Append, AppendAttempt, AppendResult, Commit, Submission};
+pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
@@ -173,7 +173,7 @@ impl Partition {
     }
 
     /// Like [`Self::park`], but an event also marks `slot` as ready in the request's [`Wake`].
-    pub(crate) fn park_at(&self, wake: &Wake, slot: usize, events: Events) -> ParkGuard {
+    pub fn park_at(&self, wake: &Wake, slot: usize, events: Events) -> ParkGuard {
         self.waiting.get().park(wake, slot, events)
     }
 
@@ -257,9 +257,9 @@ impl Partition {
         has_new_leader_epoch
     }
 
-    /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline.
+    /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline or stuck.
     pub fn size_and_lag(&self) -> Option<(u64, i64)> {
-        let state = self.state.lock();
+        let state = self.state.lock_unless_stuck()?;
         let log = state.log.as_ref()?;
         Some((log.size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
     }
@@ -355,10 +355,11 @@ impl Partition {
         self.state.lock_unless_hung().ok()?.log.as_ref().map(inspect)
     }
 
-    /// Like [`Self::inspect_log`], but also passes the ID of the log directory.
-    pub(crate) fn inspect_in_directory<T>(&self, inspect: impl FnOnce(Uuid, &PartitionLog) -> T) -> Option<T> {
-        let state = self.state.lock();
-        Some(inspect(state.directory_id, state.log.as_ref()?))
+    /// Like [`Self::inspect_log`], but also passes the ID of the log directory. Fails with that ID if the partition is stuck.
+    pub(crate) fn inspect_in_directory<T>(&self, f: impl FnOnce(Uuid, &PartitionLog) -> T) -> Result<Option<T>, Uuid> {
+        let state = self.state.lock_unless_stuck();
+        let state = state.ok_or_else(|| self.disk().directory_id())?;
+        Ok(state.log.as_ref().map(|log| f(state.directory_id, log)))
     }
 
     /// Returns whether the log has a directory or had one before it went offline.
