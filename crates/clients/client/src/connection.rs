@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use klamm_io::metrics::Counter;
-use klamm_io::net::{ReadHalf, WriteHalf};
-use klamm_io::{ConnectOptions, Io, Part, Stream, TaskKind, time};
+use klamm_io::net::{ReadHalf, Resolution, WriteHalf};
+use klamm_io::{Io, Part, Stream, TaskKind, time};
 use klamm_protocol::header::{decode_response_header, encode_request_header};
 use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
 use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -21,29 +20,7 @@ use klamm_types::ErrorCode;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::authenticator::{AuthenticationChannel, Authenticator};
-use crate::{ClientError, ClientSecurity};
-
-/// The configuration of one connection.
-#[derive(Clone, Debug)]
-pub struct ConnectionConfig {
-    pub client_id: String,
-    pub connect_timeout: Duration,
-    pub request_timeout: Duration,
-    /// The maximum number of in-flight requests. Further requests wait.
-    pub in_flight_max: usize,
-    pub security: ClientSecurity,
-    /// The counters to update, which several connections may share.
-    pub counters: Option<Arc<ConnectionCounters>>,
-}
-
-/// Counts requests and responses and their bytes, excluding authentication and requests without a response.
-#[derive(Debug)]
-pub struct ConnectionCounters {
-    pub requests: Counter,
-    pub request_bytes: Counter,
-    pub responses: Counter,
-    pub response_bytes: Counter,
-}
+use crate::{ClientError, ConnectionConfig, connector};
 
 /// A handle to a connection. Clones share the connection, which closes when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -70,14 +47,15 @@ type Features = BTreeMap<String, i16>;
 struct State {
     is_closed: AtomicBool,
     closed: Notify,
-    /// The error with which the connection was rejected. A rejection can arrive after the connection is open, because with
-    /// TLS 1.3 the server verifies the client certificate after the client has completed the handshake.
+    /// The error with which the connection was rejected or abandoned. A rejection can arrive after the connection is open,
+    /// because with TLS 1.3 the server verifies the client certificate after the client has completed the handshake.
     rejection: OnceLock<ClientError>,
     /// Whether any request other than ApiVersions has received a response. A SASL listener responds to other requests only
     /// after authentication.
     has_received_response: AtomicBool,
     /// Set while authentication waits for a Kerberos KDC or an identity provider. See [`AuthenticationChannel`].
     is_awaiting_credentials: AtomicBool,
+    received_bytes: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -93,42 +71,49 @@ pub(crate) struct PendingResponse {
     pub(crate) reply: oneshot::Sender<Bytes>,
 }
 
-impl Default for ConnectionConfig {
-    fn default() -> Self {
-        Self {
-            client_id: "klamm".to_owned(),
-            connect_timeout: Duration::from_secs(10),
-            request_timeout: Duration::from_secs(30),
-            in_flight_max: 64,
-            security: ClientSecurity::default(),
-            counters: None,
-        }
-    }
-}
-
 impl Connection {
     /// Connects and negotiates the API versions.
     pub async fn open(io: &Io, host: &str, port: u16, config: ConnectionConfig) -> Result<Self, ClientError> {
         let endpoint = format!("{host}:{port}");
-        let connect_error = |error| ClientError::Connect {
-            endpoint: endpoint.clone(),
-            error: Arc::new(error),
-        };
-        let addresses = io.net.resolve(host, port).await;
-        let addresses = addresses.map_err(|error| ClientError::UnknownHost {
+        let resolution = io.net.resolve_cached(host, port).await;
+        let Resolution { addresses, pending } = resolution.map_err(|error| ClientError::UnknownHost {
             endpoint: endpoint.clone(),
             error: Arc::new(error),
         })?;
-        let options = ConnectOptions {
-            timeout: config.connect_timeout,
-            ..ConnectOptions::default()
+        let opening = Box::pin(async {
+            let stream = connector::connect(io, host, &endpoint, &addresses, &config).await?;
+            let mut shared = Shared::start(io, host, endpoint.clone(), config, stream);
+            (shared.versions, shared.features) = shared.negotiate().await?;
+            Ok::<Self, ClientError>(Self(Arc::new(shared)))
+        });
+        let Some(lookup) = pending else { return opening.await };
+        let error = ClientError::Disconnected {
+            endpoint: endpoint.clone(),
+            reason: "the host's address has changed".to_owned(),
         };
-        let stream = io.net.connect_any(&addresses, &options).await.map_err(connect_error)?;
-        let stream = start_tls(stream, host, &config).await;
-        let stream = stream.map_err(|error| handshake_error(&endpoint, error))?;
-        let mut shared = Shared::start(io, host, endpoint, config, stream);
-        (shared.versions, shared.features) = shared.negotiate().await?;
-        Ok(Self(Arc::new(shared)))
+        abandon_on(io, Box::pin(lookup.wait_until_outdated()), error, opening).await
+    }
+
+    /// Like [`Connection::open`], for a broker. When `fenced` completes, the connection attempt or the open connection is
+    /// abandoned, and its requests fail with a retriable error.
+    pub async fn open_until_fenced(
+        io: &Io,
+        host: &str,
+        port: u16,
+        config: ConnectionConfig,
+        fenced: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<Self, ClientError> {
+        let error = ClientError::Disconnected {
+            endpoint: format!("{host}:{port}"),
+            reason: "the broker was fenced or has registered again".to_owned(),
+        };
+        abandon_on(
+            io,
+            Box::pin(fenced),
+            error,
+            Box::pin(Self::open(io, host, port, config)),
+        )
+        .await
     }
 
     pub fn endpoint(&self) -> &str {
@@ -137,6 +122,11 @@ impl Connection {
 
     pub fn is_closed(&self) -> bool {
         self.0.state.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of bytes received so far, including those of an incomplete response.
+    pub fn received_bytes(&self) -> usize {
+        self.0.state.received_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the lowest and highest version that the server supports, by API key.
@@ -201,31 +191,29 @@ impl Connection {
     }
 }
 
-/// Performs the TLS handshake within the connect timeout, if TLS is configured.
-async fn start_tls(stream: Stream, host: &str, config: &ConnectionConfig) -> std::io::Result<Stream> {
-    match &config.security.tls {
-        None => Ok(stream),
-        Some(tls) => time::timeout(config.connect_timeout, Box::pin(stream.connect_tls(tls.config(), host))).await?,
-    }
-}
-
-/// Converts an I/O error from the TLS handshake into a client error. Only a TLS protocol error is fatal. A closed
-/// connection is retriable, because it can mean either a plaintext listener or a server that is shutting down.
-fn handshake_error(endpoint: &str, error: std::io::Error) -> ClientError {
-    let endpoint = endpoint.to_owned();
-    let error = match error.kind() {
-        ErrorKind::InvalidData => {
-            let error = Arc::new(error);
-            return ClientError::Handshake { endpoint, error };
-        }
-        kind @ (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => std::io::Error::new(
-            kind,
-            format!("{error}; if this persists, check that the listener uses TLS"),
-        ),
-        _ => error,
+/// Opens a connection that fails with `error` as soon as `event` occurs, during or after its setup.
+async fn abandon_on(
+    io: &Io,
+    mut event: impl Future<Output = ()> + Send + Unpin + 'static,
+    error: ClientError,
+    opening: impl Future<Output = Result<Connection, ClientError>>,
+) -> Result<Connection, ClientError> {
+    let connection = tokio::select! {
+        biased;
+        () = &mut event => return Err(error),
+        opened = opening => opened?,
     };
-    let error = Arc::new(error);
-    ClientError::Connect { endpoint, error }
+    // The guard also passes on the close notification if this task consumes it.
+    let guard = CloseOnDrop(connection.0.state.clone());
+    io.tasks.spawn(TaskKind::Client, async move {
+        tokio::select! {
+            biased;
+            () = guard.0.closed.notified() => {}
+            () = event => { let _ = guard.0.rejection.set(error); }
+        }
+        drop(guard);
+    });
+    Ok(connection)
 }
 
 impl Shared {
@@ -512,13 +500,21 @@ impl FrameReader {
         let additional = self.buffer.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         self.buffer.reserve(additional);
         match self.read.read_buf(&mut self.buffer).await {
-            Ok(count) => Ok(count > 0),
+            Ok(count) => {
+                self.state.received_bytes.fetch_add(count, Ordering::Relaxed);
+                Ok(count > 0)
+            }
             Err(error) => {
                 if error.kind() == ErrorKind::InvalidData {
                     // Keep the first error, which is the root cause.
                     let _ = self.state.rejection.set(ClientError::Handshake {
                         endpoint: self.endpoint.clone(),
                         error: Arc::new(error),
+                    });
+                } else if error.kind() == ErrorKind::TimedOut {
+                    let _ = self.state.rejection.set(ClientError::Disconnected {
+                        endpoint: self.endpoint.clone(),
+                        reason: "TCP packets are not acknowledged; check the host and firewalls".to_owned(),
                     });
                 }
                 Ok(false)

@@ -41,6 +41,7 @@ mod reserve;
 mod scrubbing;
 mod segment;
 mod segment_indexes;
+mod tail_cache;
 mod time_index;
 mod transaction_checksums;
 mod transaction_index;
@@ -60,12 +61,13 @@ pub use partition_dir::LogEnv;
 pub use partition_log::{
     ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, CompactionGaps, DueFiles,
     FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogView, MissingTopicId, OpenState,
-    PartitionLog, ReadInfo, ReadSearch, ReadStart, Reconciliation, ReconciliationStep, RecoveryProgress, RemoteState,
-    RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, TimeLookup, Writeback,
+    PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation, ReconciliationStep, RecoveryProgress,
+    RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, TimeLookup, Writeback,
 };
 pub use producer_state::VerificationGuard;
 pub use region::{FileRegion, SegmentExtent};
 pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason};
 pub use scrubbing::{Corruption, OpenTransactions, Repair, Scrub, ScrubStep};
 pub use segment_indexes::SegmentIndexes;
+pub use tail_cache::TailCache;
 pub use transaction_index::{AbortedTxn, collect as collect_aborted_txns};

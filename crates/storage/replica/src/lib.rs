@@ -16,11 +16,13 @@ mod copy_budget;
 mod corrupt_segments;
 mod directory;
 mod directory_removal;
+mod disk_failover;
 mod disk_guard;
 mod epoch_query;
 mod failures;
 mod fetcher;
 mod fetcher_table;
+mod follower_stalls;
 mod incomplete_logs;
 mod isr;
 mod loading;
@@ -40,18 +42,21 @@ mod strays;
 mod throttle;
 mod topic_table;
 mod waiting;
+mod wake_batch;
 mod write_backlog;
 mod write_latency;
 
 pub use assignments::NewPartitions;
 pub use directory::Directory;
+pub use disk_failover::{DiskFailover, FailoverActions};
+pub use follower_stalls::StallVerdict;
 pub use isr::{FetchDecision, IsrTracker};
 pub use loading::LoadingStatus;
 pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
-    Append, AppendAttempt, AppendResult, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
+    Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
     PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
 };
@@ -62,3 +67,4 @@ pub use remote_tier::{
 };
 pub use replica_manager::ReplicaManager;
 pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
+pub use wake_batch::batch_fetch_wakeups;

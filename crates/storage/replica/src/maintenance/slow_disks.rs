@@ -42,6 +42,9 @@ impl SlowDiskMonitor {
                         biased;
                         () = scope.cancelled() => return,
                         () = directory.disk_guard().latency().stalled() => {}
+                        () = directory.disk_guard().latency().probe_requested() => {
+                            monitor.time_write(&directory).await;
+                        }
                     }
                     monitor.wait_for_recovery(&directory).await;
                 }
@@ -52,7 +55,10 @@ impl SlowDiskMonitor {
     /// Starts one watchdog per log directory. They stop with `tasks`.
     pub(crate) fn start_watchdogs(&self, tasks: &Tasks) {
         for directory in self.directories.all() {
-            tasks.spawn(TaskKind::DiskPace, run_watchdog(directory.clone()));
+            tasks.spawn(
+                TaskKind::DiskPace,
+                run_watchdog(self.context.clone(), directory.clone()),
+            );
         }
     }
 
@@ -99,14 +105,20 @@ impl SlowDiskMonitor {
     }
 }
 
-async fn run_watchdog(directory: Arc<Directory>) {
-    let log_hang = || {
+async fn run_watchdog(context: Arc<BrokerContext>, directory: Arc<Directory>) {
+    let on_hang = || {
+        context.disk_hang_started.notify_waiters();
         let path = directory.log_dir().path().display();
         tracing::warn!(
             "a disk operation in {path} has not returned: requests are rejected until it does; check the disk"
         );
     };
-    directory.disk_guard().latency().run_watchdog(log_hang).await;
+    let simulates_hang = || context.io.disk.simulates_hang(directory.log_dir().path());
+    directory
+        .disk_guard()
+        .latency()
+        .run_watchdog(on_hang, simulates_hang)
+        .await;
 }
 
 /// The number of consecutive fast writes after which a disk counts as recovered.

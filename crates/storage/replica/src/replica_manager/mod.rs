@@ -26,6 +26,7 @@ use crate::closing::LogCloser;
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
 use crate::directory::Directory;
+use crate::disk_failover::DiskFailover;
 use crate::failures::FailureHandler;
 use crate::fetcher::Fetchers;
 use crate::fetcher_table::FetcherTable;
@@ -37,7 +38,7 @@ use crate::metadata_state::MetadataState;
 use crate::move_table::MoveTable;
 use crate::moves::DirectoryMoves;
 use crate::opening::LogOpener;
-use crate::partition::{Partition, PartitionError, Traffic, Work};
+use crate::partition::{Partition, PartitionError, PartitionQueue, Traffic, Work};
 use crate::readiness::Readiness;
 use crate::remote_tier::RemoteTier;
 use crate::strays::StrayDirectories;
@@ -65,6 +66,8 @@ pub struct ReplicaManager {
     assignments: Arc<DirectoryAssignments>,
     fetchers: Arc<Fetchers>,
     isr: Arc<IsrTracker>,
+    /// The partitions whose metadata changes wait for a hung disk, each listed once.
+    deferred: Arc<PartitionQueue>,
     /// The accumulated traffic of removed partitions.
     past_traffic: Mutex<Traffic>,
 }
@@ -233,7 +236,7 @@ impl ReplicaManager {
     }
 
     /// Starts the maintenance tasks. They stop with `tasks`.
-    pub fn start_housekeeping(&self, tasks: &Tasks, config: &NodeConfig) {
+    pub fn start_housekeeping(self: &Arc<Self>, tasks: &Tasks, config: &NodeConfig) {
         let scheduler = Scheduler {
             context: self.context.clone(),
             metadata: self.metadata.clone(),
@@ -249,6 +252,7 @@ impl ReplicaManager {
             .start(tasks, move |follower| fetchers.fetch(follower));
         maintenance.flusher.start_group_commits(tasks, self.directories.all());
         self.moves.start(tasks);
+        self.start_applying_deferred(tasks);
         maintenance.cleaner.start(tasks, config);
         maintenance.scrubber.start(tasks);
         maintenance.slow_disks.start(tasks);
@@ -259,6 +263,17 @@ impl ReplicaManager {
     /// Starts the tasks that detect hung disks. Call it on a thread that never waits for a disk or a partition.
     pub fn start_disk_watchdogs(&self, tasks: &Tasks) {
         self.maintenance.slow_disks.start_watchdogs(tasks);
+    }
+
+    /// Creates the broker's only [`DiskFailover`], which suspends a disk once a write has been overdue for `timeout`.
+    pub fn disk_failover(&self, timeout: Duration) -> DiskFailover {
+        DiskFailover::new(
+            &self.context,
+            &self.table,
+            &self.move_table,
+            self.directories.all(),
+            timeout,
+        )
     }
 
     /// Returns the duration of the longest current hang of a disk, or zero if no disk hangs. Takes no lock.
