@@ -2,6 +2,7 @@
 //!
 //! [`Node`] is a running node, on a real or simulated machine. [`command`] implements the command-line interface.
 
+mod address_prefetch;
 mod agent_server;
 mod broker_listeners;
 mod broker_metadata;
@@ -25,6 +26,7 @@ mod node;
 mod quorum_command;
 mod remote_command;
 mod remote_storage;
+mod replication_monitor;
 mod server;
 mod shared_server;
 mod start_error;

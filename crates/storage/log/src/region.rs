@@ -14,6 +14,7 @@ use crate::batch_reader::HeaderReader;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{FileKind, FileName};
 use crate::read_ahead::ReadAhead;
+use crate::tail_cache::SegmentTail;
 
 /// A range of a file. It stays readable after the file has been deleted; a truncation may cut it short.
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub struct FileRegion {
     pub len: u32,
     /// The log's layout version when the region was located.
     pub(crate) layout_version: LayoutVersion,
+    /// The segment's entry in the tail cache, if the region is small and recent enough to be found there.
+    pub(crate) tail: Option<Arc<SegmentTail>>,
     /// The segment's read-ahead state, or `None` if the records were appended so recently that they must be in the page
     /// cache.
     pub(crate) read_ahead: Option<Arc<ReadAhead>>,
@@ -56,6 +59,7 @@ impl FileRegion {
                 size_bytes: len,
             },
             position: 0,
+            tail: None,
             len,
             layout_version: LayoutVersion {
                 truncations: u64::MAX,
@@ -72,33 +76,37 @@ impl FileRegion {
         read_ahead.is_none_or(|ahead| !ahead.overlaps(&self.range()) && self.file.is_cached(self.range()))
     }
 
-    /// Starts loading the region into the page cache. For a large region, also starts loading the records that follow, so
-    /// that the disk works while the client receives this region.
+    /// Starts loading the region into the page cache, and marks the records that the kernel may read ahead as unverified.
+    ///
+    /// Only a consumer's first region is requested explicitly. Such a request fills the cache with single pages, whereas the
+    /// kernel's sequential read-ahead uses large folios, which are cheaper to allocate, copy and send.
     pub fn prefetch(&self) {
         let Some(ahead) = &self.read_ahead else { return };
         let range = self.range();
+        if self.len >= SEQUENTIAL_READ_BYTES_MIN {
+            self.file.advise_sequential();
+        }
         if !ahead.overlaps(&range) {
             self.file.will_need(range.clone());
         }
-        // After a small read, the kernel reads ahead by an unknown amount, which must be verified too.
-        let is_small = self.len < READ_AHEAD_THRESHOLD_BYTES;
-        let wanted_bytes = if is_small {
-            u64::MAX
-        } else {
-            u64::from(self.len) * READ_AHEAD_FACTOR
-        };
-        let window_bytes = wanted_bytes.min(READ_AHEAD_BYTES_MAX);
-        let missing = ahead.missing(range.end..(range.end + window_bytes).min(self.segment.size_bytes.into()));
+        let missing = ahead.missing(range.end..(range.end + READ_AHEAD_BYTES_MAX).min(self.segment.size_bytes.into()));
         if !missing.is_empty() && !self.file.is_cached(missing.clone()) {
             ahead.add(&missing);
-            if !is_small {
-                self.file.will_need(missing);
-            }
         }
     }
 
     pub(crate) fn range(&self) -> Range<u64> {
         self.position..self.position + u64::from(self.len)
+    }
+
+    /// Returns whether [`Self::copy_from_tail_cache`] can succeed.
+    pub fn may_be_in_tail_cache(&self) -> bool {
+        self.tail.is_some()
+    }
+
+    /// Appends the region's bytes to `out`. Returns `false` if they must be read from the file instead.
+    pub fn copy_from_tail_cache(&self, out: &mut Vec<u8>) -> bool {
+        self.tail.as_ref().is_some_and(|tail| tail.copy_to(self.range(), out))
     }
 
     /// Reads the bytes of the region. `dir` is the log's directory, used in errors.
@@ -144,8 +152,7 @@ impl FileRegion {
     }
 }
 
-/// Reads of fewer bytes trigger no read-ahead, because their consumer is not reading at full speed.
-const READ_AHEAD_THRESHOLD_BYTES: u32 = 64 << 10;
-/// The size of the read-ahead, as a multiple of the size of the read.
-const READ_AHEAD_FACTOR: u64 = 8;
-const READ_AHEAD_BYTES_MAX: u64 = 16 << 20;
+/// Reads of fewer bytes do not enlarge the read-ahead, because their consumer is not reading at full speed.
+const SEQUENTIAL_READ_BYTES_MIN: u32 = 64 << 10;
+/// An upper estimate of the kernel's read-ahead, which reaches up to four times the device's `read_ahead_kb`.
+const READ_AHEAD_BYTES_MAX: u64 = 64 << 20;

@@ -96,6 +96,7 @@ impl DirectoryAssignments {
         });
         let hosted = reassigned.filter_map(|change| self.table.identified(change.topic.id, change.partition));
         hosted
+            .filter(|partition| !partition.is_outdated())
             .filter_map(|partition| self.misplaced(&partition, image))
             .collect()
     }
@@ -105,6 +106,7 @@ impl DirectoryAssignments {
         let opened = std::mem::take(&mut progress.new);
         let misplaced = opened
             .iter()
+            .filter(|partition| !partition.is_outdated())
             .filter_map(|partition| self.misplaced(partition, &progress.image));
         let mut misplaced: Vec<DirectoryAssignment> = misplaced.collect();
         misplaced.append(&mut progress.relocated);
@@ -125,9 +127,15 @@ impl DirectoryAssignments {
         // If an empty log replaces a log whose directory was removed, first report the replica as lost, so that the
         // controller does not elect it as the last known leader. The real directory is reported once the metadata shows the
         // replica as lost.
-        let is_removed = !registered.is_reserved() && self.directories.get(registered).is_none();
+        let is_removed = !registered.is_reserved()
+            && self
+                .directories
+                .get(self.directories.resolve_alias(registered))
+                .is_none();
         let directory = if is_incomplete || (is_removed && partition.log_end_offset() == Some(Offset::ZERO)) {
             Uuid::LOST_DIRECTORY
+        } else if partition.disk().is_suspended() && registered == partition.directory_id().offline_alias() {
+            registered
         } else {
             self.move_table.reported_directory(partition)
         };

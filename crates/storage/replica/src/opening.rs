@@ -119,6 +119,7 @@ impl<'a> OpenPlan<'a> {
         opening: impl Iterator<Item = &'b Uuid>,
     ) -> Option<Uuid> {
         let assigned = registration.directory(self.opener.context.node_id);
+        let assigned = assigned.map(|id| self.opener.directories.resolve_alias(id));
         let mut found: Vec<_> = self
             .online()
             .filter(|directory| directory.has(&name))
@@ -465,7 +466,10 @@ impl Opening {
             return Ok(self);
         }
         let path = |directory: &Arc<Directory>| directory.log_dir().partition_dir(&self.name);
-        let read = |directory: &Arc<Directory>| PartitionCopy::read(disk, directory.id(), &path(directory));
+        let read = |directory: &Arc<Directory>| match self.found.len() {
+            1 => PartitionCopy::read(disk, directory.id(), &path(directory)),
+            _ => PartitionCopy::read_duplicate(disk, directory.id(), &path(directory)),
+        };
         let copies: Result<Vec<PartitionCopy>, _> = self.found.iter().map(read).collect();
         if let Ok(copies) = &copies
             && let Some(old) = self.find_old(disk, copies)

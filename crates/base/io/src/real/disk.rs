@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use klamm_types::Timestamp;
+use rustix::buffer::spare_capacity;
 use rustix::fs::Advice;
 use rustix::process::{Resource, Rlimit};
 
@@ -166,6 +167,21 @@ impl File for RealFile {
         self.0.read_at(buf, position)
     }
 
+    fn read_to_vec(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut bytes: Vec<u8> = Vec::with_capacity(len);
+        while bytes.len() < len {
+            let next = position + bytes.len() as u64;
+            match rustix::io::pread(&self.0, spare_capacity(&mut bytes), next) {
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        // A vector may have more capacity than was requested.
+        bytes.truncate(len);
+        Ok(bytes)
+    }
+
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, position).log_exhaustion()
     }
@@ -248,6 +264,10 @@ impl File for RealFile {
 
     fn will_need(&self, range: Range<u64>) {
         let _ = rustix::fs::fadvise(&self.0, range.start, length(&range), Advice::WillNeed);
+    }
+
+    fn advise_sequential(&self) {
+        let _ = rustix::fs::fadvise(&self.0, 0, None, Advice::Sequential);
     }
 
     fn dont_need(&self, range: Range<u64>) {

@@ -9,6 +9,7 @@ use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
 use crate::region::{FileRegion, LayoutVersion, SegmentExtent};
 use crate::segment::{BatchLocation, Segment};
+use crate::tail_cache::TAIL_BYTES_MAX;
 use crate::transaction_index::{self, AbortedTxn};
 
 /// The upper limit of a fetch.
@@ -204,7 +205,15 @@ impl PartitionLog {
             }));
         };
         let (mut info, region_end) = region_from(&self.dir, &self.active, found, &request, end.position, log_end)?;
-        if is_committed {
+        if let Some(region) = info
+            .region
+            .as_mut()
+            .filter(|region| region.len <= TAIL_BYTES_MAX as u32)
+        {
+            region.tail = Some(self.active.tail(&self.dir));
+        }
+        // The bound needs an index search, and matters only if a transaction was aborted at or after `from`.
+        if is_committed && self.has_active_aborted_txns(from)? {
             let upper = offset_bound(&self.dir, &self.active, region_end)?.unwrap_or(self.log_end_offset);
             info.aborted = self.collect_aborted_txns(from, upper)?;
         }
@@ -216,6 +225,11 @@ impl PartitionLog {
         let entries = self.active.transactions.entries(&self.dir)?;
         let first = entries.partition_point(|entry| entry.last_offset < from);
         Ok(entries.get(first..).unwrap_or_default().to_vec())
+    }
+
+    fn has_active_aborted_txns(&self, from: Offset) -> Result<bool> {
+        let entries = self.active.transactions.entries(&self.dir)?;
+        Ok(entries.last().is_some_and(|entry| entry.last_offset >= from))
     }
 
     fn layout_version(&self) -> LayoutVersion {
@@ -368,6 +382,7 @@ fn region_from(
             size_bytes: segment.size(),
         },
         position: u64::from(found.position),
+        tail: None,
         len,
         layout_version: request.layout_version,
         read_ahead: (!is_just_written).then(|| segment.read_ahead()),

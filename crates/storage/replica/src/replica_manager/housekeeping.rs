@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use klamm_config::{NodeConfig, keys};
 use klamm_io::TaskKind;
+use klamm_log::TailCache;
 
 use crate::maintenance::{
     Checkpointer, Cleaner, DiskSpaceMonitor, Flusher, LogDeleter, Retention, Schedule, Scheduler, Scrubber,
@@ -33,7 +34,7 @@ impl Maintenance {
 
         let every = Schedule::every;
         let delayed = |interval| Schedule::after_initial_delay(config, interval);
-        let after_loading = |interval| delayed(interval).once_logs_are_loaded();
+        let after_loading = |interval| delayed(interval).once_logs_are_loaded().skipping_hung_disks();
         let Self {
             checkpointer,
             retention,
@@ -45,7 +46,7 @@ impl Maintenance {
         scheduler.spawn(LogRetention, schedule, retention, Retention::delete_expired_segments);
         let schedule = delayed(REMOVAL_INTERVAL);
         scheduler.spawn(LogRetention, schedule, deleter, LogDeleter::remove_expired_dirs);
-        let schedule = every(REMOVAL_INTERVAL);
+        let schedule = every(REMOVAL_INTERVAL).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::remove_due_files);
         let schedule = every(FREE_SPACE_CHECK_INTERVAL);
         scheduler.spawn(
@@ -58,7 +59,8 @@ impl Maintenance {
         scheduler.spawn(Checkpoints, schedule, &self.topic_ids, TopicIdSyncer::sync_topic_ids);
         let schedule = after_loading(config.duration(keys::LOG_FLUSH_SCHEDULER_INTERVAL_MS));
         scheduler.spawn(LogFlush, schedule, &self.flusher, Flusher::flush_due);
-        let schedule = every(config.duration(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
+        let schedule =
+            every(config.duration(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS)).skipping_hung_disks();
         scheduler.spawn(
             Checkpoints,
             schedule,
@@ -72,8 +74,10 @@ impl Maintenance {
             checkpointer,
             Checkpointer::checkpoint_changed_logs,
         );
-        let schedule = every(config.duration(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS));
+        let schedule = every(config.duration(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS)).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::expire_producers);
+        let (schedule, tail_cache) = (every(TAIL_CACHE_INTERVAL), scheduler.context.tail_cache());
+        scheduler.spawn(LogRetention, schedule, tail_cache, TailCache::release_unused);
     }
 }
 
@@ -84,3 +88,5 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(10);
 const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which the topic IDs of new partitions are synced together.
 const TOPIC_ID_INTERVAL: Duration = Duration::from_secs(1);
+/// A partition leaves the tail cache after one to two of these intervals without a read.
+const TAIL_CACHE_INTERVAL: Duration = Duration::from_secs(10);

@@ -28,6 +28,8 @@ impl Collect for ReplicaManager {
             (&ISR_CHANGES, self.isr.pending_count()),
             (&OPEN_FILES, self.context.open_files.count()),
             (&OPEN_FILES_MAX, self.context.open_files.files_max()),
+            (&TAIL_CACHE, self.context.tail_cache().size_bytes()),
+            (&TAIL_CACHE_MAX, self.context.tail_cache().bytes_max()),
         ] {
             samples.push(Sample::count(metric, Vec::new(), count));
         }
@@ -121,6 +123,12 @@ fn collect_directories(directories: &LogDirectories, moves: &DirectoryMoves, sam
     }
     for directory in directories.online() {
         let labels = vec![("logDirectory", directory.log_dir().path().display().to_string())];
+        let hang_seconds = directory.disk_guard().latency().hung_for().as_secs();
+        samples.push(Sample::gauge(
+            &HANG,
+            labels.clone(),
+            hang_seconds.try_into().unwrap_or(i64::MAX),
+        ));
         let backlog = directory.disk_guard().backlog();
         for (metric, bytes) in [(&BACKLOG, backlog.bytes()), (&BACKLOG_MAX, backlog.bytes_max())] {
             samples.push(Sample::gauge(
@@ -255,6 +263,7 @@ metrics! {
         Some("kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec"), "Bytes of records that followers fetched";
     BUSY_PARTITIONS "klamm_replica_busy_partitions" None,
         "Partitions whose logs are being opened, renamed or located on disk";
+    HANG "klamm_log_directory_hang_seconds" None, "Seconds for which a write to the log directory has been overdue";
     BLOCKED_PARTITIONS "klamm_replica_blocked_partitions" None,
         "Partitions whose metrics are missing from this scrape because they wait for a disk";
     UNCLEANABLE "kafka_log_logcleanermanager_uncleanable_partitions_count"
@@ -302,6 +311,8 @@ metrics! {
         "ISR expansions requested by this broker as leader";
     ISR_CHANGES "klamm_replica_isr_changes_wanted" None,
         "Partitions led by this broker with an ISR change that has not been sent to the controller yet";
+    TAIL_CACHE "klamm_log_tail_cache_bytes" None, "Memory that caches recent small batches";
+    TAIL_CACHE_MAX "klamm_log_tail_cache_max_bytes" None, "Maximum memory for caching recent small batches";
     OPEN_FILES "klamm_log_open_files" None, "Number of open log files";
     OPEN_FILES_MAX "klamm_log_open_files_max" None, "Maximum number of log files that are kept open";
 }

@@ -65,6 +65,9 @@ struct State {
     behavior: NetBehavior,
     listeners: BTreeMap<SocketAddr, ListenerState>,
     names: BTreeMap<String, Vec<IpAddr>>,
+    /// The duration of each name lookup, by the host that performs it.
+    lookup_delays: BTreeMap<IpAddr, Duration>,
+    is_dns_down: bool,
     /// The `(from, to)` pairs of hosts for which traffic is blocked in that direction.
     blocked: BTreeSet<(IpAddr, IpAddr)>,
     /// Hosts without power, which neither accept nor refuse connections.
@@ -121,6 +124,16 @@ impl SimNet {
         self.0.state.lock().names.insert(name.to_owned(), ips.to_vec());
     }
 
+    /// Delays the name lookups that `host` starts from now on.
+    pub fn set_lookup_delay(&self, host: IpAddr, delay: Duration) {
+        self.0.state.lock().lookup_delays.insert(host, delay);
+    }
+
+    /// Sets whether all name lookups fail with a temporary error.
+    pub fn set_dns_down(&self, is_down: bool) {
+        self.0.state.lock().is_dns_down = is_down;
+    }
+
     /// Blocks traffic from `from` to `to`. The other direction is unaffected.
     pub fn block(&self, from: IpAddr, to: IpAddr) {
         self.0.trace.record("block", &[trace_id(from), trace_id(to)]);
@@ -159,6 +172,17 @@ impl SimNet {
         self.for_each(|connection| {
             if connection.touches(one) && connection.touches(other) {
                 connection.reset();
+            }
+        });
+    }
+
+    /// Simulates a firewall that loses its state: drops all packets of the existing connections between two different hosts.
+    /// New connections work.
+    pub fn forget_connections(&self, one: IpAddr, other: IpAddr) {
+        self.0.trace.record("forget", &[trace_id(one), trace_id(other)]);
+        self.for_each(|connection| {
+            if one != other && connection.touches(one) && connection.touches(other) {
+                connection.power_off();
             }
         });
     }
@@ -238,11 +262,18 @@ impl SimNet {
         })
     }
 
-    pub(crate) fn resolve(&self, host: IpAddr, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn resolve(&self, host: IpAddr, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let ips = match name.parse::<IpAddr>() {
             Ok(ip) => vec![ip],
             Err(_) if name == "localhost" => vec![host],
             Err(_) => {
+                let delay = self.0.state.lock().lookup_delays.get(&host).copied();
+                if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+                    tokio::time::sleep(delay).await;
+                }
+                if self.0.state.lock().is_dns_down {
+                    return Err(io::Error::other("the name servers are unavailable"));
+                }
                 let known = self.0.state.lock().names.get(name).cloned();
                 known.ok_or_else(|| io::Error::new(ErrorKind::NotFound, format!("no address for host {name}")))?
             }
@@ -251,7 +282,12 @@ impl SimNet {
     }
 
     /// Connects to `address`. Waits indefinitely for an unreachable host, so the caller must apply a timeout.
-    pub(crate) async fn connect(&self, host: IpAddr, address: SocketAddr) -> io::Result<SimStream> {
+    pub(crate) async fn connect(
+        &self,
+        host: IpAddr,
+        address: SocketAddr,
+        dead_peer_timeout: Option<Duration>,
+    ) -> io::Result<SimStream> {
         let to = if address.ip().is_loopback() { host } else { address.ip() };
         let address = SocketAddr::new(to, address.port());
         loop {
@@ -263,7 +299,7 @@ impl SimNet {
                 changed.await;
                 continue;
             }
-            if let Some(stream) = self.establish(host, address)? {
+            if let Some(stream) = self.establish(host, address, dead_peer_timeout)? {
                 return Ok(stream);
             }
             // The backlog is full, so the SYN is dropped and retransmitted after a second.
@@ -271,7 +307,12 @@ impl SimNet {
         }
     }
 
-    fn establish(&self, host: IpAddr, address: SocketAddr) -> io::Result<Option<SimStream>> {
+    fn establish(
+        &self,
+        host: IpAddr,
+        address: SocketAddr,
+        dead_peer_timeout: Option<Duration>,
+    ) -> io::Result<Option<SimStream>> {
         let mut state = self.0.state.lock();
         let listener = state.listeners.get(&address).filter(|listener| listener.is_open);
         let listener = listener.ok_or(ErrorKind::ConnectionRefused)?;
@@ -288,6 +329,7 @@ impl SimNet {
             self.0.random.fork(&format!("connection {id}")),
             self.0.trace.clone(),
             self.0.start,
+            dead_peer_timeout,
         ));
         state.connections.retain(|_, weak| weak.strong_count() > 0);
         state.connections.insert(id, Arc::downgrade(&connection));
