@@ -74,7 +74,7 @@ pub(crate) struct PendingResponse {
 impl Connection {
     /// Connects and negotiates the API versions.
     pub async fn open(io: &Io, host: &str, port: u16, config: ConnectionConfig) -> Result<Self, ClientError> {
-        let endpoint = format!("{host}:{port}");
+        let endpoint = crate::Endpoint::new(host, port).to_string();
         let resolution = io.net.resolve_cached(host, port).await;
         let Resolution { addresses, pending } = resolution.map_err(|error| ClientError::UnknownHost {
             endpoint: endpoint.clone(),
@@ -104,7 +104,7 @@ impl Connection {
         fenced: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Self, ClientError> {
         let error = ClientError::Disconnected {
-            endpoint: format!("{host}:{port}"),
+            endpoint: crate::Endpoint::new(host, port).to_string(),
             reason: "the broker was fenced or has registered again".to_owned(),
         };
         abandon_on(

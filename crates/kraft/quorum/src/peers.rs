@@ -231,7 +231,7 @@ fn is_rejection(error: &ClientError) -> bool {
 /// Describes what an operator must fix before this node can join the quorum. Returns `None` for benign errors, such as
 /// a response from a non-leader.
 fn describe_error(error: &ClientError, address: &Endpoint, cluster_id: &str) -> Option<String> {
-    let address = format!("{}:{}", address.host, address.port);
+    let address = klamm_client::Endpoint::new(&address.host, address.port);
     match error {
         ClientError::Connect { error, .. } | ClientError::UnknownHost { error, .. } => {
             Some(format!("{address}: {error}"))
