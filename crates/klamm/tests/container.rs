@@ -175,3 +175,31 @@ fn kafkas_docker_wrapper_writes_the_properties_and_formats() {
     assert_eq!(container.read("log4j2.yaml"), "Configuration: {}");
     assert!(container.read("data/meta.properties").contains(CLUSTER_ID));
 }
+
+#[test]
+fn the_defaults_do_not_turn_a_cluster_member_into_a_single_node() {
+    let container = Container::new();
+    let defaults = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../packaging/image/root/etc/kafka/docker/server.properties"
+    );
+    let log = container.path("data/__cluster_metadata-0");
+    std::fs::create_dir_all(&log).unwrap();
+    for (voters, is_accepted) in [(r#"{"voterId":1}"#, true), (r#"{"voterId":1},{"voterId":2}"#, false)] {
+        let state =
+            format!(r#"{{"leaderId":1,"leaderEpoch":2,"votedId":-1,"currentVoters":[{voters}],"data_version":0}}"#);
+        std::fs::write(log.join("quorum-state"), state).unwrap();
+        let mut configure = klamm();
+        configure.args(["container", "configure", "--defaults", defaults, "--output"]);
+        configure.arg(container.path("server.properties"));
+        let output = configure
+            .env("KAFKA_LOG_DIRS", container.path("data"))
+            .output()
+            .unwrap();
+        assert_eq!(output.status.success(), is_accepted, "{output:?}");
+        assert_eq!(
+            String::from_utf8_lossy(&output.stderr).contains("names node 2 as a voter"),
+            !is_accepted
+        );
+    }
+}

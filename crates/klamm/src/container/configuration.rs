@@ -36,6 +36,8 @@ pub(super) struct ContainerConfig {
     has_cluster_id_variable: bool,
     /// The image's default file, if a variable or a mounted file has replaced it.
     replaced_defaults: Option<PathBuf>,
+    /// Whether the image's default file supplies the node's ID, roles and quorum.
+    pub(super) has_default_quorum: bool,
     pub(super) warnings: Vec<String>,
     /// The variable or file that sets each key.
     origins: BTreeMap<String, String>,
@@ -63,6 +65,7 @@ impl ContainerConfig {
                 .iter()
                 .any(|(name, id)| *name == "CLUSTER_ID" && !id.trim().is_empty()),
             replaced_defaults: None,
+            has_default_quorum: false,
             warnings: parsed.warnings,
             origins: BTreeMap::new(),
         };
@@ -71,6 +74,7 @@ impl ContainerConfig {
         if config.find_cluster_key().is_some() {
             config.replaced_defaults.clone_from(&files.defaults);
         } else {
+            config.has_default_quorum = true;
             config.add_defaults(source, files.defaults.as_deref())?;
         }
         if parsed.properties.contains("listeners") {

@@ -22,6 +22,8 @@ use klamm_config::{DEFAULT_CLUSTER_ID, NodeConfig, Properties};
 use klamm_io::{ProcessEnvironment, RealDisk};
 use klamm_lifecycle::{LocalSource, read_node_properties, resolve_node_properties};
 use klamm_log::MetaProperties;
+use klamm_quorum::METADATA_LOG_DIR;
+use klamm_raft::ElectionState;
 
 use self::configuration::{ConfigFiles, ContainerConfig};
 use crate::{logging, server};
@@ -95,6 +97,7 @@ fn start(source: LocalSource<'_>, files: &ConfigFiles, output: Option<&Path>) ->
     server::log_warnings(&resolved.warnings);
     let config = container.validate(&resolved.properties)?;
     server::log_settings(&config, &resolved.provided_keys);
+    check_default_quorum(&config, &container)?;
     volumes::check_writable(&config)?;
     if let Some(path) = output
         && let Err(error) = save(&container.properties, path)
@@ -111,7 +114,9 @@ fn configure(source: LocalSource<'_>, files: &ConfigFiles, output: &Path) -> any
         eprintln!("WARNING: {warning}");
     }
     let resolved = resolve_node_properties(source, container.properties.clone(), &[])?;
-    volumes::check_writable(&container.validate(&resolved.properties)?)?;
+    let config = container.validate(&resolved.properties)?;
+    check_default_quorum(&config, &container)?;
+    volumes::check_writable(&config)?;
     save(&container.properties, output).with_context(|| format!("cannot write {}", output.display()))
 }
 
@@ -135,6 +140,27 @@ fn format_from_file(source: LocalSource<'_>, file: &Path) -> anyhow::Result<()> 
     let container = ContainerConfig::read(source.environment, &source, &ConfigFiles::default())?;
     volumes::check_writable(&config)?;
     format(&config, &container)
+}
+
+/// Rejects the single-node defaults for a member of a larger cluster whose configuration is missing. As the only voter, it
+/// would found a second quorum on the cluster's data. A dynamic quorum is safe, because it ignores the configured voters.
+fn check_default_quorum(config: &NodeConfig, container: &ContainerConfig) -> anyhow::Result<()> {
+    let path = Path::new(&config.metadata_log_dir())
+        .join(METADATA_LOG_DIR)
+        .join("quorum-state");
+    if !container.has_default_quorum || !path.exists() {
+        return Ok(());
+    }
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let voters = ElectionState::decode(&text)?.voters;
+    if let Some(other) = voters.into_iter().find(|voter| *voter != config.node_id()) {
+        bail!(
+            "The image's defaults describe a single node, but {} names node {other} as a voter. Mount this node's \
+             server.properties, or set KAFKA_NODE_ID, KAFKA_PROCESS_ROLES and KAFKA_CONTROLLER_QUORUM_VOTERS.",
+            path.display()
+        );
+    }
+    Ok(())
 }
 
 /// Formats the empty directories. If no cluster ID is set or stored, they get the images' default ID.

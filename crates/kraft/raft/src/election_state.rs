@@ -18,7 +18,7 @@ pub struct ElectionState {
     pub epoch: LeaderEpoch,
     pub leader: Option<NodeId>,
     pub voted: Option<ReplicaKey>,
-    /// The voter IDs. Only version 0 of the file stores them, and they are never used.
+    /// The voter IDs. Only version 0 of the file stores them, and Raft never uses them.
     pub voters: Vec<NodeId>,
 }
 
