@@ -20,6 +20,7 @@ use crate::damage;
 use crate::durability::StopKind;
 use crate::link::Link;
 use crate::nemesis::{self, FaultEvent};
+use crate::network_faults;
 use crate::server::crashed;
 use crate::swarm::Swarm;
 use crate::tiering;
@@ -217,12 +218,16 @@ impl Scenario {
             FaultEvent::NodePartition { shape, duration } => {
                 self.partition_nodes(shape, node, duration, simulation).await
             }
+            FaultEvent::Network { fault, duration } => {
+                network_faults::inject(self, fault, node, duration, &simulation.net).await
+            }
             FaultEvent::Recreation { after } => self.kill_in_recreation(node, after).await,
             FaultEvent::DirectoryUnavailable { is_full } => {
                 self.start_without_directory(node, is_full, simulation).await
             }
             FaultEvent::StaleCopy => self.leave_stale_copy(node).await,
             FaultEvent::Disk(fault) => self.fail_disk(node, fault).await,
+            FaultEvent::HungDisk { duration } => self.hang_disk(node, duration).await,
             FaultEvent::DiskFull { bytes_left } => {
                 let disk = self.disk(node);
                 let used = disk.space("/".as_ref()).map_or(0, |space| space.total - space.usable);

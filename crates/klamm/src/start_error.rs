@@ -22,6 +22,11 @@ pub enum StartError {
     )]
     Locked(PathBuf),
     #[error(
+        "zookeeper.metadata.migration.enable is true, but Klamm cannot migrate a cluster from ZooKeeper. Finalize the \
+         migration with Kafka 3.9, which includes removing this key."
+    )]
+    ZooKeeperMigration,
+    #[error(
         "No `meta.properties` found in {} (have you run `kafka-storage.sh` to format the directory?) The directory {}. Check \
          the path in log.dirs and metadata.log.dir. If its disk is not mounted, mount it. If it is new, run: {format}",
         .path.display(), if *.exists { "exists, but does not contain that file" } else { "does not exist" }
@@ -89,7 +94,7 @@ pub enum StartError {
     /// A metrics or console listener could not be bound.
     #[error("{key}: {error}")]
     BindHttp { key: &'static str, error: HttpBindError },
-    #[error("cannot use the log directory {}: {source}", .path.display())]
+    #[error("cannot use the log directory {}: {source}{}", .path.display(), permission_hint(.source))]
     LogDir { path: PathBuf, source: LogError },
     #[error("Shutdown broker because none of the specified log dirs from {0} can be created or validated")]
     NoLogDir(String),
@@ -109,5 +114,39 @@ pub(crate) fn port_in_use(error: &anyhow::Error) -> Option<u16> {
     match error.downcast_ref() {
         Some(StartError::Bind(failure)) => failure.port_in_use(),
         _ => None,
+    }
+}
+
+/// Returns the remedy for a directory that another user, usually root, has formatted.
+fn permission_hint(error: &LogError) -> &'static str {
+    match error {
+        LogError::Disk { source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied => {
+            ". Use chown -R to give the directory to the user that runs the node."
+        }
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_permission_error_advises_changing_the_owner() {
+        for (kind, has_advice) in [
+            (std::io::ErrorKind::PermissionDenied, true),
+            (std::io::ErrorKind::NotFound, false),
+        ] {
+            let source = LogError::Disk {
+                action: "lock",
+                path: "/data/.lock".into(),
+                source: kind.into(),
+            };
+            let error = StartError::LogDir {
+                path: "/data".into(),
+                source,
+            };
+            assert_eq!(error.to_string().contains("chown -R"), has_advice, "{error}");
+        }
     }
 }

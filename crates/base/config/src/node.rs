@@ -34,6 +34,7 @@ pub struct NodeConfig {
     console_listeners: Vec<ConsoleListener>,
     strimzi: StrimziPlugins,
     warnings: Vec<String>,
+    has_kafka_3_behavior: bool,
 }
 
 impl NodeConfig {
@@ -84,6 +85,7 @@ impl NodeConfig {
             console_listeners,
             strimzi,
             warnings: Vec::new(),
+            has_kafka_3_behavior: false,
         };
         let mut errors = classes::unknown_classes(&config.properties);
         errors.extend(ignored_keys::unknown_algorithms(&config.properties));
@@ -121,6 +123,13 @@ impl NodeConfig {
         }
     }
 
+    /// Returns the time after which an internal connection closes if its TCP packets are not acknowledged. Returns `None` if
+    /// self-healing is disabled, or if the operator has set `request_timeout`, the Kafka timeout of that connection.
+    pub fn dead_peer_timeout(&self, request_timeout: Key<i32>) -> Option<Duration> {
+        let applies = self.get(keys::KLAMM_SELF_HEALING_ENABLE) && !self.properties.contains(request_timeout.name());
+        applies.then_some(DEAD_PEER_TIMEOUT)
+    }
+
     pub fn values(&self) -> &Values {
         &self.values
     }
@@ -133,6 +142,26 @@ impl NodeConfig {
     /// Returns the warnings to log at startup. Warnings do not prevent the node from running.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// Returns whether the cluster's `metadata.version` is below 4.0, so that clients may rely on the rules of Kafka 3.x.
+    pub fn has_kafka_3_behavior(&self) -> bool {
+        self.has_kafka_3_behavior
+    }
+
+    pub(crate) fn set_kafka_3_behavior(&mut self, is_enabled: bool) {
+        if std::mem::replace(&mut self.has_kafka_3_behavior, is_enabled) == is_enabled {
+            return;
+        }
+        let node = &*self;
+        let values = Values::parse(Scope::Broker, |definition| {
+            let configured = node.properties.get(definition.name);
+            configured.or_else(|| crate::kafka_3::broker_default(node, definition.name))
+        });
+        match values {
+            Ok(values) => self.values = values,
+            Err(errors) => panic!("validated broker configs failed to parse: {errors}"),
+        }
     }
 
     pub fn node_id(&self) -> NodeId {
@@ -278,7 +307,8 @@ fn reject_zookeeper(properties: &Properties) -> Result<(), ConfigError> {
         return Ok(());
     }
     Err(ConfigError::new(
-        "zookeeper.connect is for versions before Kafka 4.0, which has no ZooKeeper; set process.roles, node.id, \
+        "zookeeper.connect is for versions before Kafka 4.0, which has no ZooKeeper. Migrate an existing \
+         cluster to KRaft with Kafka 3.9 first. For a new cluster, set process.roles, node.id, \
          controller.listener.names and controller.quorum.bootstrap.servers instead.",
     ))
 }
@@ -311,3 +341,6 @@ fn parse_listeners(
         voters,
     })
 }
+
+/// Long enough for three keepalive probes.
+const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(4);

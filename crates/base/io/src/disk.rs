@@ -44,6 +44,11 @@ pub trait Disk: Send + Sync + Debug {
     /// `ErrorKind::WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Lock>;
 
+    /// Returns whether a call under `dir` counts as not having returned. The simulator's only thread cannot block in a call.
+    fn simulates_hang(&self, _dir: &Path) -> bool {
+        false
+    }
+
     /// Returns the absolute path, or `path` unchanged if there is no working directory.
     fn absolute(&self, path: &Path) -> PathBuf {
         std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
@@ -134,6 +139,8 @@ pub trait File: Send + Sync + Debug {
     fn is_cached(&self, range: Range<u64>) -> bool;
     /// Asks the kernel to read the range ahead.
     fn will_need(&self, range: Range<u64>);
+    /// Doubles the kernel's read-ahead window for sequential reads through this handle.
+    fn advise_sequential(&self) {}
     /// Lets the kernel drop the range from the page cache.
     fn dont_need(&self, range: Range<u64>);
     /// Returns the file descriptor for `sendfile`, or `None` in the simulator.
@@ -146,6 +153,13 @@ pub trait File: Send + Sync + Debug {
 
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
+    }
+
+    /// Like [`File::read_exact_at`], but returns a new buffer of `len` bytes, which a real file does not zero first.
+    fn read_to_vec(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; len];
+        self.read_exact_at(&mut bytes, position)?;
+        Ok(bytes)
     }
 
     fn read_exact_at(&self, mut buf: &mut [u8], mut position: u64) -> io::Result<()> {

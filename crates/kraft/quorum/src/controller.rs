@@ -15,11 +15,14 @@ use klamm_io::metrics::{Counter, Gauge};
 use klamm_io::{Clock, Io, Monotonic, SteadyClock, TaskKind, Tasks, time, watch};
 use klamm_machine::Machine;
 use klamm_protocol::MetadataRecord;
+use klamm_raft::LeaderAndEpoch;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info};
 
 use crate::error::QuorumError;
+use crate::failover_log::FailoverLog;
 use crate::handle::{Append, QuorumHandle};
 use crate::metadata_reader::{CommittedData, MetadataReader};
 use crate::metrics::{LOST_REPLICA_CANDIDATES, UNCLEAN_ELECTIONS, count_unclean_elections};
@@ -32,6 +35,7 @@ use crate::status::QuorumStatus;
 pub struct ControllerHandle {
     calls: mpsc::Sender<Call>,
     clock: Arc<dyn Clock>,
+    klamm_leader: Arc<Mutex<LeaderAndEpoch>>,
 }
 
 /// The reason why a request produced no response.
@@ -69,12 +73,16 @@ struct Driver {
     activation: Activation,
     calls: mpsc::Receiver<Call>,
     active: Option<ActiveState>,
+    /// The last other leader that this node has followed, and the last leader that is known to run Klamm.
+    predecessor: LeaderAndEpoch,
+    klamm_leader: Arc<Mutex<LeaderAndEpoch>>,
     /// The hold (a pause for a voter change) that the controller has acknowledged. No requests are processed while it is
     /// set.
     hold: Option<u64>,
     /// All records below this offset are replayed and committed.
     committed: Offset,
     registration_log: RegistrationLog,
+    failover_log: FailoverLog,
     clock: SteadyClock,
     lost_replica_candidates: Gauge,
     unclean_elections: Counter,
@@ -126,13 +134,17 @@ impl ControllerHandle {
             activation,
             calls,
             active: None,
+            predecessor: LeaderAndEpoch::default(),
+            klamm_leader: Arc::default(),
             hold: None,
             committed: Offset::ZERO,
             registration_log: RegistrationLog::default(),
+            failover_log: FailoverLog::new(&io.metrics),
             clock: SteadyClock::new(&*io.clock),
             lost_replica_candidates: io.metrics.gauge(&LOST_REPLICA_CANDIDATES, Vec::new()),
             unclean_elections: io.metrics.counter(&UNCLEAN_ELECTIONS, Vec::new()),
         };
+        let klamm_leader = driver.klamm_leader.clone();
         let own_thread = thread.clone();
         thread.spawn(0, TaskKind::Controller, |scope| async move {
             // The thread stops when this task ends.
@@ -141,6 +153,7 @@ impl ControllerHandle {
         });
         Ok(Self {
             calls: calls_in,
+            klamm_leader,
             clock: io.clock.clone(),
         })
     }
@@ -164,9 +177,18 @@ impl ControllerHandle {
         receiver.await.unwrap_or(Err(ControllerError::NotController))
     }
 
+    /// Reports that the leader of an epoch runs Klamm, so that its successor can detect the silence of its broker.
+    pub fn report_klamm_leader(&self, leader: LeaderAndEpoch) {
+        *self.klamm_leader.lock() = leader;
+    }
+
     /// Reports a change in a node's connections. If the queue is full the report is dropped, and the controller relies
     /// on the session timeout.
     pub fn report_connectivity(&self, change: ConnectivityChange) {
+        // Fetches continue while the controller is blocked, and must not fill its queue.
+        if change.connectivity == Connectivity::Fetching && self.calls.capacity() < CALLS_MAX / 2 {
+            return;
+        }
         let request = ControllerRequest {
             context: RequestContext::new(0),
             call: ControllerCall::ConnectivityChange(change),
@@ -230,6 +252,9 @@ impl Driver {
 
     fn on_status(&mut self) -> Result<(), QuorumError> {
         let status = self.status.borrow_and_update().clone();
+        if status.leader.leader.is_some_and(|id| id != self.config.node_id) {
+            self.predecessor = status.leader;
+        }
         match &self.active {
             Some(active) if !status.is_leader || status.leader.epoch != active.epoch => self.step_down(),
             Some(_) => {
@@ -326,6 +351,13 @@ impl Driver {
         });
         let call = ControllerCall::Activate(self.activation.clone());
         self.decide_internal(call)?;
+        let predecessor = std::mem::take(&mut self.predecessor);
+        let runs_klamm = predecessor == *self.klamm_leader.lock();
+        if let Some(node) = predecessor.leader.filter(|_| runs_klamm) {
+            let connectivity = Connectivity::Replaced;
+            let change = ConnectivityChange { node, connectivity };
+            self.decide_internal(ControllerCall::ConnectivityChange(change))?;
+        }
         self.report_unreachable(status)
     }
 
@@ -412,9 +444,10 @@ impl Driver {
         let now = self.clock.now(&*self.io.clock);
         let is_deadline = matches!(request.call, ControllerCall::Deadline);
         let outcome = self.controller.decide(now, request);
-        if is_deadline {
-            log_fencing(&outcome.records);
+        if is_deadline && outcome.events.is_empty() {
+            FailoverLog::log_session_timeout(&outcome.records);
         }
+        self.failover_log.log(&outcome.events);
         self.registration_log.log(&outcome.events, self.io.clock.monotonic());
         let written = replay_decided(&mut self.controller, active.next_offset, &outcome.records);
         match (written, reply) {
@@ -523,19 +556,6 @@ fn check_fault(controller: &Controller) -> Result<(), QuorumError> {
             reason: reason.to_string(),
         }),
         None => Ok(()),
-    }
-}
-
-/// Logs the fencing of a broker, so that operators can find out why it lost its leaderships.
-fn log_fencing(records: &[MetadataRecord]) {
-    if let Some(MetadataRecord::BrokerRegistrationChange(change)) = records.last() {
-        info!(
-            target: "org.apache.kafka.controller.ReplicationControlManager",
-            "Fencing broker {} at epoch {} because its session has expired. Changing {} partition(s).",
-            change.broker_id,
-            change.broker_epoch,
-            records.len() - 1
-        );
     }
 }
 

@@ -24,6 +24,7 @@ use klamm_protocol::frame::range_within;
 use klamm_protocol::header::decode_request_header;
 use klamm_protocol::{ApiKey, Decoder};
 use klamm_sasl::{ScramCredential, ScramMechanism};
+use klamm_types::ErrorCode;
 
 use crate::audit::{Audit, TLS_MECHANISM};
 use crate::authorization::{Authorization, Operation, Principal, Resource};
@@ -33,7 +34,7 @@ use crate::handlers;
 use crate::quota::Stopwatch;
 use crate::request::{
     Call, Client, HandlerOutcome, IncomingRequest, LoggedRequest, Origin, ReplyTo, RequestError, ResponseBuffer,
-    log_when_complete, peek_api_key,
+    log_when_complete, loggable_client_id, peek_api_key,
 };
 use crate::session::{Session, visits_many_entries, visits_many_entries_on_broker};
 
@@ -214,6 +215,7 @@ impl Apis {
         Client {
             connection: client.connection,
             software: client.software,
+            is_klamm: client.is_klamm,
             entry: client.entry,
             ..Client::with_principal(client.listener, client.peer, principal, self.authorization())
         }
@@ -299,10 +301,18 @@ impl Apis {
         let request = call.decode(body)?;
         let response = match self {
             Self::Broker(broker) => handlers::api_versions::before_authentication(&Session::new(broker, call), request),
-            Self::Controller(node) => handlers::api_versions::on_controller(node, call, request),
+            Self::Controller(node) => handlers::api_versions::before_controller_authentication(node, call, request),
         };
         out.reply(call.to, &response)?;
         Ok(response.error_code == 0)
+    }
+
+    /// Returns whether the cluster's `metadata.version` is below 4.0.
+    pub(crate) fn has_kafka_3_behavior(&self) -> bool {
+        match self {
+            Self::Broker(broker) => broker.configs.node().has_kafka_3_behavior(),
+            Self::Controller(node) => node.configs.node().has_kafka_3_behavior(),
+        }
     }
 
     /// Looks up a user's SCRAM credential for authentication.
@@ -318,6 +328,27 @@ impl Apis {
         match self {
             Self::Broker(broker) => broker.resources.delegation_token(id),
             Self::Controller(node) => node.metadata.delegation_token(id),
+        }
+    }
+
+    /// Returns the error for a request that the listener does not offer, and counts a request in a removed version.
+    #[cold]
+    fn reject_version(&self, api: ApiKey, version: i16, client_id: Option<&[u8]>) -> RequestError {
+        if !(0..*api.valid_versions().start()).contains(&version) {
+            return RequestError::NotOffered { api, version };
+        }
+        match self {
+            Self::Broker(broker) => broker
+                .metrics
+                .requests
+                .count_error(api, ErrorCode::UNSUPPORTED_VERSION, 1),
+            Self::Controller(node) => node.requests.count_error(api, ErrorCode::UNSUPPORTED_VERSION, 1),
+        }
+        let client_id = loggable_client_id(client_id);
+        RequestError::RemovedVersion {
+            api,
+            version,
+            client_id,
         }
     }
 
@@ -352,7 +383,7 @@ impl Apis {
                 out.reply(to, &handlers::api_versions::unsupported())?;
                 return Ok(None);
             }
-            return Err(RequestError::NotOffered { api, version });
+            return Err(self.reject_version(api, version, header.client_id));
         }
         match self {
             Self::Broker(broker) => broker.metrics.requests.count(api),

@@ -1,6 +1,6 @@
 //! Follower replication, as in Kafka's `ReplicaFetcherThread`. Each leader has several tasks that fetch its partitions,
 //! and up to `num.replica.fetchers` catch-up tasks for throttled replicas that lag (decision 23). There is one thread per task,
-//! up to the number of cores.
+//! up to the number of cores. Log directories share neither tasks nor threads, because an append may never return.
 //!
 //! A task is notified when a partition starts following its leader, changes leader epoch, or stops following. It exits
 //! when it has no partitions.
@@ -14,21 +14,25 @@ mod max_wait;
 mod pacer;
 mod reconciler;
 mod session;
+mod stall_check;
 mod task;
 
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_io::{NetworkThreads, TaskKind};
+use klamm_io::{NetworkThreads, TaskKind, ThreadHandle, time};
 use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
+use crate::disk_guard::DiskGuard;
 use crate::failures::FailureHandler;
 use crate::fetcher_table::{FetcherId, FetcherTable};
+use crate::log_directories::LogDirectories;
 use crate::maintenance::{Checkpointer, Cleaner, Flusher};
 use crate::partition::{FetcherKind, Partition};
 use crate::throttle::Throttles;
@@ -42,6 +46,7 @@ use task::Fetcher;
 pub(crate) struct Fetchers {
     context: Arc<BrokerContext>,
     cluster: Arc<ClusterView>,
+    directories: Arc<LogDirectories>,
     fetcher_table: Arc<FetcherTable>,
     throttles: Arc<Throttles>,
     catch_up_size: Arc<Mutex<FetchSize>>,
@@ -58,6 +63,7 @@ impl Fetchers {
     pub(crate) fn new(
         context: &Arc<BrokerContext>,
         cluster: &Arc<ClusterView>,
+        directories: &Arc<LogDirectories>,
         fetcher_table: &Arc<FetcherTable>,
         throttles: &Arc<Throttles>,
         (flusher, checkpointer, cleaner): (&Arc<Flusher>, &Arc<Checkpointer>, &Arc<Cleaner>),
@@ -66,6 +72,7 @@ impl Fetchers {
         Arc::new(Self {
             context: context.clone(),
             cluster: cluster.clone(),
+            directories: directories.clone(),
             fetcher_table: fetcher_table.clone(),
             throttles: throttles.clone(),
             catch_up_size: Arc::default(),
@@ -99,12 +106,49 @@ impl Fetchers {
         let id = self.fetcher_of(partition, leader, kind);
         if let Some(inbox) = self.fetcher_table.assign(id, partition) {
             let fetchers = self.clone();
-            if let Err(error) = threads.grow(self.count().min(self.context.io.cpu_count)) {
-                tracing::warn!(%error, "cannot start a replica fetcher thread; the fetcher shares an existing thread");
-            }
-            threads.least_loaded().spawn(TaskKind::ReplicaFetcher, |scope| {
+            self.thread_for(id, &threads).spawn(TaskKind::ReplicaFetcher, |scope| {
                 Fetcher::new(fetchers, id, inbox).run(scope)
             });
+        }
+    }
+
+    /// Chooses a thread for the work of a fetcher, and starts the thread if necessary.
+    fn thread_for(&self, id: FetcherId, threads: &NetworkThreads) -> ThreadHandle {
+        let (disks, cpu_count) = (self.directories.all().len(), self.context.io.cpu_count);
+        let index = (disks > 1).then(|| thread_index(id, disks, cpu_count));
+        if let Err(error) = threads.grow(index.map_or(self.count().min(cpu_count), |index| index + 1)) {
+            tracing::warn!(%error, "cannot start a replica fetcher thread; the fetcher shares an existing thread");
+        }
+        index.map_or_else(|| threads.least_loaded(), |index| threads.thread(index))
+    }
+
+    fn disk_of(&self, id: FetcherId) -> &DiskGuard {
+        let directories = self.directories.all();
+        directories[id.number % directories.len()].disk_guard()
+    }
+
+    /// Returns whether a fetcher must wait for its disk, because a fetch would add idle replicas to their ISRs again.
+    fn is_suspended(&self, id: FetcherId) -> bool {
+        let disk = self.disk_of(id);
+        disk.is_suspended() && disk.latency().has_overdue_call()
+    }
+
+    /// Checkpoints the offsets that a fetcher's truncations have lowered. Waits for a stalled disk, which a checkpoint skips.
+    async fn checkpoint_truncations(&self, id: FetcherId) {
+        let latency = self.disk_of(id).latency();
+        loop {
+            if let Some(period) = latency.healthy_period() {
+                let checkpointer = self.checkpointer.clone();
+                self.context
+                    .io
+                    .disk_threads
+                    .run(move || checkpointer.checkpoint_logs())
+                    .await;
+                if latency.healthy_period() == Some(period) {
+                    return;
+                }
+            }
+            time::sleep(DISK_POLL_INTERVAL).await;
         }
     }
 
@@ -119,7 +163,7 @@ impl Fetchers {
             && self.reconciler.register(partition)
         {
             let task = |scope| Reconciler::run(self.clone(), partition.clone(), scope);
-            threads.spawn(fetcher.number, TaskKind::ReplicaFetcher, task);
+            self.thread_for(fetcher, &threads).spawn(TaskKind::ReplicaFetcher, task);
         }
     }
 
@@ -147,9 +191,13 @@ impl Fetchers {
         } else {
             1
         };
+        let (directories, directory_id) = (self.directories.all(), partition.disk().directory_id());
+        let disk = directories.iter().position(|directory| directory.id() == directory_id);
+        let disks = directories.len().max(1);
+        let number = fetcher_number(partition.topic_id().0[15], index, count, cpu_count / disks);
         FetcherId {
             leader,
-            number: fetcher_number(partition.topic_id().0[15], index, count, cpu_count),
+            number: number * disks + disk.unwrap_or(0),
             kind,
         }
     }
@@ -183,6 +231,13 @@ fn fetcher_number(topic_byte: u8, index: u32, configured: usize, cpu_count: usiz
     (usize::from(topic_byte) + slot as usize) % derived
 }
 
+/// Returns the thread of a fetcher. Both the fetcher's number and the result, modulo `disks`, are the log directory's index.
+fn thread_index(id: FetcherId, disks: usize, cpu_count: usize) -> usize {
+    let slot = id.leader.0.unsigned_abs() as usize + 3 * (id.number / disks);
+    slot % (cpu_count / disks).max(1) * disks + id.number % disks
+}
+
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CORES_PER_FETCHER: usize = 4;
 /// Each fetcher needs a connection, a response buffer and one of the leader's fetch sessions.
 const DERIVED_FETCHERS_MAX: usize = 4;
@@ -193,6 +248,18 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn fetchers_of_different_disks_share_no_thread() {
+        for (disks, cpu_count) in [(2, 1), (3, 2), (2, 16), (5, 16)] {
+            for (leader, number) in (0..40).map(NodeId).zip((0..11).cycle()) {
+                let kind = FetcherKind::Regular;
+                let index = thread_index(FetcherId { leader, number, kind }, disks, cpu_count);
+                assert_eq!(index % disks, number % disks);
+                assert!(index < cpu_count.max(disks));
+            }
+        }
+    }
 
     #[test]
     fn the_partitions_of_one_leader_spread_over_fetchers_on_a_large_host() {
