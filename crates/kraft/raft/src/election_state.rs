@@ -39,9 +39,7 @@ impl ElectionState {
 
     /// Returns whether the vote went to `node`. A vote without a directory ID (kraft.version 0) matches any directory.
     pub fn has_voted_for(&self, node: ReplicaKey) -> bool {
-        self.voted.is_some_and(|voted| {
-            voted.id == node.id && (voted.directory_id.is_none() || voted.directory_id == node.directory_id)
-        })
+        self.voted.is_some_and(|voted| voted.matches(node))
     }
 
     /// Encodes the election state as the contents of the `quorum-state` file.

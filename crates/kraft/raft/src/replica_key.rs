@@ -26,6 +26,11 @@ impl ReplicaKey {
     pub fn directory_id_or_zero(&self) -> Uuid {
         self.directory_id.unwrap_or(Uuid::ZERO)
     }
+
+    /// Returns whether this key identifies `replica`. A key without a directory ID matches any directory.
+    pub(crate) fn matches(self, replica: Self) -> bool {
+        self.id == replica.id && (self.directory_id.is_none() || self.directory_id == replica.directory_id)
+    }
 }
 
 /// Matches the format of Kafka's `ReplicaKey`, because it appears in error messages that clients display.

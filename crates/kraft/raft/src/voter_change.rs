@@ -129,9 +129,9 @@ impl Raft {
             self.complete_remove_voter(ErrorCode::NONE, effects);
         }
         // A removed leader must resign even if the request timed out or an earlier leader started the change.
-        let is_change_committed = self.voters.last().is_some_and(|(offset, _)| is_committed(offset));
+        let is_change_committed = self.membership.voters_offset().is_some_and(is_committed);
         if is_change_committed
-            && !self.is_voter()
+            && !self.membership.is_voter()
             && let Role::Leader(leader) = &mut self.role
         {
             leader.is_resigning = true;

@@ -106,8 +106,7 @@ impl VoterSet {
 
     /// Returns whether `key` is a voter. A static voter is identified by its node ID alone.
     pub fn is_voter(&self, key: ReplicaKey) -> bool {
-        self.get(key.id)
-            .is_some_and(|voter| voter.key.directory_id.is_none() || voter.key.directory_id == key.directory_id)
+        self.get(key.id).is_some_and(|voter| voter.key.matches(key))
     }
 
     pub fn is_only_voter(&self, key: ReplicaKey) -> bool {

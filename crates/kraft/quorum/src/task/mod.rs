@@ -290,9 +290,9 @@ impl Quorum {
     async fn execute_command(&mut self, command: Command) -> Result<(), QuorumError> {
         match command {
             Command::VotersBefore(end, reply) => {
-                let voters = self.raft.voters_before(end).cloned();
+                let voters = self.raft.membership().voters_before(end).cloned();
                 // Ignore a send error, because the caller may have stopped waiting.
-                let _ = reply.send((self.raft.kraft_version_before(end), voters));
+                let _ = reply.send((self.raft.membership().kraft_version_before(end), voters));
             }
             Command::SnapshotTaken(id, size_bytes) => {
                 // Register the snapshot with the log and with Raft in one step, because the log must not start at a
@@ -358,7 +358,7 @@ impl Quorum {
             records,
         } = append;
         let is_leader = self.raft.is_leader() && self.raft.epoch() == epoch;
-        if is_leader && self.raft.end().offset != base_offset {
+        if is_leader && self.raft.log().end().offset != base_offset {
             warn!(
                 epoch = epoch.0,
                 "resigning leadership: the voter set changed while the controller was generating records"
@@ -367,7 +367,7 @@ impl Quorum {
         }
         match self.raft.propose(epoch, records.len()) {
             Ok(_) => {
-                self.metrics.record_append(records.len(), self.raft.end().offset);
+                self.metrics.record_append(records.len(), self.raft.log().end().offset);
                 Some(encode_batches(base_offset, epoch, self.io.clock.wall(), &records))
             }
             Err(_) => Some(Vec::new()),
@@ -382,7 +382,7 @@ impl Quorum {
         let epoch = self.raft.epoch();
         self.with_log(move |log| log.append(&batches, epoch)).await?;
         // Let the followers fetch the batches now, so that they sync in parallel with this node.
-        if self.raft.voters().len() > 1 {
+        if self.raft.membership().voters().len() > 1 {
             self.handle(Event::Appended).await?;
         }
         let end = self.with_log(|log| log.flush()).await?;
@@ -404,7 +404,7 @@ impl Quorum {
         let next = self.perform(effects, payload).await?;
         self.handle_follow_ups(next).await?;
         self.publish();
-        if let Some(point) = self.raft.commit_point()
+        if let Some(point) = self.raft.log().commit_point()
             && self.stored_commit.replace(point) != Some(point)
         {
             self.with_log(move |log| log.record_commit(point)).await?;
@@ -447,7 +447,7 @@ impl Quorum {
 
     /// Deletes the segments and snapshots that retention no longer keeps.
     async fn clean(&mut self) -> Result<(), QuorumError> {
-        let Some(high_watermark) = self.raft.high_watermark() else {
+        let Some(high_watermark) = self.raft.log().high_watermark() else {
             return Ok(());
         };
         let now = self.io.clock.wall();
@@ -492,7 +492,7 @@ fn open(io: &Io, config: &QuorumConfig) -> Result<(MetadataLog, QuorumStateStore
 
 /// Builds the status, sharing unchanged allocations with `previous`.
 fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&QuorumStatus>) -> QuorumStatus {
-    let voters = previous.filter(|previous| *previous.voters == *raft.voters());
+    let voters = previous.filter(|previous| *previous.voters == *raft.membership().voters());
     let endpoints = previous.filter(|previous| *previous.leader_endpoints == raft.leader_endpoints());
     QuorumStatus {
         leader: raft.leader_and_epoch(),
@@ -503,11 +503,14 @@ fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&Q
         is_leader: raft.is_leader(),
         has_resigned: raft.role() == RoleName::Resigned,
         has_live_leader: raft.has_live_leader(now_ms),
-        high_watermark: raft.high_watermark(),
-        reported_high_watermark: raft.reported_high_watermark(),
-        end: raft.end(),
-        kraft_version: raft.kraft_version(),
-        voters: voters.map_or_else(|| Arc::new(raft.voters().clone()), |previous| previous.voters.clone()),
+        high_watermark: raft.log().high_watermark(),
+        reported_high_watermark: raft.log().reported_high_watermark(),
+        end: raft.log().end(),
+        kraft_version: raft.membership().kraft_version(),
+        voters: voters.map_or_else(
+            || Arc::new(raft.membership().voters().clone()),
+            |previous| previous.voters.clone(),
+        ),
         unreachable: Arc::default(),
         last_peer_error: None,
         hold,

@@ -78,8 +78,8 @@ impl RaftMetrics {
         // A leader has voted for itself, but no longer stores that vote.
         state.vote = if raft.is_leader() { state.leader } else { voted };
         state.epoch = raft.epoch().0.into();
-        state.high_watermark = raft.high_watermark().map_or(-1, |offset| offset.0);
-        state.log_end = raft.end().offset.0;
+        state.high_watermark = raft.log().high_watermark().map_or(-1, |offset| offset.0);
+        state.log_end = raft.log().end().offset.0;
         if !raft.is_leader() {
             state.uncommitted.clear();
         }

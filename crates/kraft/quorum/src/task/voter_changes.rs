@@ -59,7 +59,9 @@ impl Quorum {
         let writes = match &command {
             Command::Request(_, Request::RemoveVoter(_), _) => true,
             // An update of a static voter is kept only in memory and writes no record, so it does not need to be deferred.
-            Command::Request(_, Request::UpdateVoter(_), _) => self.raft.kraft_version().has_dynamic_voters(),
+            Command::Request(_, Request::UpdateVoter(_), _) => {
+                self.raft.membership().kraft_version().has_dynamic_voters()
+            }
             Command::UpgradeKRaftVersion { validate_only, .. } => !validate_only,
             _ => false,
         };

@@ -72,7 +72,7 @@ impl Raft {
 
     /// Validates the request and returns the new voter's endpoint.
     fn check_add_voter(&self, request: &AddVoterRequest) -> Result<Endpoint, VoterChangeResult> {
-        let error = self.check_leader_request(self.epoch);
+        let error = self.check_leader_request(self.state.epoch());
         if error != ErrorCode::NONE {
             return Err(VoterChangeResult::new(error, None));
         }
@@ -85,7 +85,7 @@ impl Raft {
             let message = format!("The listeners of the add voter request are larger than the limit of {limit} bytes");
             return Err(VoterChangeResult::new(ErrorCode::INVALID_REQUEST, message));
         }
-        self.select_endpoint(&request.endpoints).ok_or_else(|| {
+        self.membership.select_endpoint(&request.endpoints).ok_or_else(|| {
             let listener = &self.config.listener;
             let listeners = request.endpoints.iter().map(|endpoint| {
                 let Endpoint { listener, host, port } = endpoint;
@@ -112,12 +112,12 @@ impl Raft {
                 "Request timed out waiting for leader to handle previous voter change request".to_owned(),
             ));
         }
-        let high_watermark = self.high_watermark.ok_or_else(|| {
+        let high_watermark = self.log.high_watermark().ok_or_else(|| {
             timed_out(
                 "Request timed out waiting for leader to establish HWM and fence previous voter changes".to_owned(),
             )
         })?;
-        let version = self.kraft_version();
+        let version = self.membership.kraft_version();
         if !version.has_dynamic_voters() {
             let level = version.level();
             let message =
@@ -129,13 +129,11 @@ impl Raft {
         let is_change_committed = |offset: Offset| {
             is_change_committed(offset) || self.has_injected_bug(crate::simulator::InjectedBug::ConcurrentVoterChanges)
         };
-        match self.voters.last() {
-            Some((offset, voters)) if is_change_committed(offset) => Ok(voters.clone()),
+        match self.membership.voters_offset() {
+            Some(offset) if is_change_committed(offset) => Ok(self.membership.voters().clone()),
             last => {
-                let change_offset = last.map_or_else(
-                    || "Optional.empty".to_owned(),
-                    |(offset, _)| format!("Optional[{offset}]"),
-                );
+                let change_offset =
+                    last.map_or_else(|| "Optional.empty".to_owned(), |offset| format!("Optional[{offset}]"));
                 Err(timed_out(format!(
                     "Request timed out waiting for voters to commit the latest voter change at {change_offset} with HWM \
                      {high_watermark}"
@@ -169,7 +167,7 @@ impl Raft {
             return false;
         }
         let voter = adding.voter;
-        let version = self.kraft_version();
+        let version = self.membership.kraft_version();
         let Some(kraft_versions) = kraft_versions.filter(|range| range.contains(version)) else {
             let range = kraft_versions.unwrap_or(VersionRange { min: 0, max: 0 });
             let message = format!(
@@ -205,7 +203,7 @@ impl Raft {
         };
         // The voter set cannot have changed since the request was validated, because a pending voter change blocks all
         // other voter changes.
-        let Some(voters) = self.voters().with_added(voter) else {
+        let Some(voters) = self.membership.voters().with_added(voter) else {
             self.complete_add_voter(ErrorCode::DUPLICATE_VOTER, None, effects);
             return;
         };

@@ -10,20 +10,22 @@ use crate::message::{BeginQuorumEpochRequest, CommonFields, Reply};
 impl Raft {
     pub(crate) fn on_begin_quorum_epoch(&mut self, now: u64, request: BeginQuorumEpochRequest) -> Reply {
         let error = self.begin_quorum_epoch(now, request);
-        Reply::BeginQuorumEpoch(self.common_fields(error))
+        Reply::BeginQuorumEpoch(self.state.common_fields(error))
     }
 
     fn begin_quorum_epoch(&mut self, now: u64, request: BeginQuorumEpochRequest) -> ErrorCode {
-        let error = self.check_voter_request(request.leader, request.epoch);
+        let error = self.state.check_voter_request(request.leader, request.epoch);
         if error != ErrorCode::NONE {
             return error;
         }
-        let endpoints = self.resolve_leader_endpoints(request.leader, request.leader_endpoints);
+        let endpoints = self
+            .membership
+            .resolve_leader_endpoints(request.leader, request.leader_endpoints);
         if !self.maybe_transition(now, request.epoch, Some(request.leader), endpoints) {
             return ErrorCode::INVALID_REQUEST;
         }
         self.on_leader_alive(now, request.leader, request.epoch);
-        if !self.is_addressed_to_this_node(request.voter) {
+        if !self.membership.is_addressed_to_this_node(request.voter) {
             return ErrorCode::INVALID_VOTER_KEY;
         }
         ErrorCode::NONE

@@ -25,8 +25,12 @@ impl Raft {
         if is_invalid {
             return Some(self.empty_fetch(ErrorCode::INVALID_REQUEST));
         }
-        let reply = self.fetch(now, &request, effects);
-        let is_parked = request.max_wait_ms > 0 && !self.should_respond_immediately(&request, &reply);
+        let content = match self.fetch(now, &request, effects) {
+            Ok(content) => content,
+            Err(error) => return Some(self.empty_fetch(error)),
+        };
+        let is_current = self.log.high_watermark() <= Some(request.high_watermark);
+        let is_parked = request.max_wait_ms > 0 && content == FetchContent::Empty && is_current;
         if is_parked
             && let Role::Leader(leader) = &mut self.role
             && leader.parked.len() < PARKED_FETCHES_MAX
@@ -36,49 +40,25 @@ impl Raft {
             leader.parked.push(ParkedFetch { id, request, deadline });
             return None;
         }
-        Some(reply)
+        Some(self.log.fetch_reply(self.state.common_fields(ErrorCode::NONE), content))
     }
 
-    fn fetch(&mut self, now: u64, request: &FetchRequest, effects: &mut Effects) -> Reply {
+    fn fetch(&mut self, now: u64, request: &FetchRequest, effects: &mut Effects) -> Result<FetchContent, ErrorCode> {
         let error = self.check_leader_request(request.epoch);
         if error != ErrorCode::NONE {
-            return self.empty_fetch(error);
+            return Err(error);
         }
         if request.replica.id == self.config.local.key.id {
-            return self.empty_fetch(ErrorCode::UNKNOWN_SERVER_ERROR);
+            return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
-        let content = match self.validate_fetch_offset(request) {
+        Ok(match self.log.validate_fetch_offset(request) {
             FetchValidation::Snapshot(id) => FetchContent::Snapshot(id),
             FetchValidation::Diverging(end) => FetchContent::Diverging(end),
             FetchValidation::Valid => {
                 self.record_fetch_progress(now, request, effects);
-                let is_at_end = request.offset >= self.log.end().offset;
-                let records = FetchContent::Records {
-                    from: request.offset,
-                    max_bytes: request.max_bytes,
-                };
-                if is_at_end { FetchContent::Empty } else { records }
+                self.log.records_for(request)
             }
-        };
-        Reply::Fetch {
-            common: self.common_fields(ErrorCode::NONE),
-            high_watermark: self.high_watermark,
-            log_start: self.log.start(),
-            content,
-        }
-    }
-
-    /// Compares the replica's log with the leader's. A replica with an empty log gets the latest snapshot, unless that
-    /// is the bootstrap snapshot written by formatting.
-    fn validate_fetch_offset(&self, request: &FetchRequest) -> FetchValidation {
-        match self.log.latest_snapshot() {
-            Some(id) if request.offset == Offset::ZERO && id != OffsetAndEpoch::default() => {
-                FetchValidation::Snapshot(id)
-            }
-            _ => self
-                .log
-                .validate_fetch_offset(request.offset, request.last_fetched_epoch),
-        }
+        })
     }
 
     /// Records the progress of a replica whose log is a prefix of the leader's. Ignores consumers, which have no replica ID.
@@ -94,24 +74,13 @@ impl Raft {
         self.advance_high_watermark(now, effects);
     }
 
-    fn should_respond_immediately(&self, request: &FetchRequest, reply: &Reply) -> bool {
-        let Reply::Fetch { common, content, .. } = reply else {
-            return true;
-        };
-        common.error != ErrorCode::NONE
-            || *content != FetchContent::Empty
-            || self
-                .high_watermark
-                .is_some_and(|high_watermark| high_watermark > request.high_watermark)
-    }
-
     /// Completes the parked fetches that have new records or a new high watermark, or whose wait has expired.
     pub(crate) fn complete_parked_fetches(&mut self, now: u64, effects: &mut Effects) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         let end = self.log.end().offset;
-        let high_watermark = self.high_watermark.unwrap_or(Offset::UNKNOWN);
+        let high_watermark = self.log.high_watermark().unwrap_or(Offset::UNKNOWN);
         let is_due = |parked: &ParkedFetch| {
             parked.deadline <= now || parked.request.offset < end || parked.request.high_watermark < high_watermark
         };
@@ -119,31 +88,17 @@ impl Raft {
         leader.parked = waiting;
         let due: Vec<ParkedFetch> = due;
         for ParkedFetch { id, request, .. } in due {
-            let content = if request.offset < end {
-                FetchContent::Records {
-                    from: request.offset,
-                    max_bytes: request.max_bytes,
-                }
-            } else {
-                FetchContent::Empty
-            };
-            let reply = Reply::Fetch {
-                common: self.common_fields(ErrorCode::NONE),
-                high_watermark: self.high_watermark,
-                log_start: self.log.start(),
-                content,
-            };
+            let reply = self.log.fetch_reply(
+                self.state.common_fields(ErrorCode::NONE),
+                self.log.records_for(&request),
+            );
             self.emit(Effect::Reply { to: id, reply }, effects);
         }
     }
 
     pub(crate) fn empty_fetch(&self, error: ErrorCode) -> Reply {
-        Reply::Fetch {
-            common: self.common_fields(error),
-            high_watermark: None,
-            log_start: self.log.start(),
-            content: FetchContent::Empty,
-        }
+        self.log
+            .fetch_reply(self.state.common_fields(error), FetchContent::Empty)
     }
 
     pub(super) fn on_fetch_response(
@@ -166,14 +121,15 @@ impl Raft {
         if common.error != ErrorCode::NONE || follower.snapshot_download.is_some() {
             return false;
         }
-        self.reported_high_watermark = self.reported_high_watermark.max(high_watermark.unwrap_or(Offset::ZERO));
+        self.log.record_reported_high_watermark(high_watermark);
         let is_useful = match content {
             FetchedContent::Diverging(end) => self.truncate(end, effects),
             FetchedContent::Snapshot(id) => self.start_snapshot_download(id),
             FetchedContent::Batches(batches) => {
                 let is_fully_appended = self.append_fetched(&batches, effects);
                 if let Some(high_watermark) = high_watermark {
-                    self.follow_high_watermark(high_watermark, effects);
+                    self.log
+                        .follow_high_watermark(high_watermark, self.state.epoch(), effects);
                 }
                 is_fully_appended
             }
@@ -187,23 +143,23 @@ impl Raft {
         if diverging.offset < Offset::ZERO || diverging.epoch < LeaderEpoch(0) {
             return false;
         }
-        let offset = self.log.truncation_offset(diverging);
+        let offset = self.log.view().truncation_offset(diverging);
         #[cfg(test)]
         let offset = if self.has_injected_bug(crate::simulator::InjectedBug::TruncatesCommitted) {
-            self.log.end_of_epoch(LeaderEpoch(diverging.epoch.0 / 2)).offset
+            self.log.view().end_of_epoch(LeaderEpoch(diverging.epoch.0 / 2)).offset
         } else {
             offset
         };
-        let is_below_committed = offset < self.committed;
+        let is_below_committed = offset < self.log.committed();
         #[cfg(test)]
         let is_below_committed =
             is_below_committed && !self.has_injected_bug(crate::simulator::InjectedBug::TruncatesCommitted);
         if is_below_committed {
             self.fail(Fault::TruncationBelowHighWatermark {
-                leader: self.leader.unwrap_or(NodeId::NONE),
-                epoch: self.epoch,
+                leader: self.state.leader().unwrap_or(NodeId::NONE),
+                epoch: self.state.epoch(),
                 offset,
-                high_watermark: self.committed,
+                high_watermark: self.log.committed(),
             });
             return false;
         }
@@ -211,21 +167,20 @@ impl Raft {
             return false;
         }
         self.log.truncate_to(offset);
-        self.flushed = self.flushed.min(offset);
-        self.truncate_control_history(offset);
+        self.membership.truncate_to(offset);
         self.emit(Effect::Truncate(offset), effects);
         true
     }
 
     fn start_snapshot_download(&mut self, id: OffsetAndEpoch) -> bool {
-        if id.offset < Offset::ZERO || id.epoch < LeaderEpoch(0) || !self.log.is_behind(id) {
+        if id.offset < Offset::ZERO || id.epoch < LeaderEpoch(0) || !self.log.view().is_behind(id) {
             return false;
         }
-        if id.offset < self.committed {
+        if id.offset < self.log.committed() {
             self.fail(Fault::SnapshotBelowHighWatermark {
                 offset: id.offset,
                 epoch: id.epoch,
-                high_watermark: self.committed,
+                high_watermark: self.log.committed(),
             });
             return false;
         }
@@ -241,23 +196,23 @@ impl Raft {
 
     /// Appends the leading batches that are contiguous with the log. Returns `false` if any batch was not appended.
     fn append_fetched(&mut self, batches: &[FetchedBatch], effects: &mut Effects) -> bool {
-        let is_synced = self.is_voter() || self.config.can_become_voter;
+        let is_synced = self.membership.is_voter() || self.config.can_become_voter;
         let mut appended = 0;
         for batch in batches {
             let end = self.log.end();
             let is_contiguous = batch.base_offset == end.offset && batch.next_offset > batch.base_offset;
-            if !is_contiguous || batch.epoch < end.epoch || batch.epoch > self.epoch {
+            if !is_contiguous || batch.epoch < end.epoch || batch.epoch > self.state.epoch() {
                 break;
             }
             self.log.append(batch.epoch, batch.next_offset);
             for (offset, record) in &batch.control {
-                self.apply_control_record(*offset, record);
+                self.membership.apply(*offset, record);
             }
             appended += 1;
         }
         if appended > 0 {
             if is_synced {
-                self.flushed = self.log.end().offset;
+                self.log.record_flush(self.log.end().offset);
             }
             let effect = Effect::AppendFetched {
                 batches: appended,
@@ -267,14 +222,6 @@ impl Raft {
             self.emit(effect, effects);
         }
         appended == batches.len()
-    }
-
-    /// Advances the high watermark to the leader's, capped at the local log end offset.
-    pub(crate) fn follow_high_watermark(&mut self, leader_high_watermark: Offset, effects: &mut Effects) {
-        let high_watermark = leader_high_watermark.min(self.log.end().offset);
-        if high_watermark >= self.committed && self.high_watermark.is_none_or(|current| high_watermark > current) {
-            self.set_high_watermark(high_watermark, effects);
-        }
     }
 }
 

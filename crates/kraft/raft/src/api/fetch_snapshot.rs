@@ -4,13 +4,17 @@ use std::ops::ControlFlow;
 
 use klamm_types::ErrorCode;
 
-use crate::message::{CommonFields, FetchSnapshotRequest, FetchedChunk, Reply, SnapshotChunk};
+use crate::message::{CommonFields, FetchSnapshotRequest, FetchedChunk, Reply};
 use crate::role::{Role, SnapshotDownload};
 use crate::{Effect, Effects, KRaftVersion, OffsetAndEpoch, Raft, VoterSet};
 
 impl Raft {
     pub(crate) fn on_fetch_snapshot(&mut self, now: u64, request: &FetchSnapshotRequest) -> Reply {
-        let (error, chunk) = match self.snapshot_chunk(request) {
+        let chunk = match self.check_leader_request(request.epoch) {
+            ErrorCode::NONE => self.log.snapshot_chunk(request),
+            error => Err(error),
+        };
+        let (error, chunk) = match chunk {
             Ok(chunk) => {
                 self.record_voter_fetch(request.replica, now);
                 (ErrorCode::NONE, Some(chunk))
@@ -18,32 +22,9 @@ impl Raft {
             Err(error) => (error, None),
         };
         Reply::FetchSnapshot {
-            common: self.common_fields(error),
+            common: self.state.common_fields(error),
             chunk,
         }
-    }
-
-    fn snapshot_chunk(&self, request: &FetchSnapshotRequest) -> Result<SnapshotChunk, ErrorCode> {
-        let error = self.check_leader_request(request.epoch);
-        if error != ErrorCode::NONE {
-            return Err(error);
-        }
-        // The bootstrap snapshot is never served: the first leader writes its contents to the log.
-        let size_bytes = self
-            .log
-            .snapshot_size(request.id)
-            .filter(|_| request.id != OffsetAndEpoch::default())
-            .ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?;
-        let position = u64::try_from(request.position)
-            .ok()
-            .filter(|position| *position < size_bytes)
-            .ok_or(ErrorCode::POSITION_OUT_OF_RANGE)?;
-        Ok(SnapshotChunk {
-            id: request.id,
-            size_bytes,
-            position,
-            max_bytes: request.max_bytes,
-        })
     }
 
     pub(super) fn on_fetch_snapshot_response(
@@ -90,11 +71,10 @@ impl Raft {
         effects: &mut Effects,
     ) {
         self.log.restart_at(id, size_bytes);
-        self.flushed = id.offset;
-        self.replace_control_history(id.offset, kraft_version, voters);
+        self.membership.restart_at(id.offset, kraft_version, voters);
         self.on_snapshot_rejected(id);
         self.record_leader_contact(now);
-        self.follow_high_watermark(id.offset, effects);
+        self.log.follow_high_watermark(id.offset, self.state.epoch(), effects);
     }
 
     pub(crate) fn on_snapshot_rejected(&mut self, id: OffsetAndEpoch) {

@@ -12,13 +12,13 @@ mod vote;
 
 use std::ops::ControlFlow;
 
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId};
-
-pub use upgrade::UpgradeError;
+use klamm_types::{ErrorCode, LeaderEpoch};
 
 use crate::message::{CommonFields, Failure, Reply, Request, Response};
 use crate::role::Role;
-use crate::{CorrelationId, Effect, Effects, Endpoint, Peer, Raft, ReplicaKey, RequestId};
+use crate::{CorrelationId, Effect, Effects, Endpoint, Peer, Raft, RequestId};
+
+pub use upgrade::UpgradeError;
 
 impl Raft {
     pub(crate) fn on_request(
@@ -62,7 +62,7 @@ impl Raft {
         match request {
             Request::AddVoter(_) => Reply::AddVoter(crate::message::VoterChangeResult::new(error, message())),
             Request::RemoveVoter(_) => Reply::RemoveVoter(crate::message::VoterChangeResult::new(error, message())),
-            Request::UpdateVoter(_) => Reply::UpdateVoter(self.common_fields(error)),
+            Request::UpdateVoter(_) => Reply::UpdateVoter(self.state.common_fields(error)),
             _ => Reply::Rejected(error),
         }
     }
@@ -135,22 +135,24 @@ impl Raft {
             leader_endpoints,
         } = common;
         let endpoints = match leader.leader {
-            Some(leader) if leader_endpoints.is_empty() => self.voters().endpoints(leader).to_vec(),
-            _ => leader_endpoints.clone(),
+            Some(leader) => self
+                .membership
+                .resolve_leader_endpoints(leader, leader_endpoints.clone()),
+            None => leader_endpoints.clone(),
         };
         let is_stale = matches!(
             *error,
             ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::NOT_LEADER_OR_FOLLOWER
         );
-        if leader.epoch < self.epoch || *error == ErrorCode::UNKNOWN_LEADER_EPOCH {
+        if leader.epoch < self.state.epoch() || *error == ErrorCode::UNKNOWN_LEADER_EPOCH {
             return ControlFlow::Break(false);
         }
-        if leader.epoch > self.epoch || is_stale {
-            let before = (self.epoch, self.leader);
+        if leader.epoch > self.state.epoch() || is_stale {
+            let before = (self.state.epoch(), self.state.leader());
             self.maybe_transition(now, leader.epoch, leader.leader, endpoints);
-            return ControlFlow::Break(before != (self.epoch, self.leader));
+            return ControlFlow::Break(before != (self.state.epoch(), self.state.leader()));
         }
-        let is_unattached = self.leader.is_none() || matches!(self.role, Role::Unattached(_));
+        let is_unattached = self.state.leader().is_none() || matches!(self.role, Role::Unattached(_));
         if is_unattached && leader.leader.is_some() {
             let has_followed = self.maybe_transition(now, leader.epoch, leader.leader, endpoints);
             if *error != ErrorCode::NONE {
@@ -165,30 +167,11 @@ impl Raft {
         }
     }
 
-    /// Validates a request from one voter to another, and returns the error code.
-    fn check_voter_request(&self, remote: NodeId, epoch: LeaderEpoch) -> ErrorCode {
-        if epoch < self.epoch {
-            ErrorCode::FENCED_LEADER_EPOCH
-        } else if remote < NodeId(0) || self.would_exhaust_epochs(epoch) {
-            ErrorCode::INVALID_REQUEST
-        } else {
-            ErrorCode::NONE
-        }
-    }
-
-    /// Returns whether a request would raise the epoch by a large step to a value in the upper half of the epoch range. The
-    /// epoch is persisted and spreads to all voters, so a single request with an epoch near the maximum would leave the
-    /// quorum unable to hold elections. A voter whose epoch really lags that far learns the current epoch from the
-    /// responses to its own requests.
-    fn would_exhaust_epochs(&self, epoch: LeaderEpoch) -> bool {
-        epoch.0 > i32::MAX / 2 && epoch.0.saturating_sub(self.epoch.0) > HIGH_EPOCH_STEP_MAX
-    }
-
     /// Validates a request that only the leader of `epoch` can serve, and returns the error code.
     fn check_leader_request(&self, epoch: LeaderEpoch) -> ErrorCode {
-        if epoch < self.epoch {
+        if epoch < self.state.epoch() {
             ErrorCode::FENCED_LEADER_EPOCH
-        } else if epoch > self.epoch {
+        } else if epoch > self.state.epoch() {
             ErrorCode::UNKNOWN_LEADER_EPOCH
         } else if !self.is_leader() {
             ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -196,24 +179,6 @@ impl Raft {
             ErrorCode::BROKER_NOT_AVAILABLE
         } else {
             ErrorCode::NONE
-        }
-    }
-
-    /// Returns whether a request is addressed to this node. A node that lost its disk has a new directory ID, so it is
-    /// a different voter.
-    fn is_addressed_to_this_node(&self, voter: Option<ReplicaKey>) -> bool {
-        let local = self.config.local.key;
-        voter.is_none_or(|voter| {
-            voter.id == local.id && (voter.directory_id.is_none() || voter.directory_id == local.directory_id)
-        })
-    }
-
-    /// Returns the leader endpoints from a request, or those from the voter set if the request has none.
-    fn resolve_leader_endpoints(&self, leader: NodeId, advertised: Vec<Endpoint>) -> Vec<Endpoint> {
-        if advertised.is_empty() {
-            self.voters().endpoints(leader).to_vec()
-        } else {
-            advertised
         }
     }
 }
@@ -225,8 +190,6 @@ fn are_oversized(endpoints: &[Endpoint]) -> bool {
     endpoints.iter().map(size).sum::<usize>() > ENDPOINTS_BYTES_MAX
 }
 
-/// The largest step by which a request may raise the epoch into or within the upper half of its range.
-const HIGH_EPOCH_STEP_MAX: i32 = 1024;
 /// The maximum encoded size of one voter's endpoints. The limit allows more than 50 listeners with DNS names of maximum
 /// length.
 const ENDPOINTS_BYTES_MAX: usize = 16 * 1024;

@@ -30,7 +30,7 @@ impl Raft {
         request: &RemoveVoterRequest,
         effects: &mut Effects,
     ) -> Result<(), VoterChangeResult> {
-        let error = self.check_leader_request(self.epoch);
+        let error = self.check_leader_request(self.state.epoch());
         if error != ErrorCode::NONE {
             return Err(VoterChangeResult::new(error, None));
         }

@@ -12,7 +12,7 @@ use crate::{ControlRecord, Effects, Raft, Voter};
 impl Raft {
     pub(crate) fn on_update_voter(&mut self, now: u64, request: UpdateVoterRequest, effects: &mut Effects) -> Reply {
         let error = self.update_voter(now, request, effects);
-        Reply::UpdateVoter(self.common_fields(error))
+        Reply::UpdateVoter(self.state.common_fields(error))
     }
 
     fn update_voter(&mut self, now: u64, request: UpdateVoterRequest, effects: &mut Effects) -> ErrorCode {
@@ -23,7 +23,7 @@ impl Raft {
         let range = request.kraft_versions;
         let is_invalid = request.voter.id < NodeId(0)
             || request.voter.directory_id.is_none()
-            || self.select_endpoint(&request.endpoints).is_none()
+            || self.membership.select_endpoint(&request.endpoints).is_none()
             || super::are_oversized(&request.endpoints)
             || range.min < 0
             || range.max < range.min;
@@ -36,7 +36,7 @@ impl Raft {
             endpoints: request.endpoints,
             kraft_versions: range,
         };
-        let error = if self.kraft_version().has_dynamic_voters() {
+        let error = if self.membership.kraft_version().has_dynamic_voters() {
             self.update_voter_record(voter, effects)
         } else {
             self.update_volatile_voter(voter)
@@ -52,7 +52,7 @@ impl Raft {
             Ok(voters) => voters,
             Err(rejection) => return rejection.error,
         };
-        if !voter.kraft_versions.contains(self.kraft_version()) {
+        if !voter.kraft_versions.contains(self.membership.kraft_version()) {
             return ErrorCode::INVALID_REQUEST;
         }
         match voters.with_updated(voter) {
@@ -65,10 +65,10 @@ impl Raft {
     }
 
     fn update_volatile_voter(&mut self, voter: Voter) -> ErrorCode {
-        if self.high_watermark.is_none() {
+        if self.log.high_watermark().is_none() {
             return ErrorCode::REQUEST_TIMED_OUT;
         }
-        if !voter.kraft_versions.contains(self.kraft_version()) {
+        if !voter.kraft_versions.contains(self.membership.kraft_version()) {
             return ErrorCode::INVALID_REQUEST;
         }
         let Role::Leader(leader) = &mut self.role else {

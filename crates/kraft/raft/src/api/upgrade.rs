@@ -39,7 +39,7 @@ impl Raft {
         };
         if !validate_only {
             let mut records = vec![ControlRecord::KRaftVersion(version)];
-            if voters != *self.voters() {
+            if voters != *self.membership.voters() {
                 records.push(ControlRecord::Voters(voters));
             }
             if let Role::Leader(leader) = &mut self.role {
@@ -52,12 +52,12 @@ impl Raft {
     }
 
     fn check_upgrade(&self, epoch: LeaderEpoch, to: KRaftVersion) -> Result<Option<crate::VoterSet>, UpgradeError> {
-        let from = self.kraft_version();
+        let from = self.membership.kraft_version();
         let Role::Leader(leader) = &self.role else {
-            return Err(self.not_leader_error(epoch).into());
+            return Err(self.state.not_leader_error(epoch).into());
         };
-        if self.epoch != epoch {
-            return Err(self.not_leader_error(epoch).into());
+        if self.state.epoch() != epoch {
+            return Err(self.state.not_leader_error(epoch).into());
         }
         if from == to {
             return Ok(None);
@@ -74,12 +74,5 @@ impl Raft {
             return Err(UpgradeError::UnknownDirectory { voters });
         }
         Ok(Some(voters))
-    }
-
-    fn not_leader_error(&self, epoch: LeaderEpoch) -> ProposeError {
-        ProposeError::NotLeader {
-            epoch,
-            current: self.epoch,
-        }
     }
 }

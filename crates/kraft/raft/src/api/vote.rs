@@ -13,7 +13,7 @@ impl Raft {
     pub(crate) fn on_vote(&mut self, now: u64, request: &VoteRequest) -> Reply {
         let (error, is_granted) = self.vote(now, request);
         Reply::Vote {
-            common: self.common_fields(error),
+            common: self.state.common_fields(error),
             is_granted,
         }
     }
@@ -28,14 +28,14 @@ impl Raft {
         if is_invalid || request.end.offset < Offset::ZERO || request.end.epoch < LeaderEpoch(0) {
             return (ErrorCode::INVALID_REQUEST, false);
         }
-        let error = self.check_voter_request(request.candidate.id, request.epoch);
+        let error = self.state.check_voter_request(request.candidate.id, request.epoch);
         if error != ErrorCode::NONE {
             return (error, false);
         }
-        if request.epoch > self.epoch {
+        if request.epoch > self.state.epoch() {
             self.become_unattached(now, request.epoch, None);
         }
-        if !self.is_addressed_to_this_node(request.voter) {
+        if !self.membership.is_addressed_to_this_node(request.voter) {
             return (ErrorCode::INVALID_VOTER_KEY, false);
         }
         let is_granted = self.can_grant(now, request);
@@ -50,9 +50,11 @@ impl Raft {
         match &self.role {
             _ if !self.config.can_become_voter || request.candidate.id == self.config.local.key.id => false,
             Role::Unattached(_) | Role::Prospective(_) if request.is_pre_vote => is_up_to_date,
-            Role::Unattached(_) | Role::Prospective(_) => match self.voted {
-                Some(voted) => self.is_same_candidate(voted, request.candidate),
-                None => self.leader.is_none() && is_up_to_date,
+            Role::Unattached(_) | Role::Prospective(_) => match self.state.voted() {
+                #[cfg(test)]
+                Some(_) if self.has_injected_bug(crate::simulator::InjectedBug::VotesTwice) => true,
+                Some(voted) => voted.matches(request.candidate),
+                None => self.state.leader().is_none() && is_up_to_date,
             },
             // A follower rejects pre-votes while its leader is responsive. An observer follows the same rule, because the
             // observer may already be a voter in the candidate's newer voter set.
@@ -65,23 +67,15 @@ impl Raft {
         }
     }
 
-    fn is_same_candidate(&self, voted: ReplicaKey, candidate: ReplicaKey) -> bool {
-        #[cfg(test)]
-        if self.has_injected_bug(crate::simulator::InjectedBug::VotesTwice) {
-            return true;
-        }
-        voted.id == candidate.id && (voted.directory_id.is_none() || voted.directory_id == candidate.directory_id)
-    }
-
     /// Records the vote and restarts the election timer, because the candidate is at least as likely to win as this node.
     fn grant_vote(&mut self, now: u64, candidate: ReplicaKey) {
-        if self.voted == Some(candidate) {
+        if self.state.voted() == Some(candidate) {
             return;
         }
-        self.voted = Some(candidate);
-        let deadline = now.saturating_add(self.random_election_timeout_ms());
+        self.state.set_vote(Some(candidate));
+        let deadline = self.timer.random_deadline(now);
         let local = self.config.local.key.id;
-        let election = Election::new(local, self.voters());
+        let election = Election::new(local, self.membership.voters());
         match &mut self.role {
             Role::Unattached(unattached) => unattached.election_deadline = deadline,
             Role::Prospective(prospective) => {

@@ -53,7 +53,7 @@ pub struct RaftStart {
     /// node knows only the last epoch in its log.
     pub election: Option<ElectionState>,
     pub log: LogView,
-    /// Values of [`crate::Raft::commit_point`] from earlier runs. They may be outdated.
+    /// Values of [`crate::ReplicatedLog::commit_point`] from earlier runs. They may be outdated.
     pub commit_points: Vec<CommitPoint>,
     /// The voter sets from the snapshot and the entire log, because they take effect when appended, not when committed.
     pub voters: LogHistory<VoterSet>,
@@ -80,6 +80,13 @@ pub enum StartError {
     },
     #[error("the leader epoch {0} has reached its maximum value")]
     EpochExhausted(LeaderEpoch),
+}
+
+impl Timeouts {
+    /// Returns 1.5 times the fetch timeout, to allow for network latency (as Kafka's `LeaderState`).
+    pub(crate) fn check_quorum_timeout_ms(&self) -> u64 {
+        self.fetch_timeout_ms.saturating_mul(3) / 2
+    }
 }
 
 /// Kafka's defaults.

@@ -4,55 +4,32 @@ mod config;
 mod sending;
 mod transition;
 
-use klamm_types::{LeaderEpoch, NodeId, Offset};
+use klamm_types::{LeaderEpoch, Offset};
+
+use crate::connections::Connections;
+use crate::election_timer::ElectionTimer;
+use crate::message::Reply;
+use crate::quorum_state::QuorumState;
+use crate::role::{PollResult, ReplicaProgress, Role};
+use crate::{
+    ControlRecord, Effect, Effects, Endpoint, Event, Fault, LeaderAndEpoch, Membership, ReplicaKey, ReplicatedLog,
+    RequestId, RoleName,
+};
 
 pub use config::{RaftConfig, RaftStart, StartError, Timeouts};
 pub(crate) use sending::SendResult;
-
-use crate::connections::Connections;
-use crate::message::Reply;
-use crate::random::Random;
-use crate::role::{PollResult, ReplicaProgress, Role};
-use crate::{
-    CommitPoint, ControlRecord, Effect, Effects, ElectionState, Endpoint, Event, Fault, KRaftVersion, LeaderAndEpoch,
-    LogHistory, LogView, OffsetAndEpoch, ReplicaKey, RequestId, RoleName, VoterSet,
-};
 
 /// One node's Raft state machine. See [`Effects`] for the owner's obligations. Times are milliseconds on a monotonic
 /// clock with an arbitrary origin.
 #[derive(Debug)]
 pub struct Raft {
     pub(crate) config: RaftConfig,
-    random: Random,
     pub(crate) role: Role,
-    pub(crate) epoch: LeaderEpoch,
-    /// The leader of the current epoch, if known. Remains this node's own ID after it resigns.
-    pub(crate) leader: Option<NodeId>,
-    pub(crate) leader_endpoints: Vec<Endpoint>,
-    /// Whether the current epoch's leader has announced its resignation. A resigned leader still responds, and still
-    /// reports itself as leader.
-    pub(crate) has_leader_resigned: bool,
-    pub(crate) voted: Option<ReplicaKey>,
-    /// The contents of the quorum-state file once the pending effects are performed.
-    persisted: Option<ElectionState>,
-    /// The high watermark. On a leader, it is `None` until a majority has a record of the leader's epoch. Until then the
-    /// leader must not expose even the records that an earlier leader committed, or the high watermark could appear to move
-    /// backward.
-    pub(crate) high_watermark: Option<Offset>,
-    /// The highest high watermark that a leader has reported. It can be above this node's log end offset.
-    pub(crate) reported_high_watermark: Offset,
-    /// The highest high watermark that this node has seen, including in earlier runs. The log is never truncated below it.
-    pub(crate) committed: Offset,
-    commit_point: Option<CommitPoint>,
-    pub(crate) log: LogView,
-    /// The log is on stable storage below this offset.
-    pub(crate) flushed: Offset,
-    pub(crate) voters: LogHistory<VoterSet>,
-    kraft_version: LogHistory<KRaftVersion>,
+    pub(crate) state: QuorumState,
+    pub(crate) log: ReplicatedLog,
+    pub(crate) membership: Membership,
     pub(crate) connections: Connections,
-    /// The number of elections that this node has started before its fetch timeout, since it last had a responsive leader.
-    /// The election backoff grows with this number.
-    pub(crate) failovers: u32,
+    pub(crate) timer: ElectionTimer,
     /// Requests that were still pending when this node lost leadership.
     abandoned: Vec<(RequestId, AbandonedRequest)>,
     announced: LeaderAndEpoch,
@@ -83,26 +60,14 @@ impl Raft {
     pub fn start(config: RaftConfig, start: RaftStart, now: u64, effects: &mut Effects) -> Result<Self, StartError> {
         start.check(&config)?;
         let mut raft = Self {
-            random: Random::new(config.seed),
             role: Role::Unattached(crate::role::Unattached {
                 election_deadline: NEVER,
             }),
-            epoch: LeaderEpoch(0),
-            has_leader_resigned: false,
-            leader: None,
-            leader_endpoints: Vec::new(),
-            voted: None,
-            persisted: None,
-            high_watermark: None,
-            reported_high_watermark: Offset::ZERO,
-            committed: start.log.committed(&start.commit_points),
-            commit_point: None,
-            flushed: start.log.end().offset,
-            log: start.log,
-            voters: start.voters,
-            kraft_version: start.kraft_version,
+            state: QuorumState::default(),
+            log: ReplicatedLog::new(start.log, &start.commit_points),
+            membership: Membership::new(&config, start.voters, start.kraft_version),
             connections: Connections::new(config.timeouts.request_timeout_ms, config.timeouts.retry_backoff_ms),
-            failovers: 0,
+            timer: ElectionTimer::new(&config),
             abandoned: Vec::new(),
             announced: LeaderAndEpoch::default(),
             deadline: NEVER,
@@ -146,7 +111,10 @@ impl Raft {
                 voters,
             } => self.on_snapshot_installed(now, id, size_bytes, kraft_version, voters, effects),
             Event::SnapshotRejected { id } => self.on_snapshot_rejected(id),
-            Event::LogStartAdvanced { start } => self.on_log_start_advanced(start),
+            Event::LogStartAdvanced { start } => {
+                self.log.advance_start(start);
+                self.membership.advance_start(start);
+            }
             Event::Resign { epoch } => self.on_resign(epoch),
             Event::Shutdown => self.is_stopping = true,
         }
@@ -161,22 +129,18 @@ impl Raft {
     /// Reserves offsets for one batch of `count` records from the leader of `epoch`, and returns the base offset. The
     /// owner must append the batches in proposal order before the next event, or else stop.
     pub fn propose(&mut self, epoch: LeaderEpoch, count: usize) -> Result<Offset, ProposeError> {
-        if !self.is_leader() || self.epoch != epoch {
-            let current = self.epoch;
-            return Err(ProposeError::NotLeader { epoch, current });
+        if !self.is_leader() || self.state.epoch() != epoch {
+            return Err(self.state.not_leader_error(epoch));
         }
-        let base_offset = self.log.end().offset;
-        let count = i64::try_from(count).unwrap_or(i64::MAX);
-        self.log.append(epoch, base_offset + count);
-        Ok(base_offset)
+        Ok(self.log.append_as_leader(epoch, count))
     }
 
     /// Returns the leader to send requests to, and the epoch. Does not report this node as leader once it has resigned.
     pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
-        let has_resigned = self.leader == Some(self.config.local.key.id) && !self.is_leader();
+        let has_resigned = self.state.leader() == Some(self.config.local.key.id) && !self.is_leader();
         LeaderAndEpoch {
-            leader: self.leader.filter(|_| !has_resigned),
-            epoch: self.epoch,
+            leader: self.state.leader().filter(|_| !has_resigned),
+            epoch: self.state.epoch(),
         }
     }
 
@@ -184,7 +148,7 @@ impl Raft {
     /// A node configured only with bootstrap servers knows no voters, and learns the endpoints from responses.
     pub fn leader_endpoints(&self) -> &[Endpoint] {
         match self.leader_and_epoch().leader {
-            Some(_) => &self.leader_endpoints,
+            Some(_) => self.state.leader_endpoints(),
             None => &[],
         }
     }
@@ -216,7 +180,7 @@ impl Raft {
             Role::Prospective(_) => RoleName::Prospective,
             Role::Candidate(_) => RoleName::Candidate,
             Role::Leader(_) => RoleName::Leader,
-            Role::Follower(_) if self.is_voter() => RoleName::Follower,
+            Role::Follower(_) if self.membership.is_voter() => RoleName::Follower,
             Role::Follower(_) => RoleName::Observer,
             Role::Resigned(_) => RoleName::Resigned,
         }
@@ -224,12 +188,7 @@ impl Raft {
 
     /// Returns the candidate that this node voted for in the current epoch.
     pub fn voted(&self) -> Option<ReplicaKey> {
-        self.voted
-    }
-
-    /// Returns whether this node, with its current directory ID, is in the current voter set.
-    pub fn is_voter(&self) -> bool {
-        self.voters().is_voter(self.config.local.key)
+        self.state.voted()
     }
 
     /// Returns whether this node may run for election. A node may run if it is a voter, or if its removal from the voter
@@ -239,38 +198,19 @@ impl Raft {
     /// removed node does not count itself toward the majority, and it resigns once its removal is committed (Ongaro's
     /// dissertation, §4.2.2). Kafka's observers never run for election.
     pub(crate) fn may_run_for_election(&self) -> bool {
-        let local = self.config.local.key;
-        let is_removal_uncommitted = || {
-            let (offset, _) = self.voters.last().filter(|(offset, _)| *offset >= self.committed)?;
-            self.voters
-                .at_or_before(offset - 1)
-                .map(|previous_voters| previous_voters.is_voter(local))
-        };
-        self.is_voter() || (self.config.can_become_voter && is_removal_uncommitted() == Some(true))
+        let committed = self.log.committed();
+        self.membership.is_voter()
+            || (self.config.can_become_voter && self.membership.was_voter_before_uncommitted_change(committed))
     }
 
     /// Returns whether a shutdown was requested and the other voters no longer need this node.
     pub fn may_stop(&self) -> bool {
-        let is_alone = !self.may_run_for_election() || self.voters().is_only_voter(self.config.local.key);
+        let is_alone = !self.may_run_for_election() || self.membership.voters().is_only_voter(self.config.local.key);
         self.is_stopping && (is_alone || matches!(self.role, Role::Follower(_)))
     }
 
     pub fn epoch(&self) -> LeaderEpoch {
-        self.epoch
-    }
-
-    pub fn high_watermark(&self) -> Option<Offset> {
-        self.high_watermark
-    }
-
-    /// Returns the latest high watermark of this run, which the owner stores for [`RaftStart::commit_points`].
-    pub fn commit_point(&self) -> Option<CommitPoint> {
-        self.commit_point
-    }
-
-    /// Returns the highest high watermark that a leader has reported, which this node may not have fetched yet.
-    pub fn reported_high_watermark(&self) -> Offset {
-        self.reported_high_watermark
+        self.state.epoch()
     }
 
     /// Returns the start offset of the current epoch, or `None` if this node is not the leader.
@@ -281,36 +221,12 @@ impl Raft {
         }
     }
 
-    /// Returns the log end, including appends that were accepted but are not written yet.
-    pub fn end(&self) -> OffsetAndEpoch {
-        self.log.end()
-    }
-
-    pub fn log(&self) -> &LogView {
+    pub fn log(&self) -> &ReplicatedLog {
         &self.log
     }
 
-    /// Returns the current voter set, whether or not it is committed.
-    pub fn voters(&self) -> &VoterSet {
-        self.voters
-            .last()
-            .map_or(&self.config.static_voters, |(_, voters)| voters)
-    }
-
-    /// Returns the voter set for a snapshot that ends at `end`, or `None` if the log has none before that offset.
-    pub fn voters_before(&self, end: Offset) -> Option<&VoterSet> {
-        self.voters.at_or_before(end - 1)
-    }
-
-    pub fn kraft_version(&self) -> KRaftVersion {
-        self.kraft_version
-            .last()
-            .map_or(KRaftVersion::V0, |(_, version)| *version)
-    }
-
-    /// Returns the kraft.version for a snapshot that ends at `end`.
-    pub fn kraft_version_before(&self, end: Offset) -> KRaftVersion {
-        self.kraft_version.at_or_before(end - 1).copied().unwrap_or_default()
+    pub fn membership(&self) -> &Membership {
+        &self.membership
     }
 
     /// Returns the replication progress of all voters, including the leader, in ID order. Empty unless this node is the
@@ -328,10 +244,6 @@ impl Raft {
             Role::Leader(leader) => leader.observers().cloned().collect(),
             _ => Vec::new(),
         }
-    }
-
-    pub fn local_id(&self) -> NodeId {
-        self.config.local.key.id
     }
 
     /// Polls the current role until it has to wait, then emits the effects that persist and announce any state change.
@@ -356,7 +268,7 @@ impl Raft {
                 }
             }
         }
-        self.persist(effects);
+        self.state.persist(&self.membership, effects);
         self.reject_abandoned_requests(effects);
         let leader = self.leader_and_epoch();
         if leader != self.announced {
@@ -384,14 +296,9 @@ impl Raft {
     }
 
     fn on_flushed(&mut self, now: u64, end: Offset, effects: &mut Effects) {
-        assert!(
-            end <= self.log.end().offset,
-            "the flushed offset {end} is past the log end offset {}",
-            self.log.end().offset
-        );
-        self.flushed = self.flushed.max(end);
+        self.log.record_flush(end);
         if let Role::Leader(leader) = &mut self.role {
-            leader.record_flush(self.flushed);
+            leader.record_flush(self.log.flushed());
             self.advance_high_watermark(now, effects);
         }
     }
@@ -415,100 +322,36 @@ impl Raft {
         let covers_epoch = candidate > leader.epoch_start;
         #[cfg(test)]
         let covers_epoch = covers_epoch || self.has_injected_bug(crate::simulator::InjectedBug::OldEpochsCommitted);
-        // Never lower the high watermark, because committed records must stay committed. The offset replicated on a
-        // majority can decrease right after a voter change.
-        if covers_epoch && candidate >= self.committed && self.high_watermark.is_none_or(|current| candidate > current)
-        {
-            self.set_high_watermark(candidate, effects);
+        if covers_epoch && self.log.advance_high_watermark(candidate, self.state.epoch(), effects) {
             self.complete_committed_voter_changes(candidate, effects);
             self.complete_parked_fetches(now, effects);
         }
     }
 
-    pub(crate) fn set_high_watermark(&mut self, offset: Offset, effects: &mut Effects) {
-        let end = self.log.end().offset;
-        assert!(
-            offset <= end,
-            "the high watermark {offset} is past the log end offset {end}"
-        );
-        self.high_watermark = Some(offset);
-        self.committed = self.committed.max(offset);
-        if let Some(epoch) = self.log.epoch_before(offset) {
-            self.commit_point = Some(CommitPoint {
-                end: OffsetAndEpoch { offset, epoch },
-                observed_in: self.epoch,
-            });
-        }
-        effects.push(Effect::HighWatermark(offset));
-    }
-
-    fn on_log_start_advanced(&mut self, start: Offset) {
-        self.log.advance_start(start);
-        // Keep the voter set and kraft.version that were in effect just before the log start offset, because the first
-        // record of the log may still be truncated.
-        self.voters.truncate_before(start - 1);
-        self.kraft_version.truncate_before(start - 1);
-    }
-
     fn on_resign(&mut self, epoch: LeaderEpoch) {
         if let Role::Leader(leader) = &mut self.role
-            && self.epoch == epoch
+            && self.state.epoch() == epoch
         {
             leader.is_resigning = true;
         }
     }
 
-    /// Applies a control record, which takes effect as soon as it is in the log.
-    pub(crate) fn apply_control_record(&mut self, offset: Offset, record: &ControlRecord) {
-        match record {
-            ControlRecord::Voters(voters) => {
-                self.voters.add(offset, voters.clone());
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.update_voters(voters);
-                }
-            }
-            ControlRecord::KRaftVersion(version) => self.kraft_version.add(offset, *version),
-            ControlRecord::LeaderChange { .. } => {}
-        }
-    }
-
-    pub(crate) fn truncate_control_history(&mut self, end: Offset) {
-        self.voters.truncate_to(end);
-        self.kraft_version.truncate_to(end);
-    }
-
-    /// Replaces the voter set and kraft.version histories with the values from a snapshot.
-    pub(crate) fn replace_control_history(
-        &mut self,
-        end: Offset,
-        kraft_version: Option<KRaftVersion>,
-        voters: Option<VoterSet>,
-    ) {
-        self.voters.clear();
-        self.kraft_version.clear();
-        if let Some(voters) = voters {
-            self.voters.add(end - 1, voters);
-        }
-        if let Some(version) = kraft_version {
-            self.kraft_version.add(end - 1, version);
-        }
-    }
-
     /// Appends one batch of control records as the leader. Returns the offset of the last record.
     pub(crate) fn append_control(&mut self, records: Vec<ControlRecord>, effects: &mut Effects) -> Offset {
-        let base_offset = self.log.end().offset;
-        let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
-        self.log.append(self.epoch, base_offset + count);
+        let base_offset = self.log.append_as_leader(self.state.epoch(), records.len());
         for (offset, record) in (base_offset.0..).map(Offset).zip(&records) {
-            self.apply_control_record(offset, record);
+            self.membership.apply(offset, record);
+            if let (ControlRecord::Voters(voters), Role::Leader(leader)) = (record, &mut self.role) {
+                leader.update_voters(voters);
+            }
         }
         let effect = Effect::AppendControl {
             base_offset,
-            epoch: self.epoch,
+            epoch: self.state.epoch(),
             records,
         };
         self.emit(effect, effects);
-        base_offset + (count - 1)
+        self.log.end().offset - 1
     }
 
     pub(crate) fn fail(&mut self, fault: Fault) {

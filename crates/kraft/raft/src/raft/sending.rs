@@ -1,11 +1,9 @@
 //! Sends requests, and ensures that no message is sent before its epoch is durable.
 
-use klamm_types::NodeId;
-
 use crate::connections::Readiness;
-use crate::message::{CommonFields, Request, VoteRequest};
+use crate::message::{Request, VoteRequest};
 use crate::raft::NEVER;
-use crate::{Effect, Effects, Endpoint, LeaderAndEpoch, Peer, Raft, ReplicaKey};
+use crate::{Effect, Effects, Endpoint, Peer, Raft, ReplicaKey};
 
 /// The result of an attempt to send a request.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +17,7 @@ impl Raft {
     /// Emits an effect after persisting the election state. Every outgoing message and log write must be emitted through
     /// this function.
     pub(crate) fn emit(&mut self, effect: Effect, effects: &mut Effects) {
-        self.persist(effects);
+        self.state.persist(&self.membership, effects);
         effects.push(effect);
     }
 
@@ -33,8 +31,11 @@ impl Raft {
         effects: &mut Effects,
     ) -> SendResult {
         let (Readiness::Busy { until } | Readiness::BackingOff { until }) = self.connections.readiness(to, now) else {
-            if matches!(request, Request::Fetch(_)) {
-                self.sync_before_fetch(effects);
+            // Sync the log before a Fetch, because the leader treats the fetch offset as durable. A node that just lost
+            // leadership may still have unsynced records.
+            let must_be_synced = matches!(request, Request::Fetch(_)) && self.config.can_become_voter;
+            if must_be_synced && self.log.record_flush(self.log.end().offset) {
+                effects.push(Effect::Sync);
             }
             let correlation_id = self.connections.record_request(to, now);
             let effect = Effect::Send {
@@ -52,16 +53,6 @@ impl Raft {
         SendResult { is_sent: false, until }
     }
 
-    /// Syncs the log before a Fetch, because the leader treats the fetch offset as durable. A node that just lost
-    /// leadership may still have unsynced records.
-    fn sync_before_fetch(&mut self, effects: &mut Effects) {
-        let end = self.log.end().offset;
-        if self.config.can_become_voter && self.flushed < end {
-            self.flushed = end;
-            effects.push(Effect::Sync);
-        }
-    }
-
     pub(crate) fn send_votes(
         &mut self,
         now: u64,
@@ -71,11 +62,11 @@ impl Raft {
     ) -> u64 {
         let mut until = NEVER;
         for voter in voters {
-            let Some(endpoint) = self.voter_endpoint(voter.id) else {
+            let Some(endpoint) = self.membership.voter_endpoint(voter.id) else {
                 continue;
             };
             let request = Request::Vote(VoteRequest {
-                epoch: self.epoch,
+                epoch: self.state.epoch(),
                 candidate: self.config.local.key,
                 voter: Some(voter),
                 end: self.log.end(),
@@ -92,8 +83,8 @@ impl Raft {
         if let Some(until) = self.connections.in_flight_until(now) {
             return until;
         }
-        let servers = self.discovery_peers();
-        let first = self.random.below(servers.len() as u64) as usize;
+        let servers = self.membership.discovery_peers();
+        let first = self.timer.random().below(servers.len() as u64) as usize;
         let mut until = NEVER;
         for (peer, endpoint) in servers.iter().cycle().skip(first).take(servers.len()) {
             match self.connections.readiness(*peer, now) {
@@ -107,34 +98,5 @@ impl Raft {
             }
         }
         until
-    }
-
-    /// Returns the configured bootstrap servers and the other known voters. Unlike in Kafka, a node whose only
-    /// bootstrap server is itself can therefore still find the leader.
-    fn discovery_peers(&self) -> Vec<(Peer, Endpoint)> {
-        let configured = self.config.bootstrap_servers.iter().cloned().enumerate();
-        let configured = configured.map(|(index, endpoint)| (Peer::Bootstrap(index), endpoint));
-        let others = self
-            .voters()
-            .iter()
-            .filter(|voter| voter.key.id != self.config.local.key.id);
-        let others =
-            others.filter_map(|voter| Some((Peer::Node(voter.key.id), self.select_endpoint(&voter.endpoints)?)));
-        configured.chain(others).collect()
-    }
-
-    pub(crate) fn voter_endpoint(&self, id: NodeId) -> Option<Endpoint> {
-        self.select_endpoint(self.voters().endpoints(id))
-    }
-
-    pub(crate) fn common_fields(&self, error: klamm_types::ErrorCode) -> CommonFields {
-        CommonFields {
-            error,
-            leader: LeaderAndEpoch {
-                leader: self.leader,
-                epoch: self.epoch,
-            },
-            leader_endpoints: self.leader_endpoints.clone(),
-        }
     }
 }

@@ -5,40 +5,41 @@
 use klamm_types::{LeaderEpoch, NodeId};
 
 use crate::election::Election;
+use crate::quorum_state::QuorumState;
 use crate::raft::{AbandonedRequest, NEVER};
 use crate::role::{Candidate, Follower, Leader, Prospective, Resigned, Role, Unattached, epoch_start_records};
-use crate::{CommitPoint, Effect, Effects, ElectionState, Endpoint, Fault, Raft};
+use crate::{CommitPoint, Effects, ElectionState, Endpoint, Fault, Raft};
 
 impl Raft {
     /// Restores the role at startup. A node resumes its previous role, except that a former leader starts as resigned.
-    pub(crate) fn restore_role(&mut self, election: Option<ElectionState>, points: &[CommitPoint], now: u64) {
-        self.persisted = election.clone();
-        let election = election.unwrap_or_default();
+    pub(crate) fn restore_role(&mut self, stored: Option<ElectionState>, points: &[CommitPoint], now: u64) {
+        let election = stored.clone().unwrap_or_default();
         // Even without its quorum-state file, the node must not follow a deposed leader that lacks committed records.
         let observed_epochs = points.iter().map(|point| point.observed_in);
         let log_epoch = observed_epochs.fold(self.log.end().epoch, LeaderEpoch::max);
         let local = self.config.local.key;
-        self.epoch = election.epoch.max(log_epoch);
-        self.voted = election.voted.filter(|_| election.epoch >= log_epoch);
+        self.state = QuorumState::restore(stored, log_epoch);
         if election.epoch < log_epoch {
             self.become_unattached(now, log_epoch, None);
         } else if election.is_leader(local.id) {
             self.become_resigned(now, Vec::new());
         } else if election.leader.is_none() && election.has_voted_for(local) && self.may_run_for_election() {
             self.role = Role::Candidate(Candidate {
-                election: Election::new(local.id, self.voters()),
-                election_deadline: now.saturating_add(self.random_election_timeout_ms()),
+                election: Election::new(local.id, self.membership.voters()),
+                election_deadline: self.timer.random_deadline(now),
                 is_backing_off: false,
             });
         } else {
             let leader = election.leader;
-            let endpoints = leader.map_or_else(Vec::new, |leader| self.voters().endpoints(leader).to_vec());
+            let endpoints = leader.map_or_else(Vec::new, |leader| self.membership.voters().endpoints(leader).to_vec());
             match leader {
-                Some(leader) if self.can_reach(&endpoints) => self.become_follower(now, self.epoch, leader, endpoints),
-                leader => self.become_unattached(now, self.epoch, leader),
+                Some(leader) if self.membership.can_reach(&endpoints) => {
+                    self.become_follower(now, self.state.epoch(), leader, endpoints)
+                }
+                leader => self.become_unattached(now, self.state.epoch(), leader),
             }
         }
-        if self.voters().is_only_voter(local) && !matches!(self.role, Role::Candidate(_)) {
+        if self.membership.voters().is_only_voter(local) && !matches!(self.role, Role::Candidate(_)) {
             // A sole voter starts the election immediately, because no other node can have been elected while it was down.
             self.become_prospective(now);
         }
@@ -53,18 +54,18 @@ impl Raft {
             Role::Prospective(role) if !role.election.is_lost() => role.election_deadline,
             Role::Candidate(role) => role.election_deadline,
             Role::Resigned(role) => role.election_deadline,
-            _ => now.saturating_add(self.random_election_timeout_ms()),
+            _ => self.timer.random_deadline(now),
         };
         self.enter_epoch(epoch, leader, Vec::new());
         self.role = Role::Unattached(Unattached { election_deadline });
     }
 
     pub(crate) fn become_prospective(&mut self, now: u64) {
-        let election_deadline = now.saturating_add(self.random_election_timeout_ms());
+        let election_deadline = self.timer.random_deadline(now);
         self.abandon_leadership();
         self.connections.reset_all();
         self.role = Role::Prospective(Prospective {
-            election: Election::new(self.config.local.key.id, self.voters()),
+            election: Election::new(self.config.local.key.id, self.membership.voters()),
             election_deadline,
         });
     }
@@ -73,11 +74,11 @@ impl Raft {
         let Some(epoch) = self.next_epoch() else {
             return;
         };
-        let election_deadline = now.saturating_add(self.random_election_timeout_ms());
+        let election_deadline = self.timer.random_deadline(now);
         self.enter_epoch(epoch, None, Vec::new());
-        self.voted = Some(self.config.local.key);
+        self.state.set_vote(Some(self.config.local.key));
         self.role = Role::Candidate(Candidate {
-            election: Election::new(self.config.local.key.id, self.voters()),
+            election: Election::new(self.config.local.key.id, self.membership.voters()),
             election_deadline,
             is_backing_off: false,
         });
@@ -88,25 +89,30 @@ impl Raft {
             return;
         };
         let local = self.config.local.clone();
-        let voters_offset = self.voters.last().map(|(offset, _)| offset);
+        let voters_offset = self.membership.voters_offset();
         let granting_voters = candidate.election.granting_voters();
         let records = epoch_start_records(
             &local,
-            self.voters(),
+            self.membership.voters(),
             voters_offset,
-            self.kraft_version(),
+            self.membership.kraft_version(),
             granting_voters,
         );
-        let check_quorum_deadline = now.saturating_add(self.check_quorum_timeout_ms());
-        let mut leader = Leader::new(local.key, self.log.end().offset, self.voters(), check_quorum_deadline);
-        if !self.kraft_version().has_dynamic_voters() {
-            leader.volatile_voters = self.voters().with_updated_by_id(local.clone());
+        let check_quorum_deadline = now.saturating_add(self.config.timeouts.check_quorum_timeout_ms());
+        let mut leader = Leader::new(
+            local.key,
+            self.log.end().offset,
+            self.membership.voters(),
+            check_quorum_deadline,
+        );
+        if !self.membership.kraft_version().has_dynamic_voters() {
+            leader.volatile_voters = self.membership.voters().with_updated_by_id(local.clone());
         }
-        self.enter_epoch(self.epoch, Some(local.key.id), local.endpoints);
+        self.enter_epoch(self.state.epoch(), Some(local.key.id), local.endpoints);
         // The new leader can forget its own vote, because no other node can be elected in its epoch.
-        self.voted = None;
-        self.high_watermark = None;
-        self.failovers = 0;
+        self.state.set_vote(None);
+        self.log.clear_high_watermark();
+        self.timer.reset_backoff();
         self.role = Role::Leader(Box::new(leader));
         self.append_control(records, effects);
     }
@@ -129,14 +135,15 @@ impl Raft {
     /// Transitions to resigned. This is not persisted, because a former leader always restarts as resigned.
     pub(crate) fn become_resigned(&mut self, now: u64, preferred_successors: Vec<crate::ReplicaKey>) {
         let local = self.config.local.clone();
-        let election_deadline = now.saturating_add(self.random_election_timeout_ms());
+        let election_deadline = self.timer.random_deadline(now);
         let unacknowledged_voters = self
+            .membership
             .voters()
             .ids()
             .into_iter()
             .filter(|id| *id != local.key.id)
             .collect();
-        self.enter_epoch(self.epoch, Some(local.key.id), local.endpoints);
+        self.enter_epoch(self.state.epoch(), Some(local.key.id), local.endpoints);
         self.role = Role::Resigned(Resigned {
             election_deadline,
             unacknowledged_voters,
@@ -163,27 +170,29 @@ impl Raft {
         endpoints: Vec<Endpoint>,
     ) -> bool {
         if leader == Some(self.config.local.key.id) {
-            if epoch > self.epoch {
+            if epoch > self.state.epoch() {
                 // This node led the reported epoch before it lost its disk, so it must not vote in that epoch again.
                 self.become_unattached(now, epoch, leader);
             }
-            return self.leader == leader;
+            return self.state.leader() == leader;
         }
-        if epoch > self.epoch {
+        if epoch > self.state.epoch() {
             match leader {
-                Some(leader) if self.can_reach(&endpoints) => self.become_follower(now, epoch, leader, endpoints),
+                Some(leader) if self.membership.can_reach(&endpoints) => {
+                    self.become_follower(now, epoch, leader, endpoints)
+                }
                 leader => self.become_unattached(now, epoch, leader),
             }
             return true;
         }
-        let Some(leader) = leader.filter(|_| epoch == self.epoch) else {
+        let Some(leader) = leader.filter(|_| epoch == self.state.epoch()) else {
             return true;
         };
-        if self.leader.is_some_and(|known| known != leader) {
+        if self.state.leader().is_some_and(|known| known != leader) {
             return false;
         }
-        let is_new_information = self.leader.is_none() || endpoints.len() > self.leader_endpoints.len();
-        if is_new_information && self.can_reach(&endpoints) {
+        let is_new_information = self.state.leader().is_none() || endpoints.len() > self.state.leader_endpoints().len();
+        if is_new_information && self.membership.can_reach(&endpoints) {
             self.become_follower(now, epoch, leader, endpoints);
         }
         true
@@ -191,55 +200,22 @@ impl Raft {
 
     /// Abandons a pre-vote when a message from the current leader shows that it is alive.
     pub(crate) fn on_leader_alive(&mut self, now: u64, leader: NodeId, epoch: LeaderEpoch) {
-        let is_in_pre_vote = matches!(self.role, Role::Prospective(_)) && !self.has_leader_resigned;
-        if is_in_pre_vote && self.epoch == epoch && self.leader == Some(leader) {
+        let is_in_pre_vote = matches!(self.role, Role::Prospective(_)) && !self.state.has_leader_resigned();
+        if is_in_pre_vote && self.state.epoch() == epoch && self.state.leader() == Some(leader) {
             self.abandon_pre_vote(now);
         }
     }
 
     pub(crate) fn next_epoch(&mut self) -> Option<LeaderEpoch> {
-        let next = self.epoch.0.checked_add(1).map(LeaderEpoch);
+        let next = self.state.epoch().0.checked_add(1).map(LeaderEpoch);
         if next.is_none() {
-            self.fail(Fault::EpochExhausted(self.epoch));
+            self.fail(Fault::EpochExhausted(self.state.epoch()));
         }
         next
     }
 
-    /// Writes the quorum-state file if the election state has changed.
-    pub(crate) fn persist(&mut self, effects: &mut Effects) {
-        let version = self.kraft_version();
-        let state = ElectionState {
-            epoch: self.epoch,
-            leader: self.leader,
-            voted: self.voted,
-            voters: if version.has_dynamic_voters() {
-                Vec::new()
-            } else {
-                self.voters().ids()
-            },
-        };
-        let is_same = self.persisted.as_ref().is_some_and(|before| {
-            (before.epoch, before.leader, before.voted) == (state.epoch, state.leader, state.voted)
-        });
-        if !is_same {
-            self.persisted = Some(state.clone());
-            effects.push(Effect::PersistElection { state, version });
-        }
-    }
-
     fn enter_epoch(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>, endpoints: Vec<Endpoint>) {
-        assert!(
-            epoch >= self.epoch,
-            "the epoch must not decrease from {} to {epoch}",
-            self.epoch
-        );
-        if epoch > self.epoch {
-            self.voted = None;
-            self.has_leader_resigned = false;
-        }
-        self.epoch = epoch;
-        self.leader = leader;
-        self.leader_endpoints = endpoints;
+        self.state.enter_epoch(epoch, leader, endpoints);
         self.abandon_leadership();
         self.connections.reset_all();
     }
@@ -260,28 +236,4 @@ impl Raft {
         self.abandoned
             .extend(removing.map(|id| (id, AbandonedRequest::RemoveVoter)));
     }
-
-    pub(crate) fn random_election_timeout_ms(&mut self) -> u64 {
-        let timeout = self.config.timeouts.election_timeout_ms;
-        timeout.saturating_add(self.random.below(timeout))
-    }
-
-    /// Returns a random backoff before an early election. The average doubles with each failed attempt.
-    pub(crate) fn election_backoff_ms(&mut self) -> u64 {
-        self.failovers = self.failovers.saturating_add(1);
-        self.failover_backoff_ms()
-    }
-
-    pub(crate) fn failover_backoff_ms(&mut self) -> u64 {
-        let backoff_max_ms = self.config.timeouts.election_backoff_max_ms.max(1);
-        let span = FAILOVER_JITTER_MS
-            .checked_shl(self.failovers)
-            .unwrap_or(backoff_max_ms)
-            .clamp(1, backoff_max_ms);
-        self.random.below(span)
-    }
 }
-
-/// The upper bound of the first random backoff before an election that a closed connection triggers. All voters see the
-/// disconnect at the same time, so the range must be wide enough to make simultaneous candidates rare.
-const FAILOVER_JITTER_MS: u64 = 30;

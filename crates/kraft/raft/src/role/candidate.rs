@@ -44,7 +44,7 @@ impl Raft {
         if !self.is_vote_split(now) {
             return;
         }
-        let retry_at = now.saturating_add(self.election_backoff_ms());
+        let retry_at = now.saturating_add(self.timer.split_vote_backoff_ms());
         if let Role::Candidate(candidate) = &mut self.role {
             candidate.is_backing_off = true;
             candidate.election_deadline = candidate.election_deadline.min(retry_at);

@@ -10,7 +10,7 @@ use crate::connections::Readiness;
 use crate::message::{FetchRequest, FetchSnapshotRequest, Request, UpdateVoterRequest};
 use crate::raft::{NEVER, SendResult};
 use crate::role::{PollResult, Role};
-use crate::{Effects, Endpoint, OffsetAndEpoch, Peer, Raft};
+use crate::{Effects, OffsetAndEpoch, Peer, Raft};
 
 #[derive(Debug)]
 pub(crate) struct Follower {
@@ -65,7 +65,7 @@ impl Raft {
         }
         let (until, is_done) = if self.should_update_leader() {
             let request = Request::UpdateVoter(UpdateVoterRequest {
-                epoch: self.epoch,
+                epoch: self.state.epoch(),
                 voter: self.config.local.key,
                 endpoints: self.config.local.endpoints.clone(),
                 kraft_versions: self.config.local.kraft_versions,
@@ -84,8 +84,8 @@ impl Raft {
     /// Returns whether to send UpdateRaftVoter. A dynamic voter's entry is stored in the log. A static voter's entry
     /// exists only in the leader's memory, until a kraft.version upgrade writes it to the log.
     fn should_update_leader(&self) -> bool {
-        if self.kraft_version().has_dynamic_voters() {
-            return self.voters().is_outdated(&self.config.local);
+        if self.membership.kraft_version().has_dynamic_voters() {
+            return self.membership.voters().is_outdated(&self.config.local);
         }
         matches!(&self.role, Role::Follower(follower) if !follower.has_updated_leader)
     }
@@ -132,7 +132,7 @@ impl Raft {
         let request = match follower.snapshot_download {
             Some(snapshot) => Request::FetchSnapshot(FetchSnapshotRequest {
                 replica: self.config.local.key,
-                epoch: self.epoch,
+                epoch: self.state.epoch(),
                 id: snapshot.id,
                 position: i64::try_from(snapshot.position).unwrap_or(i64::MAX),
                 max_bytes: self.config.fetch_snapshot_max_bytes,
@@ -149,7 +149,7 @@ impl Raft {
         request: Request,
         effects: &mut Effects,
     ) -> SendResult {
-        match self.select_endpoint(&self.leader_endpoints) {
+        match self.membership.select_endpoint(self.state.leader_endpoints()) {
             Some(endpoint) => self.send(now, Peer::Node(leader), endpoint, request, effects),
             // This case cannot occur, because a node follows a leader only if it has an endpoint for that leader.
             None => SendResult {
@@ -163,10 +163,10 @@ impl Raft {
         let end = self.log.end();
         Request::Fetch(FetchRequest {
             replica: self.config.local.key,
-            epoch: self.epoch,
+            epoch: self.state.epoch(),
             offset: end.offset,
             last_fetched_epoch: end.epoch,
-            high_watermark: self.high_watermark.unwrap_or(klamm_types::Offset::UNKNOWN),
+            high_watermark: self.log.high_watermark().unwrap_or(klamm_types::Offset::UNKNOWN),
             max_wait_ms: FETCH_WAIT_MS_MAX,
             max_bytes: self.config.fetch_max_bytes,
         })
@@ -174,7 +174,7 @@ impl Raft {
 
     /// Resets the fetch timeout and the failover state after a successful response from the leader.
     pub(crate) fn record_leader_contact(&mut self, now: u64) {
-        self.failovers = 0;
+        self.timer.reset_backoff();
         let timeout = self.config.timeouts.fetch_timeout_ms;
         if let Role::Follower(follower) = &mut self.role {
             follower.fetch_deadline = now.saturating_add(timeout);
@@ -186,14 +186,11 @@ impl Raft {
     /// Handles a closed or refused connection to the leader. A voter starts an election after a short backoff, which
     /// grows with each failed attempt.
     pub(crate) fn on_connection_lost(&mut self, now: u64, peer: NodeId) {
-        let backoff = match &self.role {
-            Role::Follower(follower) if follower.leader == peer && !follower.is_leader_lost => {
-                self.failover_backoff_ms()
-            }
-            _ => return,
-        };
-        self.failovers = self.failovers.saturating_add(1);
-        if let Role::Follower(follower) = &mut self.role {
+        if let Role::Follower(follower) = &mut self.role
+            && follower.leader == peer
+            && !follower.is_leader_lost
+        {
+            let backoff = self.timer.disconnect_backoff_ms();
             follower.is_leader_lost = true;
             // Grant pre-votes from now on, because another voter may start its election before this node does.
             follower.has_fetched = false;
@@ -201,20 +198,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether `endpoints` includes the listener that this node connects through.
-    pub(crate) fn can_reach(&self, endpoints: &[Endpoint]) -> bool {
-        self.select_endpoint(endpoints).is_some()
-    }
-
-    pub(crate) fn select_endpoint(&self, endpoints: &[Endpoint]) -> Option<Endpoint> {
-        endpoints
-            .iter()
-            .find(|endpoint| endpoint.listener == self.config.listener)
-            .cloned()
-    }
-
     pub(crate) fn is_following(&self, leader: NodeId, epoch: LeaderEpoch) -> bool {
-        self.epoch == epoch && matches!(&self.role, Role::Follower(follower) if follower.leader == leader)
+        self.state.epoch() == epoch && matches!(&self.role, Role::Follower(follower) if follower.leader == leader)
     }
 }
 

@@ -111,7 +111,7 @@ impl Leader {
         let mut previous = std::mem::take(&mut self.voters);
         for voter in voters.iter() {
             let known = match previous.remove(&voter.key.id) {
-                Some(progress) if progress.belongs_to(voter.key) => Some(progress),
+                Some(progress) if progress.key.matches(voter.key) => Some(progress),
                 Some(other) => {
                     self.observers.insert(other.key, other);
                     self.observers.remove(&voter.key)
@@ -133,7 +133,7 @@ impl Leader {
         if self
             .voters
             .get(&key.id)
-            .is_some_and(|progress| progress.belongs_to(key))
+            .is_some_and(|progress| progress.key.matches(key))
         {
             self.fetched_voters.insert(key.id);
         }
@@ -165,7 +165,7 @@ impl Leader {
         let mut others: Vec<_> = self
             .voters
             .values()
-            .filter(|progress| !progress.belongs_to(self.local))
+            .filter(|progress| !progress.key.matches(self.local))
             .collect();
         others.sort_by(|a, b| b.end.cmp(&a.end).then(a.key.cmp(&b.key)));
         others.iter().map(|progress| progress.key).collect()
@@ -204,7 +204,7 @@ impl Leader {
         if self
             .voters
             .get(&key.id)
-            .is_some_and(|progress| progress.belongs_to(key))
+            .is_some_and(|progress| progress.key.matches(key))
         {
             return self.voters.get_mut(&key.id);
         }
@@ -224,11 +224,6 @@ impl ReplicaProgress {
             last_caught_up_ms: None,
             leader_end: None,
         }
-    }
-
-    /// Returns whether this progress belongs to `key`. A static voter is identified by its node ID alone.
-    fn belongs_to(&self, key: ReplicaKey) -> bool {
-        self.key.id == key.id && (self.key.directory_id.is_none() || self.key.directory_id == key.directory_id)
     }
 }
 
@@ -274,12 +269,12 @@ impl Raft {
             NEVER
         };
         for voter in leader.inactive_voters(now, period) {
-            let Some(endpoint) = self.voter_endpoint(voter.id) else {
+            let Some(endpoint) = self.membership.voter_endpoint(voter.id) else {
                 continue;
             };
             let request = Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
                 leader: self.config.local.key.id,
-                epoch: self.epoch,
+                epoch: self.state.epoch(),
                 voter: Some(voter),
                 leader_endpoints: self.config.local.endpoints.clone(),
             });
@@ -290,17 +285,12 @@ impl Raft {
 
     /// Records a voter's fetch, and resets the check quorum timer once a majority has fetched.
     pub(crate) fn record_voter_fetch(&mut self, key: ReplicaKey, now: u64) {
-        let timeout = self.check_quorum_timeout_ms();
+        let timeout = self.config.timeouts.check_quorum_timeout_ms();
         if let Role::Leader(leader) = &mut self.role
             && leader.record_fetch_for_check_quorum(key)
         {
             leader.check_quorum_deadline = now.saturating_add(timeout);
         }
-    }
-
-    /// Returns 1.5 times the fetch timeout, to allow for network latency (as Kafka's `LeaderState`).
-    pub(crate) fn check_quorum_timeout_ms(&self) -> u64 {
-        self.config.timeouts.fetch_timeout_ms.saturating_mul(3) / 2
     }
 }
 

@@ -14,8 +14,9 @@ impl Raft {
             return PollResult::At(NEVER);
         };
         let (leader, update_deadline) = (follower.leader, follower.update_voter_deadline);
-        let is_joining =
-            self.kraft_version().has_dynamic_voters() && self.config.can_become_voter && self.config.auto_join;
+        let is_joining = self.membership.kraft_version().has_dynamic_voters()
+            && self.config.can_become_voter
+            && self.config.auto_join;
         if !is_joining {
             return PollResult::At(self.fetch_from_best_node(now, effects));
         }
@@ -23,7 +24,7 @@ impl Raft {
             return PollResult::At(self.fetch_from_best_node(now, effects).min(update_deadline));
         }
         let local = &self.config.local;
-        let request = match self.voters().get(local.key.id) {
+        let request = match self.membership.voters().get(local.key.id) {
             Some(stale_voter) => Request::RemoveVoter(RemoveVoterRequest { voter: stale_voter.key }),
             None => Request::AddVoter(AddVoterRequest {
                 voter: local.key,

@@ -36,12 +36,12 @@ impl Raft {
 
     /// Leaves the prospective role after a failed pre-vote. The node follows the known leader again, or becomes unattached.
     pub(crate) fn abandon_pre_vote(&mut self, now: u64) {
-        match self.leader {
-            Some(leader) if !self.leader_endpoints.is_empty() => {
-                let endpoints = self.leader_endpoints.clone();
-                self.become_follower(now, self.epoch, leader, endpoints);
+        match self.state.leader() {
+            Some(leader) if !self.state.leader_endpoints().is_empty() => {
+                let endpoints = self.state.leader_endpoints().to_vec();
+                self.become_follower(now, self.state.epoch(), leader, endpoints);
             }
-            leader => self.become_unattached(now, self.epoch, leader),
+            leader => self.become_unattached(now, self.state.epoch(), leader),
         }
     }
 }

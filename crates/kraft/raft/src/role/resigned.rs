@@ -39,13 +39,13 @@ impl Raft {
         }
         let request = Request::EndQuorumEpoch(EndQuorumEpochRequest {
             leader: self.config.local.key.id,
-            epoch: self.epoch,
+            epoch: self.state.epoch(),
             preferred_candidates: resigned.preferred_successors.clone(),
             leader_endpoints: self.config.local.endpoints.clone(),
         });
         let mut until = if self.is_stopping { NEVER } else { deadline };
         for id in resigned.unacknowledged_voters.clone() {
-            if let Some(endpoint) = self.voter_endpoint(id) {
+            if let Some(endpoint) = self.membership.voter_endpoint(id) {
                 until = until.min(self.send(now, Peer::Node(id), endpoint, request.clone(), effects).until);
             }
         }

@@ -166,7 +166,7 @@ impl Checker {
             let ControlRecord::Voters(voters) = record else {
                 continue;
             };
-            let before = raft.voters_before(offset).cloned().unwrap_or_default();
+            let before = raft.membership().voters_before(offset).cloned().unwrap_or_default();
             let in_log = node.disk.batches.iter().rev().find_map(|batch| {
                 let index = batch
                     .records
@@ -174,7 +174,7 @@ impl Checker {
                     .position(|r| matches!(r, Record::Control(ControlRecord::Voters(_))))?;
                 Some(batch.base + index as i64)
             });
-            let high_watermark = raft.high_watermark().unwrap_or(Offset::ZERO);
+            let high_watermark = raft.log().high_watermark().unwrap_or(Offset::ZERO);
             let is_upgrade = records.len() > 1;
             if !is_start_of_epoch && !is_upgrade && in_log.is_some_and(|last| last >= high_watermark) {
                 self.report_violation(format!(
@@ -256,14 +256,14 @@ impl Checker {
         }
         self.high_watermarks.insert(epoch, offset);
         let expected = node.disk.record(offset - 1).map(|(epoch, _)| epoch);
-        let replicas_with_prefix = raft.voters().iter().filter(|voter| {
+        let replicas_with_prefix = raft.membership().voters().iter().filter(|voter| {
             let disk = match voter.key.directory_id {
                 Some(directory) => self.disk(nodes, directory),
                 None => nodes.iter().find(|node| node.id == voter.key.id).map(|node| &node.disk),
             };
             disk.is_some_and(|disk| has_synced_prefix(disk, offset, expected))
         });
-        let (replicas_with_prefix, voters) = (replicas_with_prefix.count(), raft.voters().len());
+        let (replicas_with_prefix, voters) = (replicas_with_prefix.count(), raft.membership().voters().len());
         if replicas_with_prefix < voters / 2 + 1 {
             self.report_violation(format!(
                 "R3: {} commits {offset}, which {replicas_with_prefix} of {voters} voters have",
@@ -311,11 +311,11 @@ impl Checker {
             ));
         }
         let end = node.disk.end();
-        if raft.end().offset != end {
+        if raft.log().end().offset != end {
             self.report_violation(format!(
                 "the log of {} ends at {end} on disk, but at {} in memory",
                 node.id,
-                raft.end().offset
+                raft.log().end().offset
             ));
         }
         if raft.is_leader() {
@@ -350,14 +350,14 @@ impl Checker {
             }
         }
         let is_change_committed = raft
-            .voters
-            .last()
-            .is_some_and(|(change_offset, _)| raft.high_watermark().is_some_and(|h| h > change_offset));
-        if is_change_committed && !raft.is_voter() {
+            .membership()
+            .voters_offset()
+            .is_some_and(|change_offset| raft.log().high_watermark().is_some_and(|h| h > change_offset));
+        if is_change_committed && !raft.membership().is_voter() {
             self.report_violation(format!(
                 "R9: {} leads although it is not in the voter set {}",
                 node.id,
-                raft.voters()
+                raft.membership().voters()
             ));
         }
     }

@@ -169,16 +169,17 @@ impl World {
         };
         let id = NodeId(1 + self.random.below(controllers as u64) as i32);
         let Some(raft) = &self.nodes[leader].raft else { return };
-        let request = match raft.voters().get(id) {
+        let request = match raft.membership().voters().get(id) {
             Some(voter) => {
                 let voter = voter.key;
                 let intact = raft
+                    .membership()
                     .voters()
                     .iter()
                     .filter(|other| other.key != voter && self.is_intact(other.key))
                     .count();
                 // An operator removes a voter only if the remaining voters can form a majority.
-                if intact <= (raft.voters().len() - 1) / 2 {
+                if intact <= (raft.membership().voters().len() - 1) / 2 {
                     return;
                 }
                 Request::RemoveVoter(RemoveVoterRequest { voter })
@@ -199,7 +200,7 @@ impl World {
             return;
         }
         let Some(raft) = &node.raft else { return };
-        let Some(end) = raft.high_watermark().filter(|end| *end > node.disk.start) else {
+        let Some(end) = raft.log().high_watermark().filter(|end| *end > node.disk.start) else {
             return;
         };
         let Some((epoch, _)) = node.disk.record(end - 1) else {
@@ -210,10 +211,10 @@ impl World {
             return;
         }
         let id = OffsetAndEpoch { offset: end, epoch };
-        let version = raft.kraft_version_before(end);
+        let version = raft.membership().kraft_version_before(end);
         let content = Snapshot {
             kraft_version: (version > KRaftVersion::V0).then_some(version),
-            voters: raft.voters_before(end).cloned(),
+            voters: raft.membership().voters_before(end).cloned(),
         };
         node.disk.snapshots.insert(id, content);
         let size_bytes = SNAPSHOT_BYTES;
@@ -252,7 +253,12 @@ impl World {
         self.propose(leader);
         self.run_until(self.now + RECOVERY_MS);
         let expected = self.nodes[leader].disk.end();
-        let high_watermark = |index: usize| self.nodes[index].raft.as_ref().and_then(|raft| raft.high_watermark());
+        let high_watermark = |index: usize| {
+            self.nodes[index]
+                .raft
+                .as_ref()
+                .and_then(|raft| raft.log().high_watermark())
+        };
         let lagging = (0..self.nodes.len()).find(|index| high_watermark(*index) != Some(expected));
         if let Some(index) = lagging {
             let (id, high_watermark) = (self.nodes[index].id, high_watermark(index).unwrap_or(Offset::UNKNOWN));
@@ -271,8 +277,8 @@ impl World {
                     "{:?} epoch {} end {} voters {}",
                     raft.role(),
                     raft.epoch(),
-                    raft.end().offset,
-                    raft.voters()
+                    raft.log().end().offset,
+                    raft.membership().voters()
                 )
             });
             format!("[{} {}]", node.key(), text.unwrap_or_default())

@@ -76,7 +76,7 @@ impl Node {
         self.disk.commit_point = self
             .raft
             .as_ref()
-            .and_then(Raft::commit_point)
+            .and_then(|raft| raft.log().commit_point())
             .or(self.disk.commit_point);
     }
 

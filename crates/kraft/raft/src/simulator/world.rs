@@ -398,7 +398,9 @@ impl World {
         let node = &self.nodes[index];
         let raft = node.raft.as_ref();
         let epoch = raft.map_or(-1, |raft| i64::from(raft.epoch().0));
-        let high_watermark = raft.and_then(|raft| raft.high_watermark()).unwrap_or(Offset::UNKNOWN);
+        let high_watermark = raft
+            .and_then(|raft| raft.log().high_watermark())
+            .unwrap_or(Offset::UNKNOWN);
         let signed = [epoch, high_watermark.0, node.disk.end().0, node.disk.synced.0];
         let counts = [
             self.now,
