@@ -2,10 +2,9 @@
 
 use klamm_types::{ErrorCode, Offset};
 
-use crate::message::{Reply, VoterChangeResult};
+use crate::message::{Failure, Reply, VoterChangeResult};
 use crate::raft::NEVER;
-use crate::role::Role;
-use crate::{Effect, Effects, Endpoint, Peer, Raft, ReplicaKey, RequestId};
+use crate::{Effect, Endpoint, KRaftVersion, Peer, ReplicaKey, RequestId, VersionRange, Voter};
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingVoterChanges {
@@ -33,9 +32,38 @@ pub(crate) struct PendingRemoveVoter {
 }
 
 impl PendingAddVoter {
-    /// Returns whether `peer` is the new voter and its ApiVersions response is still pending.
-    pub(crate) fn is_awaiting_versions(&self, peer: Peer) -> bool {
-        self.offset.is_none() && peer == Peer::Node(self.voter.id)
+    /// Returns the new voter's entry if it supports the finalized kraft.version and has caught up.
+    pub(crate) fn admit(
+        &self,
+        finalized: KRaftVersion,
+        supported: Option<VersionRange>,
+        is_caught_up: bool,
+    ) -> Result<Voter, VoterChangeResult> {
+        let voter = self.voter;
+        let Some(kraft_versions) = supported.filter(|range| range.contains(finalized)) else {
+            let VersionRange { min, max } = supported.unwrap_or(VersionRange { min: 0, max: 0 });
+            let message = format!(
+                "Aborted add voter operation for {voter} since the kraft.version range (min: {min}, max: {max}) \
+                 doesn't support the finalized version {}",
+                finalized.level()
+            );
+            return Err(VoterChangeResult::new(ErrorCode::INVALID_REQUEST, message));
+        };
+        if !is_caught_up {
+            let message = format!("Aborted add voter operation for {voter} since it is lagging behind");
+            return Err(VoterChangeResult::new(ErrorCode::REQUEST_TIMED_OUT, message));
+        }
+        Ok(Voter {
+            key: voter,
+            endpoints: self.endpoints.clone(),
+            kraft_versions,
+        })
+    }
+
+    /// Returns the response, or `None` if it was already sent.
+    fn respond(&mut self, result: VoterChangeResult) -> Option<Effect> {
+        let reply = Reply::AddVoter(result);
+        self.request.take().map(|to| Effect::Reply { to, reply })
     }
 }
 
@@ -44,97 +72,64 @@ impl PendingVoterChanges {
         self.adding.is_some() || self.removing.is_some()
     }
 
-    fn deadline(&self) -> u64 {
+    pub(crate) fn deadline(&self) -> u64 {
         let adding = self.adding.as_ref().map_or(NEVER, |adding| adding.deadline);
         let removing = self.removing.as_ref().map_or(NEVER, |removing| removing.deadline);
         adding.min(removing)
     }
-}
 
-impl Raft {
-    /// Fails the voter change requests that have timed out, and returns the next deadline. The voters record of a timed-out
-    /// change may still be committed if it was already written.
-    pub(crate) fn expire_voter_change(&mut self, now: u64, effects: &mut Effects) -> u64 {
-        let Role::Leader(leader) = &self.role else {
-            return NEVER;
-        };
-        if leader
-            .changes
-            .adding
-            .as_ref()
-            .is_some_and(|adding| adding.deadline <= now)
-        {
-            self.complete_add_voter(ErrorCode::REQUEST_TIMED_OUT, None, effects);
-        }
-        let Role::Leader(leader) = &self.role else {
-            return NEVER;
-        };
-        if leader
-            .changes
-            .removing
-            .as_ref()
-            .is_some_and(|removing| removing.deadline <= now)
-        {
-            self.complete_remove_voter(ErrorCode::REQUEST_TIMED_OUT, effects);
-        }
-        match &self.role {
-            Role::Leader(leader) => leader.changes.deadline(),
-            _ => NEVER,
-        }
+    /// Returns the addition that waits for an ApiVersions response from `peer`.
+    pub(crate) fn awaiting_versions(&self, peer: Peer) -> Option<&PendingAddVoter> {
+        let adding = self.adding.as_ref();
+        adding.filter(|adding| adding.offset.is_none() && peer == Peer::Node(adding.voter.id))
     }
 
-    pub(crate) fn complete_add_voter(&mut self, error: ErrorCode, message: Option<String>, effects: &mut Effects) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
+    /// Aborts the addition if it waits for an ApiVersions response from `peer`.
+    pub(crate) fn on_request_failed(&mut self, peer: Peer, failure: Failure) -> Option<Effect> {
+        self.awaiting_versions(peer)?;
+        let error = match failure {
+            Failure::Rejected(error) => error,
+            Failure::Disconnected | Failure::NoResponse => ErrorCode::BROKER_NOT_AVAILABLE,
         };
-        if let Some(adding) = leader.changes.adding.take()
-            && let Some(to) = adding.request
-        {
-            let reply = Reply::AddVoter(VoterChangeResult::new(error, message));
-            self.emit(Effect::Reply { to, reply }, effects);
-        }
+        let message = format!("Aborted add voter operation for since API_VERSIONS returned an error {error}");
+        self.complete_addition(VoterChangeResult::new(ErrorCode::REQUEST_TIMED_OUT, message))
     }
 
-    pub(crate) fn complete_remove_voter(&mut self, error: ErrorCode, effects: &mut Effects) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        if let Some(removing) = leader.changes.removing.take() {
-            let reply = Reply::RemoveVoter(VoterChangeResult::new(error, None));
-            let to = removing.request;
-            self.emit(Effect::Reply { to, reply }, effects);
+    /// Records the offset of the addition's voters record. Returns the response unless it waits for the commit.
+    pub(crate) fn record_addition(&mut self, offset: Offset) -> Option<Effect> {
+        let adding = self.adding.as_mut()?;
+        adding.offset = Some(offset);
+        if adding.ack_when_committed {
+            return None;
         }
+        adding.respond(VoterChangeResult::new(ErrorCode::NONE, None))
     }
 
-    /// Responds to the voter changes that are now committed. A leader that is no longer a voter resigns.
-    pub(crate) fn complete_committed_voter_changes(&mut self, high_watermark: Offset, effects: &mut Effects) {
-        let Role::Leader(leader) = &self.role else {
-            return;
-        };
-        let is_committed = |offset: Offset| high_watermark > offset;
-        let changes = &leader.changes;
-        let is_added = changes
-            .adding
-            .as_ref()
-            .and_then(|adding| adding.offset)
-            .is_some_and(is_committed);
-        let is_removed = changes
-            .removing
-            .as_ref()
-            .is_some_and(|removing| is_committed(removing.offset));
-        if is_added {
-            self.complete_add_voter(ErrorCode::NONE, None, effects);
-        }
-        if is_removed {
-            self.complete_remove_voter(ErrorCode::NONE, effects);
-        }
-        // A removed leader must resign even if the request timed out or an earlier leader started the change.
-        let is_change_committed = self.membership.voters_offset().is_some_and(is_committed);
-        if is_change_committed
-            && !self.membership.is_voter()
-            && let Role::Leader(leader) = &mut self.role
-        {
-            leader.is_resigning = true;
-        }
+    pub(crate) fn complete_addition(&mut self, result: VoterChangeResult) -> Option<Effect> {
+        self.adding.take()?.respond(result)
+    }
+
+    /// Fails the changes that have timed out. A voters record that was already written may still be committed.
+    pub(crate) fn expire(&mut self, now: u64) -> Vec<Effect> {
+        let adding = self.adding.take_if(|adding| adding.deadline <= now);
+        let removing = self.removing.take_if(|removing| removing.deadline <= now);
+        Self { adding, removing }.into_replies(ErrorCode::REQUEST_TIMED_OUT)
+    }
+
+    /// Completes the changes that are now committed.
+    pub(crate) fn commit(&mut self, high_watermark: Offset) -> Vec<Effect> {
+        let is_committed = |offset: Offset| offset < high_watermark;
+        let adding = self.adding.take_if(|adding| adding.offset.is_some_and(is_committed));
+        let removing = self.removing.take_if(|removing| is_committed(removing.offset));
+        Self { adding, removing }.into_replies(ErrorCode::NONE)
+    }
+
+    fn into_replies(mut self, error: ErrorCode) -> Vec<Effect> {
+        let addition = self.complete_addition(VoterChangeResult::new(error, None));
+        let removal = self.removing.map(|removing| Effect::Reply {
+            to: removing.request,
+            reply: Reply::RemoveVoter(VoterChangeResult::new(error, None)),
+        });
+        addition.into_iter().chain(removal).collect()
     }
 }

@@ -6,9 +6,7 @@ use klamm_types::{ErrorCode, NodeId, Offset};
 use crate::message::{AddVoterRequest, Failure, Reply, Request, VoterChangeResult};
 use crate::role::Role;
 use crate::voter_change::PendingAddVoter;
-use crate::{
-    ControlRecord, Effect, Effects, Endpoint, Peer, Raft, ReplicaKey, RequestId, VersionRange, Voter, VoterSet,
-};
+use crate::{ControlRecord, Effects, Endpoint, Peer, Raft, RequestId, VersionRange, VoterSet};
 
 impl Raft {
     /// Handles an AddRaftVoter request. Returns `None` if the response is deferred.
@@ -150,97 +148,33 @@ impl Raft {
         kraft_versions: Option<VersionRange>,
         effects: &mut Effects,
     ) -> bool {
-        let Role::Leader(leader) = &self.role else {
+        let Role::Leader(leader) = &mut self.role else {
             return true;
         };
-        let Some(adding) = leader
-            .changes
-            .adding
-            .as_ref()
-            .filter(|adding| adding.is_awaiting_versions(from))
-        else {
+        let Some(adding) = leader.changes.awaiting_versions(from) else {
             return true;
         };
         if error != ErrorCode::NONE {
-            let message = format!("Aborted add voter operation for since API_VERSIONS returned an error {error}");
-            self.complete_add_voter(ErrorCode::REQUEST_TIMED_OUT, Some(message), effects);
+            let reply = leader.changes.on_request_failed(from, Failure::Rejected(error));
+            self.emit_all(reply, effects);
             return false;
         }
-        let voter = adding.voter;
-        let version = self.membership.kraft_version();
-        let Some(kraft_versions) = kraft_versions.filter(|range| range.contains(version)) else {
-            let range = kraft_versions.unwrap_or(VersionRange { min: 0, max: 0 });
-            let message = format!(
-                "Aborted add voter operation for {voter} since the kraft.version range (min: {}, max: {}) doesn't \
-                 support the finalized version {}",
-                range.min,
-                range.max,
-                version.level()
-            );
-            self.complete_add_voter(ErrorCode::INVALID_REQUEST, Some(message), effects);
-            return true;
-        };
-        if !leader.is_caught_up(voter, now) {
-            let message = format!("Aborted add voter operation for {voter} since it is lagging behind");
-            self.complete_add_voter(ErrorCode::REQUEST_TIMED_OUT, Some(message), effects);
-            return true;
-        }
-        self.append_new_voter(voter, adding.endpoints.clone(), kraft_versions, effects);
-        true
-    }
-
-    fn append_new_voter(
-        &mut self,
-        key: ReplicaKey,
-        endpoints: Vec<Endpoint>,
-        kraft_versions: VersionRange,
-        effects: &mut Effects,
-    ) {
-        let voter = Voter {
-            key,
-            endpoints,
-            kraft_versions,
-        };
+        let is_caught_up = leader.is_caught_up(adding.voter, now);
+        let admitted = adding.admit(self.membership.kraft_version(), kraft_versions, is_caught_up);
         // The voter set cannot have changed since the request was validated, because a pending voter change blocks all
         // other voter changes.
-        let Some(voters) = self.membership.voters().with_added(voter) else {
-            self.complete_add_voter(ErrorCode::DUPLICATE_VOTER, None, effects);
-            return;
+        let current = self.membership.voters();
+        let duplicate = VoterChangeResult::new(ErrorCode::DUPLICATE_VOTER, None);
+        let reply = match admitted.and_then(|voter| current.with_added(voter).ok_or(duplicate)) {
+            Ok(voters) => {
+                let reply = leader.changes.record_addition(self.log.end().offset);
+                self.append_control(vec![ControlRecord::Voters(voters)], effects);
+                reply
+            }
+            Err(rejection) => leader.changes.complete_addition(rejection),
         };
-        let offset = self.append_control(vec![ControlRecord::Voters(voters)], effects);
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let Some(adding) = &mut leader.changes.adding else {
-            return;
-        };
-        adding.offset = Some(offset);
-        if !adding.ack_when_committed
-            && let Some(to) = adding.request.take()
-        {
-            let reply = Reply::AddVoter(VoterChangeResult::new(ErrorCode::NONE, None));
-            self.emit(Effect::Reply { to, reply }, effects);
-        }
-    }
-
-    /// Aborts adding a voter because the ApiVersions request to it failed.
-    pub(super) fn on_api_versions_failure(&mut self, from: Peer, failure: Failure, effects: &mut Effects) {
-        let Role::Leader(leader) = &self.role else {
-            return;
-        };
-        let is_awaiting_versions = leader
-            .changes
-            .adding
-            .as_ref()
-            .is_some_and(|adding| adding.is_awaiting_versions(from));
-        if is_awaiting_versions {
-            let error = match failure {
-                Failure::Rejected(error) => error,
-                Failure::Disconnected | Failure::NoResponse => ErrorCode::BROKER_NOT_AVAILABLE,
-            };
-            let message = format!("Aborted add voter operation for since API_VERSIONS returned an error {error}");
-            self.complete_add_voter(ErrorCode::REQUEST_TIMED_OUT, Some(message), effects);
-        }
+        self.emit_all(reply, effects);
+        true
     }
 
     pub(super) fn on_add_voter_response(&mut self, now: u64, error: ErrorCode) -> bool {
@@ -249,7 +183,7 @@ impl Raft {
             ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::DUPLICATE_VOTER
         );
         if is_useful {
-            self.defer_voter_update(now);
+            self.role.defer_voter_update(now, &self.config.timeouts);
         }
         is_useful
     }

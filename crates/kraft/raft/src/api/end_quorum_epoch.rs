@@ -26,15 +26,16 @@ impl Raft {
             return ErrorCode::INVALID_REQUEST;
         }
         self.state.record_leader_resignation();
-        if self.is_following(request.leader, request.epoch) {
+        if let Role::Follower(follower) = &mut self.role
+            && follower.leader == request.leader
+            && self.state.epoch() == request.epoch
+        {
             let backoff = self
                 .timer
                 .succession_backoff_ms(self.config.local.key, &request.preferred_candidates);
-            if let Role::Follower(follower) = &mut self.role {
-                follower.fetch_deadline = now.saturating_add(backoff);
-                // The leader has resigned and requests a new election, so this follower grants pre-votes from now on.
-                follower.has_fetched = false;
-            }
+            follower.fetch_deadline = now.saturating_add(backoff);
+            // The leader has resigned and requests a new election, so this follower grants pre-votes from now on.
+            follower.has_fetched = false;
         }
         ErrorCode::NONE
     }

@@ -70,30 +70,9 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             leader.record_fetch(request.replica, now, request.offset, end);
         }
-        self.record_voter_fetch(request.replica, now);
+        self.role
+            .record_voter_fetch(request.replica, now, &self.config.timeouts);
         self.advance_high_watermark(now, effects);
-    }
-
-    /// Completes the parked fetches that have new records or a new high watermark, or whose wait has expired.
-    pub(crate) fn complete_parked_fetches(&mut self, now: u64, effects: &mut Effects) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let end = self.log.end().offset;
-        let high_watermark = self.log.high_watermark().unwrap_or(Offset::UNKNOWN);
-        let is_due = |parked: &ParkedFetch| {
-            parked.deadline <= now || parked.request.offset < end || parked.request.high_watermark < high_watermark
-        };
-        let (due, waiting) = std::mem::take(&mut leader.parked).into_iter().partition(is_due);
-        leader.parked = waiting;
-        let due: Vec<ParkedFetch> = due;
-        for ParkedFetch { id, request, .. } in due {
-            let reply = self.log.fetch_reply(
-                self.state.common_fields(ErrorCode::NONE),
-                self.log.records_for(&request),
-            );
-            self.emit(Effect::Reply { to: id, reply }, effects);
-        }
     }
 
     pub(crate) fn empty_fetch(&self, error: ErrorCode) -> Reply {

@@ -16,7 +16,8 @@ impl Raft {
         };
         let (error, chunk) = match chunk {
             Ok(chunk) => {
-                self.record_voter_fetch(request.replica, now);
+                self.role
+                    .record_voter_fetch(request.replica, now, &self.config.timeouts);
                 (ErrorCode::NONE, Some(chunk))
             }
             Err(error) => (error, None),
@@ -72,17 +73,9 @@ impl Raft {
     ) {
         self.log.restart_at(id, size_bytes);
         self.membership.restart_at(id.offset, kraft_version, voters);
-        self.on_snapshot_rejected(id);
+        self.role.end_snapshot_download(id);
         self.record_leader_contact(now);
         self.log.follow_high_watermark(id.offset, self.state.epoch(), effects);
-    }
-
-    pub(crate) fn on_snapshot_rejected(&mut self, id: OffsetAndEpoch) {
-        if let Role::Follower(follower) = &mut self.role
-            && follower.snapshot_download.is_some_and(|download| download.id == id)
-        {
-            follower.snapshot_download = None;
-        }
     }
 }
 

@@ -106,7 +106,10 @@ impl Raft {
     }
 
     fn on_failure(&mut self, now: u64, from: Peer, failure: Failure, effects: &mut Effects) -> bool {
-        self.on_api_versions_failure(from, failure, effects);
+        if let Role::Leader(leader) = &mut self.role {
+            let reply = leader.changes.on_request_failed(from, failure);
+            self.emit_all(reply, effects);
+        }
         match (failure, from) {
             // The voter does not support pre-vote, so skip to a standard election.
             (Failure::Rejected(ErrorCode::UNSUPPORTED_VERSION), _) if matches!(self.role, Role::Prospective(_)) => {
@@ -120,7 +123,7 @@ impl Raft {
                     follower.has_updated_leader = true;
                 }
             }
-            (Failure::Disconnected, Peer::Node(peer)) => self.on_connection_lost(now, peer),
+            (Failure::Disconnected, Peer::Node(peer)) => self.role.on_connection_lost(now, peer, &mut self.timer),
             _ => {}
         }
         false

@@ -64,7 +64,7 @@ impl Raft {
             ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::VOTER_NOT_FOUND
         );
         if is_useful {
-            self.defer_voter_update(now);
+            self.role.defer_voter_update(now, &self.config.timeouts);
         }
         is_useful
     }

@@ -38,11 +38,15 @@ impl Raft {
         };
         let error = if self.membership.kraft_version().has_dynamic_voters() {
             self.update_voter_record(voter, effects)
+        } else if self.log.high_watermark().is_some()
+            && let Role::Leader(leader) = &mut self.role
+        {
+            leader.update_volatile_voter(voter)
         } else {
-            self.update_volatile_voter(voter)
+            ErrorCode::REQUEST_TIMED_OUT
         };
         if error == ErrorCode::NONE {
-            self.record_voter_fetch(key, now);
+            self.role.record_voter_fetch(key, now, &self.config.timeouts);
         }
         error
     }
@@ -58,29 +62,6 @@ impl Raft {
         match voters.with_updated(voter) {
             Some(voters) => {
                 self.append_control(vec![ControlRecord::Voters(voters)], effects);
-                ErrorCode::NONE
-            }
-            None => ErrorCode::VOTER_NOT_FOUND,
-        }
-    }
-
-    fn update_volatile_voter(&mut self, voter: Voter) -> ErrorCode {
-        if self.log.high_watermark().is_none() {
-            return ErrorCode::REQUEST_TIMED_OUT;
-        }
-        if !voter.kraft_versions.contains(self.membership.kraft_version()) {
-            return ErrorCode::INVALID_REQUEST;
-        }
-        let Role::Leader(leader) = &mut self.role else {
-            return ErrorCode::NOT_LEADER_OR_FOLLOWER;
-        };
-        // The in-memory voter set is `None` during a kraft.version upgrade whose record has not reached the log yet.
-        let Some(voters) = &leader.volatile_voters else {
-            return ErrorCode::REQUEST_TIMED_OUT;
-        };
-        match voters.with_updated_by_id(voter) {
-            Some(updated) => {
-                leader.volatile_voters = Some(updated);
                 ErrorCode::NONE
             }
             None => ErrorCode::VOTER_NOT_FOUND,

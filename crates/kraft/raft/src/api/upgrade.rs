@@ -34,7 +34,11 @@ impl Raft {
         validate_only: bool,
         effects: &mut Effects,
     ) -> Result<bool, UpgradeError> {
-        let Some(voters) = self.check_upgrade(epoch, version)? else {
+        let leader = match &mut self.role {
+            Role::Leader(leader) if self.state.epoch() == epoch => leader,
+            _ => return Err(self.state.not_leader_error(epoch).into()),
+        };
+        let Some(voters) = leader.check_upgrade(self.membership.kraft_version(), version)? else {
             return Ok(false);
         };
         if !validate_only {
@@ -42,37 +46,10 @@ impl Raft {
             if voters != *self.membership.voters() {
                 records.push(ControlRecord::Voters(voters));
             }
-            if let Role::Leader(leader) = &mut self.role {
-                leader.volatile_voters = None;
-            }
+            leader.volatile_voters = None;
             self.append_control(records, effects);
             self.poll(now, effects);
         }
         Ok(true)
-    }
-
-    fn check_upgrade(&self, epoch: LeaderEpoch, to: KRaftVersion) -> Result<Option<crate::VoterSet>, UpgradeError> {
-        let from = self.membership.kraft_version();
-        let Role::Leader(leader) = &self.role else {
-            return Err(self.state.not_leader_error(epoch).into());
-        };
-        if self.state.epoch() != epoch {
-            return Err(self.state.not_leader_error(epoch).into());
-        }
-        if from == to {
-            return Ok(None);
-        }
-        let Some(voters) = leader.volatile_voters.clone().filter(|_| from < to) else {
-            let (from, to) = (from.level(), to.level());
-            return Err(UpgradeError::Downgrade { from, to });
-        };
-        if voters.iter().any(|voter| !voter.kraft_versions.contains(to)) {
-            return Err(UpgradeError::NotSupportedByAllVoters { to: to.level() });
-        }
-        if voters.iter().any(|voter| voter.key.directory_id.is_none()) {
-            let voters = voters.to_string();
-            return Err(UpgradeError::UnknownDirectory { voters });
-        }
-        Ok(Some(voters))
     }
 }

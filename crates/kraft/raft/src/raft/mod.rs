@@ -101,7 +101,7 @@ impl Raft {
                 correlation_id,
                 result,
             } => self.on_response(now, from, correlation_id, result, effects),
-            Event::ConnectionClosed(peer) => self.on_connection_lost(now, peer),
+            Event::ConnectionClosed(peer) => self.role.on_connection_lost(now, peer, &mut self.timer),
             Event::Flushed { end } => self.on_flushed(now, end, effects),
             Event::SnapshotTaken { id, size_bytes } => self.log.add_snapshot(id, size_bytes),
             Event::SnapshotInstalled {
@@ -110,7 +110,7 @@ impl Raft {
                 kraft_version,
                 voters,
             } => self.on_snapshot_installed(now, id, size_bytes, kraft_version, voters, effects),
-            Event::SnapshotRejected { id } => self.on_snapshot_rejected(id),
+            Event::SnapshotRejected { id } => self.role.end_snapshot_download(id),
             Event::LogStartAdvanced { start } => {
                 self.log.advance_start(start);
                 self.membership.advance_start(start);
@@ -322,9 +322,16 @@ impl Raft {
         let covers_epoch = candidate > leader.epoch_start;
         #[cfg(test)]
         let covers_epoch = covers_epoch || self.has_injected_bug(crate::simulator::InjectedBug::OldEpochsCommitted);
-        if covers_epoch && self.log.advance_high_watermark(candidate, self.state.epoch(), effects) {
-            self.complete_committed_voter_changes(candidate, effects);
-            self.complete_parked_fetches(now, effects);
+        if covers_epoch
+            && self.log.advance_high_watermark(candidate, self.state.epoch(), effects)
+            && let Role::Leader(leader) = &mut self.role
+        {
+            // A removed leader must resign even if the request timed out or an earlier leader started the change.
+            let is_change_committed = self.membership.voters_offset().is_some_and(|offset| offset < candidate);
+            leader.is_resigning |= is_change_committed && !self.membership.is_voter();
+            let mut replies = leader.changes.commit(candidate);
+            replies.extend(leader.complete_parked_fetches(now, &self.state, &self.log));
+            self.emit_all(replies, effects);
         }
     }
 

@@ -99,4 +99,10 @@ impl Raft {
         }
         until
     }
+
+    pub(crate) fn emit_all(&mut self, replies: impl IntoIterator<Item = Effect>, effects: &mut Effects) {
+        for reply in replies {
+            self.emit(reply, effects);
+        }
+    }
 }

@@ -4,13 +4,13 @@
 //! the other followers can still reach the leader, for example because only this node's network is flapping, the
 //! pre-vote fails.
 
-use klamm_types::{LeaderEpoch, NodeId};
+use klamm_types::NodeId;
 
 use crate::connections::Readiness;
 use crate::message::{FetchRequest, FetchSnapshotRequest, Request, UpdateVoterRequest};
 use crate::raft::{NEVER, SendResult};
 use crate::role::{PollResult, Role};
-use crate::{Effects, OffsetAndEpoch, Peer, Raft};
+use crate::{Effects, Membership, OffsetAndEpoch, Peer, Raft, Voter};
 
 #[derive(Debug)]
 pub(crate) struct Follower {
@@ -31,6 +31,15 @@ pub(crate) struct Follower {
 impl Follower {
     pub(crate) fn has_live_leader(&self, now: u64) -> bool {
         self.has_fetched && now < self.fetch_deadline
+    }
+
+    /// Returns whether to send UpdateRaftVoter. A dynamic voter's entry is stored in the log. A static voter's entry
+    /// exists only in the leader's memory, until a kraft.version upgrade writes it to the log.
+    fn should_update_leader(&self, membership: &Membership, local: &Voter) -> bool {
+        if membership.kraft_version().has_dynamic_voters() {
+            return membership.voters().is_outdated(local);
+        }
+        !self.has_updated_leader
     }
 }
 
@@ -63,7 +72,7 @@ impl Raft {
         if now < update_deadline {
             return PollResult::At(self.fetch_from_best_node(now, effects).min(deadline));
         }
-        let (until, is_done) = if self.should_update_leader() {
+        let (until, is_done) = if follower.should_update_leader(&self.membership, &self.config.local) {
             let request = Request::UpdateVoter(UpdateVoterRequest {
                 epoch: self.state.epoch(),
                 voter: self.config.local.key,
@@ -76,25 +85,9 @@ impl Raft {
             (self.fetch_from_best_node(now, effects), true)
         };
         if is_done {
-            self.defer_voter_update(now);
+            self.role.defer_voter_update(now, &self.config.timeouts);
         }
         PollResult::At(until.min(deadline))
-    }
-
-    /// Returns whether to send UpdateRaftVoter. A dynamic voter's entry is stored in the log. A static voter's entry
-    /// exists only in the leader's memory, until a kraft.version upgrade writes it to the log.
-    fn should_update_leader(&self) -> bool {
-        if self.membership.kraft_version().has_dynamic_voters() {
-            return self.membership.voters().is_outdated(&self.config.local);
-        }
-        matches!(&self.role, Role::Follower(follower) if !follower.has_updated_leader)
-    }
-
-    pub(crate) fn defer_voter_update(&mut self, now: u64) {
-        let period = self.config.timeouts.fetch_timeout_ms;
-        if let Role::Follower(follower) = &mut self.role {
-            follower.update_voter_deadline = now.saturating_add(period);
-        }
     }
 
     /// Fetches from the leader or, while the leader is unresponsive, from any other server to discover a new leader.
@@ -181,25 +174,6 @@ impl Raft {
             follower.has_fetched = true;
             follower.is_leader_lost = false;
         }
-    }
-
-    /// Handles a closed or refused connection to the leader. A voter starts an election after a short backoff, which
-    /// grows with each failed attempt.
-    pub(crate) fn on_connection_lost(&mut self, now: u64, peer: NodeId) {
-        if let Role::Follower(follower) = &mut self.role
-            && follower.leader == peer
-            && !follower.is_leader_lost
-        {
-            let backoff = self.timer.disconnect_backoff_ms();
-            follower.is_leader_lost = true;
-            // Grant pre-votes from now on, because another voter may start its election before this node does.
-            follower.has_fetched = false;
-            follower.fetch_deadline = follower.fetch_deadline.min(now.saturating_add(backoff));
-        }
-    }
-
-    pub(crate) fn is_following(&self, leader: NodeId, epoch: LeaderEpoch) -> bool {
-        self.state.epoch() == epoch && matches!(&self.role, Role::Follower(follower) if follower.leader == leader)
     }
 }
 

@@ -5,13 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_types::{NodeId, Offset};
+use klamm_types::{ErrorCode, NodeId, Offset};
 
 use crate::message::{BeginQuorumEpochRequest, FetchRequest, Request};
+use crate::quorum_state::QuorumState;
 use crate::raft::NEVER;
 use crate::role::{PollResult, Role};
 use crate::voter_change::PendingVoterChanges;
-use crate::{ControlRecord, Effects, KRaftVersion, Peer, Raft, ReplicaKey, RequestId, Voter, VoterSet};
+use crate::{
+    ControlRecord, Effect, Effects, KRaftVersion, Peer, Raft, ReplicaKey, ReplicatedLog, RequestId, UpgradeError,
+    Voter, VoterSet,
+};
 
 #[derive(Debug)]
 pub(crate) struct Leader {
@@ -213,6 +217,64 @@ impl Leader {
         }
         Some(self.observers.entry(key).or_insert_with(|| ReplicaProgress::new(key)))
     }
+
+    /// Completes the parked fetches that have new records or a new high watermark, or whose wait has expired.
+    pub(crate) fn complete_parked_fetches(
+        &mut self,
+        now: u64,
+        state: &QuorumState,
+        log: &ReplicatedLog,
+    ) -> Vec<Effect> {
+        let end = log.end().offset;
+        let high_watermark = log.high_watermark().unwrap_or(Offset::UNKNOWN);
+        let is_due = |parked: &ParkedFetch| {
+            parked.deadline <= now || parked.request.offset < end || parked.request.high_watermark < high_watermark
+        };
+        let (due, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut self.parked).into_iter().partition(is_due);
+        self.parked = waiting;
+        let respond = |parked: ParkedFetch| Effect::Reply {
+            to: parked.id,
+            reply: log.fetch_reply(state.common_fields(ErrorCode::NONE), log.records_for(&parked.request)),
+        };
+        due.into_iter().map(respond).collect()
+    }
+
+    /// Records a static voter's directory ID and endpoints for a later kraft.version upgrade.
+    pub(crate) fn update_volatile_voter(&mut self, voter: Voter) -> ErrorCode {
+        if !voter.kraft_versions.contains(KRaftVersion::V0) {
+            return ErrorCode::INVALID_REQUEST;
+        }
+        // The in-memory voter set is `None` during a kraft.version upgrade whose record has not reached the log yet.
+        let Some(voters) = &self.volatile_voters else {
+            return ErrorCode::REQUEST_TIMED_OUT;
+        };
+        match voters.with_updated_by_id(voter) {
+            Some(updated) => {
+                self.volatile_voters = Some(updated);
+                ErrorCode::NONE
+            }
+            None => ErrorCode::VOTER_NOT_FOUND,
+        }
+    }
+
+    /// Returns the voter set that a kraft.version upgrade writes, or `None` if the version does not change.
+    pub(crate) fn check_upgrade(&self, from: KRaftVersion, to: KRaftVersion) -> Result<Option<VoterSet>, UpgradeError> {
+        if from == to {
+            return Ok(None);
+        }
+        let Some(voters) = self.volatile_voters.clone().filter(|_| from < to) else {
+            let (from, to) = (from.level(), to.level());
+            return Err(UpgradeError::Downgrade { from, to });
+        };
+        if voters.iter().any(|voter| !voter.kraft_versions.contains(to)) {
+            return Err(UpgradeError::NotSupportedByAllVoters { to: to.level() });
+        }
+        if voters.iter().any(|voter| voter.key.directory_id.is_none()) {
+            let voters = voters.to_string();
+            return Err(UpgradeError::UnknownDirectory { voters });
+        }
+        Ok(Some(voters))
+    }
 }
 
 impl ReplicaProgress {
@@ -244,14 +306,12 @@ impl Raft {
         } else {
             NEVER
         };
-        let changes = self.expire_voter_change(now, effects);
-        self.complete_parked_fetches(now, effects);
-        let until = self.send_begin_quorum_epoch(now, effects);
-        let parked = match &self.role {
-            Role::Leader(leader) => leader.parked.iter().map(|parked| parked.deadline).min(),
-            _ => None,
-        };
-        PollResult::At(until.min(check_quorum).min(changes).min(parked.unwrap_or(NEVER)))
+        let mut replies = leader.changes.expire(now);
+        replies.extend(leader.complete_parked_fetches(now, &self.state, &self.log));
+        let parked = leader.parked.iter().map(|parked| parked.deadline);
+        let deadline = parked.fold(check_quorum.min(leader.changes.deadline()), u64::min);
+        self.emit_all(replies, effects);
+        PollResult::At(self.send_begin_quorum_epoch(now, effects).min(deadline))
     }
 
     fn send_begin_quorum_epoch(&mut self, now: u64, effects: &mut Effects) -> u64 {
@@ -281,16 +341,6 @@ impl Raft {
             self.send(now, Peer::Node(voter.id), endpoint, request, effects);
         }
         until
-    }
-
-    /// Records a voter's fetch, and resets the check quorum timer once a majority has fetched.
-    pub(crate) fn record_voter_fetch(&mut self, key: ReplicaKey, now: u64) {
-        let timeout = self.config.timeouts.check_quorum_timeout_ms();
-        if let Role::Leader(leader) = &mut self.role
-            && leader.record_fetch_for_check_quorum(key)
-        {
-            leader.check_quorum_deadline = now.saturating_add(timeout);
-        }
     }
 }
 

@@ -19,6 +19,11 @@ mod prospective;
 mod resigned;
 mod unattached;
 
+use klamm_types::NodeId;
+
+use crate::election_timer::ElectionTimer;
+use crate::{OffsetAndEpoch, ReplicaKey, Timeouts};
+
 pub(crate) use candidate::Candidate;
 pub(crate) use follower::{Follower, SnapshotDownload};
 pub use leader::ReplicaProgress;
@@ -56,4 +61,45 @@ pub(crate) enum PollResult {
     Again,
     /// There is no work until this time.
     At(u64),
+}
+
+/// Events that change the state of one role, and that the other roles ignore.
+impl Role {
+    pub(crate) fn defer_voter_update(&mut self, now: u64, timeouts: &Timeouts) {
+        if let Self::Follower(follower) = self {
+            follower.update_voter_deadline = now.saturating_add(timeouts.fetch_timeout_ms);
+        }
+    }
+
+    pub(crate) fn end_snapshot_download(&mut self, id: OffsetAndEpoch) {
+        if let Self::Follower(follower) = self
+            && follower.snapshot_download.is_some_and(|download| download.id == id)
+        {
+            follower.snapshot_download = None;
+        }
+    }
+
+    /// Records a voter's fetch, and resets the check quorum timer once a majority has fetched.
+    pub(crate) fn record_voter_fetch(&mut self, key: ReplicaKey, now: u64, timeouts: &Timeouts) {
+        if let Self::Leader(leader) = self
+            && leader.record_fetch_for_check_quorum(key)
+        {
+            leader.check_quorum_deadline = now.saturating_add(timeouts.check_quorum_timeout_ms());
+        }
+    }
+
+    /// Handles a closed or refused connection to the leader. A voter starts an election after a short backoff, which
+    /// grows with each failed attempt.
+    pub(crate) fn on_connection_lost(&mut self, now: u64, peer: NodeId, timer: &mut ElectionTimer) {
+        if let Self::Follower(follower) = self
+            && follower.leader == peer
+            && !follower.is_leader_lost
+        {
+            let backoff = timer.disconnect_backoff_ms();
+            follower.is_leader_lost = true;
+            // Grant pre-votes from now on, because another voter may start its election before this node does.
+            follower.has_fetched = false;
+            follower.fetch_deadline = follower.fetch_deadline.min(now.saturating_add(backoff));
+        }
+    }
 }

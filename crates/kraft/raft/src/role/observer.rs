@@ -34,7 +34,7 @@ impl Raft {
         };
         let send_result = self.send_to_leader(now, leader, request, effects);
         if send_result.is_sent {
-            self.defer_voter_update(now);
+            self.role.defer_voter_update(now, &self.config.timeouts);
         }
         PollResult::At(send_result.until)
     }
