@@ -228,6 +228,20 @@ pub enum Failure {
     Rejected(ErrorCode),
 }
 
+impl Response {
+    pub(crate) fn common_fields(&self) -> Option<&CommonFields> {
+        match self {
+            Self::Vote { common, .. }
+            | Self::BeginQuorumEpoch(common)
+            | Self::EndQuorumEpoch(common)
+            | Self::Fetch { common, .. }
+            | Self::FetchSnapshot { common, .. }
+            | Self::UpdateVoter(common) => Some(common),
+            Self::AddVoter(_) | Self::RemoveVoter(_) | Self::ApiVersions { .. } => None,
+        }
+    }
+}
+
 impl VoterChangeResult {
     pub(crate) fn new(error: ErrorCode, message: impl Into<Option<String>>) -> Self {
         Self {

@@ -3,27 +3,14 @@
 
 use klamm_types::{ErrorCode, NodeId, Offset};
 
-use crate::message::{AddVoterRequest, Failure, Reply, Request, VoterChangeResult};
+use crate::message::{AddVoterRequest, Failure, Request, VoterChangeResult};
 use crate::role::Role;
 use crate::voter_change::PendingAddVoter;
 use crate::{ControlRecord, Effects, Endpoint, Peer, Raft, RequestId, VersionRange, VoterSet};
 
 impl Raft {
-    /// Handles an AddRaftVoter request. Returns `None` if the response is deferred.
-    pub(crate) fn on_add_voter(
-        &mut self,
-        now: u64,
-        id: RequestId,
-        request: AddVoterRequest,
-        effects: &mut Effects,
-    ) -> Option<Reply> {
-        match self.add_voter(now, id, request, effects) {
-            Ok(()) => None,
-            Err(rejection) => Some(Reply::AddVoter(rejection)),
-        }
-    }
-
-    fn add_voter(
+    /// Starts the voter change. Unless the request is rejected, the response is deferred.
+    pub(super) fn on_add_voter(
         &mut self,
         now: u64,
         id: RequestId,
@@ -175,16 +162,5 @@ impl Raft {
         };
         self.emit_all(reply, effects);
         true
-    }
-
-    pub(super) fn on_add_voter_response(&mut self, now: u64, error: ErrorCode) -> bool {
-        let is_useful = matches!(
-            error,
-            ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::DUPLICATE_VOTER
-        );
-        if is_useful {
-            self.role.defer_voter_update(now, &self.config.timeouts);
-        }
-        is_useful
     }
 }

@@ -1,19 +1,12 @@
 //! BeginQuorumEpoch: the leader announces itself to voters that are not fetching from it.
 
-use std::ops::ControlFlow;
-
 use klamm_types::ErrorCode;
 
 use crate::Raft;
-use crate::message::{BeginQuorumEpochRequest, CommonFields, Reply};
+use crate::message::BeginQuorumEpochRequest;
 
 impl Raft {
-    pub(crate) fn on_begin_quorum_epoch(&mut self, now: u64, request: BeginQuorumEpochRequest) -> Reply {
-        let error = self.begin_quorum_epoch(now, request);
-        Reply::BeginQuorumEpoch(self.state.common_fields(error))
-    }
-
-    fn begin_quorum_epoch(&mut self, now: u64, request: BeginQuorumEpochRequest) -> ErrorCode {
+    pub(super) fn on_begin_quorum_epoch(&mut self, now: u64, request: BeginQuorumEpochRequest) -> ErrorCode {
         let error = self.state.check_voter_request(request.leader, request.epoch);
         if error != ErrorCode::NONE {
             return error;
@@ -29,13 +22,5 @@ impl Raft {
             return ErrorCode::INVALID_VOTER_KEY;
         }
         ErrorCode::NONE
-    }
-
-    /// Handles the response. No acknowledgement is recorded, because the voter's next Fetch shows that it knows the leader.
-    pub(super) fn on_begin_quorum_epoch_response(&mut self, now: u64, common: CommonFields) -> bool {
-        match self.handle_common_fields(now, &common) {
-            ControlFlow::Break(is_useful) => is_useful,
-            ControlFlow::Continue(()) => common.error == ErrorCode::NONE,
-        }
     }
 }

@@ -1,20 +1,13 @@
 //! EndQuorumEpoch: the leader announces its resignation and lists its preferred successors.
 
-use std::ops::ControlFlow;
-
 use klamm_types::ErrorCode;
 
-use crate::message::{CommonFields, EndQuorumEpochRequest, Reply};
+use crate::message::{CommonFields, EndQuorumEpochRequest};
 use crate::role::Role;
 use crate::{Peer, Raft};
 
 impl Raft {
-    pub(crate) fn on_end_quorum_epoch(&mut self, now: u64, request: EndQuorumEpochRequest) -> Reply {
-        let error = self.end_quorum_epoch(now, request);
-        Reply::EndQuorumEpoch(self.state.common_fields(error))
-    }
-
-    fn end_quorum_epoch(&mut self, now: u64, request: EndQuorumEpochRequest) -> ErrorCode {
+    pub(super) fn on_end_quorum_epoch(&mut self, now: u64, request: EndQuorumEpochRequest) -> ErrorCode {
         let error = self.state.check_voter_request(request.leader, request.epoch);
         if error != ErrorCode::NONE {
             return error;
@@ -40,10 +33,7 @@ impl Raft {
         ErrorCode::NONE
     }
 
-    pub(super) fn on_end_quorum_epoch_response(&mut self, now: u64, from: Peer, common: CommonFields) -> bool {
-        if let ControlFlow::Break(is_useful) = self.handle_common_fields(now, &common) {
-            return is_useful;
-        }
+    pub(super) fn on_end_quorum_epoch_response(&mut self, from: Peer, common: CommonFields) -> bool {
         let Peer::Node(from) = from else {
             return false;
         };

@@ -1,7 +1,5 @@
 //! Fetch: replicates the log, reports each replica's progress to the leader, and lets other nodes discover the leader.
 
-use std::ops::ControlFlow;
-
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::log_view::FetchValidation;
@@ -88,9 +86,6 @@ impl Raft {
         content: FetchedContent,
         effects: &mut Effects,
     ) -> bool {
-        if let ControlFlow::Break(is_useful) = self.handle_common_fields(now, &common) {
-            return is_useful;
-        }
         let Role::Follower(follower) = &self.role else {
             return false;
         };

@@ -1,7 +1,5 @@
 //! FetchSnapshot: a replica that lags too far behind fetches a snapshot in chunks (KIP-630).
 
-use std::ops::ControlFlow;
-
 use klamm_types::ErrorCode;
 
 use crate::message::{CommonFields, FetchSnapshotRequest, FetchedChunk, Reply};
@@ -35,9 +33,6 @@ impl Raft {
         chunk: Option<FetchedChunk>,
         effects: &mut Effects,
     ) -> bool {
-        if let ControlFlow::Break(is_useful) = self.handle_common_fields(now, &common) {
-            return is_useful;
-        }
         let Role::Follower(follower) = &mut self.role else {
             return false;
         };

@@ -36,14 +36,30 @@ impl Raft {
             return;
         }
         let reply = match request {
-            Request::Vote(request) => Some(self.on_vote(now, &request)),
-            Request::BeginQuorumEpoch(request) => Some(self.on_begin_quorum_epoch(now, request)),
-            Request::EndQuorumEpoch(request) => Some(self.on_end_quorum_epoch(now, request)),
+            Request::Vote(request) => {
+                let (error, is_granted) = self.on_vote(now, &request);
+                let common = self.state.common_fields(error);
+                Some(Reply::Vote { common, is_granted })
+            }
+            Request::BeginQuorumEpoch(request) => {
+                let error = self.on_begin_quorum_epoch(now, request);
+                Some(Reply::BeginQuorumEpoch(self.state.common_fields(error)))
+            }
+            Request::EndQuorumEpoch(request) => {
+                let error = self.on_end_quorum_epoch(now, request);
+                Some(Reply::EndQuorumEpoch(self.state.common_fields(error)))
+            }
             Request::Fetch(request) => self.on_fetch(now, id, request, effects),
             Request::FetchSnapshot(request) => Some(self.on_fetch_snapshot(now, &request)),
-            Request::AddVoter(request) => self.on_add_voter(now, id, request, effects),
-            Request::RemoveVoter(request) => self.on_remove_voter(now, id, &request, effects),
-            Request::UpdateVoter(request) => Some(self.on_update_voter(now, request, effects)),
+            Request::AddVoter(request) => self.on_add_voter(now, id, request, effects).err().map(Reply::AddVoter),
+            Request::RemoveVoter(request) => self
+                .on_remove_voter(now, id, &request, effects)
+                .err()
+                .map(Reply::RemoveVoter),
+            Request::UpdateVoter(request) => {
+                let error = self.on_update_voter(now, request, effects);
+                Some(Reply::UpdateVoter(self.state.common_fields(error)))
+            }
             Request::ApiVersions => Some(Reply::Rejected(ErrorCode::INVALID_REQUEST)),
         };
         if let Some(reply) = reply {
@@ -86,18 +102,28 @@ impl Raft {
     }
 
     fn dispatch_response(&mut self, now: u64, from: Peer, response: Response, effects: &mut Effects) -> bool {
+        if let Some(common) = response.common_fields()
+            && let ControlFlow::Break(is_useful) = self.handle_common_fields(now, common)
+        {
+            return is_useful;
+        }
         match response {
             Response::Vote { common, is_granted } => self.on_vote_response(now, from, common, is_granted),
-            Response::BeginQuorumEpoch(common) => self.on_begin_quorum_epoch_response(now, common),
-            Response::EndQuorumEpoch(common) => self.on_end_quorum_epoch_response(now, from, common),
+            // No acknowledgement is recorded, because the voter's next Fetch shows that it knows the leader.
+            Response::BeginQuorumEpoch(common) => common.error == ErrorCode::NONE,
+            Response::EndQuorumEpoch(common) => self.on_end_quorum_epoch_response(from, common),
             Response::Fetch {
                 common,
                 high_watermark,
                 content,
             } => self.on_fetch_response(now, common, high_watermark, content, effects),
             Response::FetchSnapshot { common, chunk } => self.on_fetch_snapshot_response(now, common, chunk, effects),
-            Response::AddVoter(error) => self.on_add_voter_response(now, error),
-            Response::RemoveVoter(error) => self.on_remove_voter_response(now, error),
+            Response::AddVoter(ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::DUPLICATE_VOTER)
+            | Response::RemoveVoter(ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::VOTER_NOT_FOUND) => {
+                self.role.defer_voter_update(now, &self.config.timeouts);
+                true
+            }
+            Response::AddVoter(_) | Response::RemoveVoter(_) => false,
             Response::UpdateVoter(common) => self.on_update_voter_response(now, common),
             Response::ApiVersions { error, kraft_versions } => {
                 self.on_api_versions_response(now, from, error, kraft_versions, effects)

@@ -3,27 +3,14 @@
 
 use klamm_types::{ErrorCode, NodeId};
 
-use crate::message::{RemoveVoterRequest, Reply, VoterChangeResult};
+use crate::message::{RemoveVoterRequest, VoterChangeResult};
 use crate::role::Role;
 use crate::voter_change::PendingRemoveVoter;
 use crate::{ControlRecord, Effects, Raft, RequestId};
 
 impl Raft {
-    /// Handles a RemoveRaftVoter request. Returns `None` if the response is deferred.
-    pub(crate) fn on_remove_voter(
-        &mut self,
-        now: u64,
-        id: RequestId,
-        request: &RemoveVoterRequest,
-        effects: &mut Effects,
-    ) -> Option<Reply> {
-        match self.remove_voter(now, id, request, effects) {
-            Ok(()) => None,
-            Err(rejection) => Some(Reply::RemoveVoter(rejection)),
-        }
-    }
-
-    fn remove_voter(
+    /// Starts the voter change. Unless the request is rejected, the response is deferred.
+    pub(super) fn on_remove_voter(
         &mut self,
         now: u64,
         id: RequestId,
@@ -56,16 +43,5 @@ impl Raft {
             });
         }
         Ok(())
-    }
-
-    pub(super) fn on_remove_voter_response(&mut self, now: u64, error: ErrorCode) -> bool {
-        let is_useful = matches!(
-            error,
-            ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::VOTER_NOT_FOUND
-        );
-        if is_useful {
-            self.role.defer_voter_update(now, &self.config.timeouts);
-        }
-        is_useful
     }
 }

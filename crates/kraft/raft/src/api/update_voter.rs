@@ -1,21 +1,19 @@
 //! UpdateRaftVoter (KIP-853): a voter reports changed endpoints or supported versions. With kraft.version 0 the leader
 //! keeps them only in memory, for the upgrade that writes the voter set to the log (KIP-1186).
 
-use std::ops::ControlFlow;
-
 use klamm_types::{ErrorCode, NodeId};
 
-use crate::message::{CommonFields, Reply, UpdateVoterRequest};
+use crate::message::{CommonFields, UpdateVoterRequest};
 use crate::role::Role;
 use crate::{ControlRecord, Effects, Raft, Voter};
 
 impl Raft {
-    pub(crate) fn on_update_voter(&mut self, now: u64, request: UpdateVoterRequest, effects: &mut Effects) -> Reply {
-        let error = self.update_voter(now, request, effects);
-        Reply::UpdateVoter(self.state.common_fields(error))
-    }
-
-    fn update_voter(&mut self, now: u64, request: UpdateVoterRequest, effects: &mut Effects) -> ErrorCode {
+    pub(super) fn on_update_voter(
+        &mut self,
+        now: u64,
+        request: UpdateVoterRequest,
+        effects: &mut Effects,
+    ) -> ErrorCode {
         let error = self.check_leader_request(request.epoch);
         if error != ErrorCode::NONE {
             return error;
@@ -69,9 +67,6 @@ impl Raft {
     }
 
     pub(super) fn on_update_voter_response(&mut self, now: u64, common: CommonFields) -> bool {
-        if let ControlFlow::Break(is_useful) = self.handle_common_fields(now, &common) {
-            return is_useful;
-        }
         let is_useful = matches!(common.error, ErrorCode::NONE | ErrorCode::UNSUPPORTED_VERSION);
         if is_useful && let Role::Follower(follower) = &mut self.role {
             follower.has_updated_leader = true;

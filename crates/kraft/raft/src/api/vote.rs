@@ -1,24 +1,14 @@
 //! Vote: a candidate requests votes, or a prospective candidate checks whether it would win (pre-vote, KIP-996).
 
-use std::ops::ControlFlow;
-
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::election::Election;
-use crate::message::{CommonFields, Reply, VoteRequest};
+use crate::message::{CommonFields, VoteRequest};
 use crate::role::Role;
 use crate::{Peer, Raft, ReplicaKey};
 
 impl Raft {
-    pub(crate) fn on_vote(&mut self, now: u64, request: &VoteRequest) -> Reply {
-        let (error, is_granted) = self.vote(now, request);
-        Reply::Vote {
-            common: self.state.common_fields(error),
-            is_granted,
-        }
-    }
-
-    fn vote(&mut self, now: u64, request: &VoteRequest) -> (ErrorCode, bool) {
+    pub(super) fn on_vote(&mut self, now: u64, request: &VoteRequest) -> (ErrorCode, bool) {
         // A candidate's epoch is higher than any epoch in its log. For a pre-vote, it may equal the log's last epoch.
         let is_invalid = if request.is_pre_vote {
             request.end.epoch > request.epoch
@@ -87,9 +77,6 @@ impl Raft {
     }
 
     pub(super) fn on_vote_response(&mut self, now: u64, from: Peer, common: CommonFields, is_granted: bool) -> bool {
-        if let ControlFlow::Break(is_useful) = self.handle_common_fields(now, &common) {
-            return is_useful;
-        }
         let Peer::Node(from) = from else {
             return false;
         };
