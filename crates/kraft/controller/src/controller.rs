@@ -15,7 +15,7 @@ use klamm_sasl::TokenKey;
 use klamm_types::{NodeId, Offset, Timestamp};
 
 use crate::deadline::Timers;
-use crate::delegation_tokens::TokenIds;
+use crate::delegation_tokens::DelegationTokens;
 use crate::lost_replica_candidates::LostReplicaCandidates;
 use crate::mutation_quotas::{MutationQuota, MutationQuotas};
 use crate::sessions::BrokerSessions;
@@ -35,7 +35,7 @@ pub struct Controller {
     fault: Option<(Offset, ReplayError)>,
     pub(crate) timers: Timers,
     mutation_quotas: MutationQuotas,
-    pub(crate) token_ids: TokenIds,
+    tokens: DelegationTokens,
     lost_replica_candidates: LostReplicaCandidates,
 }
 
@@ -138,7 +138,7 @@ impl Controller {
         let registered = image.cluster.brokers.keys().map(|id| (*id, Offset::ZERO));
         Self {
             lost_replica_candidates: LostReplicaCandidates::new(&image),
-            token_ids: TokenIds::new(config.token_key.clone(), &image),
+            tokens: DelegationTokens::new(&config, &image),
             sessions: BrokerSessions::new(&config),
             state: State {
                 registration_offsets: Arc::new(registered.collect()),
@@ -218,8 +218,6 @@ impl Controller {
 
     /// Dispatches a request to its handler.
     fn decide_call(&mut self, now: Timestamp, context: &RequestContext, call: ControllerCall) -> Decision {
-        // Token expiry uses the wall-clock time, because brokers compare expiry times with their wall clocks.
-        let wall_time = context.wall_time;
         match call {
             ControllerCall::RegisterBroker(request) => self.register_broker(now, context, request),
             ControllerCall::BrokerHeartbeat(request) => self.broker_heartbeat(now, context, request),
@@ -251,13 +249,11 @@ impl Controller {
             ControllerCall::DeleteAcls(request) => self.delete_acls(request),
             ControllerCall::AlterClientQuotas(request) => self.alter_client_quotas(context, request),
             ControllerCall::AlterUserScramCredentials(request) => self.alter_user_scram_credentials(request),
-            ControllerCall::CreateDelegationToken(request) => self.create_delegation_token(wall_time, context, request),
-            ControllerCall::RenewDelegationToken(request) => self.renew_delegation_token(wall_time, context, &request),
-            ControllerCall::ExpireDelegationToken(request) => {
-                self.expire_delegation_token(wall_time, context, &request)
-            }
+            ControllerCall::CreateDelegationToken(request) => self.tokens.create(self.image(), context, request),
+            ControllerCall::RenewDelegationToken(request) => self.tokens.renew(self.image(), context, &request),
+            ControllerCall::ExpireDelegationToken(request) => self.tokens.expire(self.image(), context, &request),
             ControllerCall::Activate(activation) => self.activate(activation),
-            ControllerCall::Deadline => self.run_due_task(now, wall_time),
+            ControllerCall::Deadline => self.run_due_task(now, context.wall_time),
             ControllerCall::ConnectivityChange(_) => Outcome::reply(ControllerResponse::ConnectivityChange),
         }
     }
@@ -312,7 +308,7 @@ impl Machine for Controller {
         match self.state.replay(offset, record) {
             Ok(()) => {
                 self.sessions.replay(record);
-                self.token_ids.replay(record);
+                self.tokens.replay(record);
                 self.lost_replica_candidates.replay(record, &self.state.image);
             }
             Err(error) => drop(self.fault.get_or_insert((offset, error))),
@@ -330,7 +326,7 @@ impl Machine for Controller {
             self.history.pop_front();
         }
         if self.history.is_empty() && self.state.transaction.is_none() {
-            self.token_ids.prune(&self.state.image);
+            self.tokens.prune(&self.state.image);
         }
     }
 

@@ -11,7 +11,7 @@ use klamm_protocol::messages::no_op_record::NoOpRecord;
 use klamm_types::{NodeId, Timestamp};
 
 use crate::controller::Decision;
-use crate::delegation_tokens::REMOVALS_MAX;
+use crate::delegation_tokens::{DelegationTokens, REMOVALS_MAX};
 use crate::leadership::partitions_of;
 use crate::partition_change::Election;
 use crate::{Controller, ControllerConfig, ControllerEvent, ControllerResponse, Remedy, Symptom};
@@ -69,7 +69,7 @@ impl Controller {
             self.timers.unclean_election_at = Some(next_round(now, &elections, interval_ms));
             elections
         } else if is_due(self.timers.token_check_at) {
-            let removals = self.remove_expired_tokens(wall_time);
+            let removals = DelegationTokens::remove_expired(&image, wall_time);
             let wait_ms = match removals.len() {
                 REMOVALS_MAX.. => 0,
                 _ => self.config.token_check_interval_ms,

@@ -18,26 +18,32 @@ use klamm_sasl::TokenKey;
 use klamm_types::{ErrorCode, Timestamp};
 
 use crate::controller::Decision;
-use crate::{Controller, ControllerResponse, Random, RequestContext};
+use crate::{ControllerConfig, ControllerResponse, Random, RequestContext};
 
-/// An index from the fingerprint of a delegation token's HMAC to the token's ID.
+/// Decides changes to delegation tokens, and indexes the token IDs by the fingerprints of their HMACs.
+///
+/// Expiry uses the wall-clock time, because brokers compare expiry times with their wall clocks.
 ///
 /// The index contains all current tokens, and also removed tokens that a rollback could restore.
 #[derive(Clone)]
-pub(crate) struct TokenIds {
+pub(crate) struct DelegationTokens {
     /// The secret key from which HMACs are derived, or `None` if delegation tokens are disabled.
     key: Option<TokenKey>,
+    lifetime_ms_max: i64,
+    renewal_ms_max: i64,
     by_fingerprint: BTreeMap<Vec<u8>, String>,
 }
 
-impl TokenIds {
-    pub(crate) fn new(key: Option<TokenKey>, image: &MetadataImage) -> Self {
-        let mut ids = Self {
-            key,
+impl DelegationTokens {
+    pub(crate) fn new(config: &ControllerConfig, image: &MetadataImage) -> Self {
+        let mut tokens = Self {
+            key: config.token_key.clone(),
+            lifetime_ms_max: config.token_lifetime_ms_max,
+            renewal_ms_max: config.token_renewal_ms_max,
             by_fingerprint: BTreeMap::new(),
         };
-        image.delegation_tokens.keys().for_each(|id| ids.insert(id));
-        ids
+        image.delegation_tokens.keys().for_each(|id| tokens.insert(id));
+        tokens
     }
 
     pub(crate) fn replay(&mut self, record: &MetadataRecord) {
@@ -62,15 +68,9 @@ impl TokenIds {
         }
     }
 
-    fn find(&self, key: &TokenKey, secret: &[u8]) -> Option<&String> {
-        self.by_fingerprint.get(&key.fingerprint(secret))
-    }
-}
-
-impl Controller {
-    pub(crate) fn create_delegation_token(
+    pub(crate) fn create(
         &self,
-        now: Timestamp,
+        image: &MetadataImage,
         context: &RequestContext,
         request: CreateDelegationTokenRequest,
     ) -> Decision {
@@ -89,7 +89,7 @@ impl Controller {
             ) = (kind, name);
         }
         let mut records = Vec::new();
-        match self.new_token(now, context, request, owner) {
+        match self.new_token(image, context, request, owner) {
             Ok((id, secret, token)) => {
                 response.issue_timestamp_ms = token.issue_timestamp.0;
                 response.expiry_timestamp_ms = token.expiration_timestamp.0;
@@ -106,15 +106,16 @@ impl Controller {
     /// Creates a token and returns its ID, its HMAC and the token.
     fn new_token(
         &self,
-        now: Timestamp,
+        image: &MetadataImage,
         context: &RequestContext,
         request: CreateDelegationTokenRequest,
         owner: String,
     ) -> Result<(String, Vec<u8>, DelegationToken), ErrorCode> {
-        let key = self.token_key()?;
+        let now = context.wall_time;
+        let key = self.token_key(image)?;
         let lifetime_ms = match request.max_lifetime_ms {
-            1.. => request.max_lifetime_ms.min(self.config.token_lifetime_ms_max),
-            _ => self.config.token_lifetime_ms_max,
+            1.. => request.max_lifetime_ms.min(self.lifetime_ms_max),
+            _ => self.lifetime_ms_max,
         };
         let max_timestamp = now.plus_ms(lifetime_ms);
         let renewers = request.renewers.into_iter();
@@ -125,7 +126,7 @@ impl Controller {
         let renewers: Vec<String> = renewers.collect::<Result<_, _>>()?;
         let names = renewers.iter().chain([&owner, &context.principal]);
         let names_bytes: usize = names.map(|name| size_of::<String>() + name.len()).sum();
-        let tokens = &self.image().delegation_tokens;
+        let tokens = &image.delegation_tokens;
         let are_too_many = tokens.len() >= DELEGATION_TOKENS_MAX || {
             let own = tokens.iter().filter(|(_, token)| token.requester == context.principal);
             tokens.len() >= TOKENS_PER_REQUESTER_MAX && own.count() >= TOKENS_PER_REQUESTER_MAX
@@ -139,31 +140,32 @@ impl Controller {
             renewers,
             issue_timestamp: now,
             max_timestamp,
-            expiration_timestamp: now.plus_ms(self.config.token_renewal_ms_max).min(max_timestamp),
+            expiration_timestamp: now.plus_ms(self.renewal_ms_max).min(max_timestamp),
         };
         let mut random = Random::new(context.seed);
         let mut id = random.uuid().to_string();
-        while self.image().delegation_tokens.contains_key(&id) {
+        while image.delegation_tokens.contains_key(&id) {
             id = random.uuid().to_string();
         }
         let secret = key.secret(&id);
         Ok((id, secret, token))
     }
 
-    pub(crate) fn renew_delegation_token(
+    pub(crate) fn renew(
         &self,
-        now: Timestamp,
+        image: &MetadataImage,
         context: &RequestContext,
         request: &RenewDelegationTokenRequest,
     ) -> Decision {
-        let renewed = self.find_token(&request.hmac).and_then(|(id, token)| {
+        let now = context.wall_time;
+        let renewed = self.find_token(image, &request.hmac).and_then(|(id, token)| {
             if token.is_expired(now) {
                 return Err(ErrorCode::DELEGATION_TOKEN_EXPIRED);
             }
             check_renewer(token, context)?;
             let renewal_ms = match request.renew_period_ms {
-                1.. => request.renew_period_ms.min(self.config.token_renewal_ms_max),
-                _ => self.config.token_renewal_ms_max,
+                1.. => request.renew_period_ms.min(self.renewal_ms_max),
+                _ => self.renewal_ms_max,
             };
             Ok(with_expiry(id, token, now.plus_ms(renewal_ms)))
         });
@@ -176,13 +178,14 @@ impl Controller {
         Outcome::new(records, ControllerResponse::RenewDelegationToken(response))
     }
 
-    pub(crate) fn expire_delegation_token(
+    pub(crate) fn expire(
         &self,
-        now: Timestamp,
+        image: &MetadataImage,
         context: &RequestContext,
         request: &ExpireDelegationTokenRequest,
     ) -> Decision {
-        let expired = self.find_token(&request.hmac).and_then(|(id, token)| {
+        let now = context.wall_time;
+        let expired = self.find_token(image, &request.hmac).and_then(|(id, token)| {
             check_renewer(token, context)?;
             match request.expiry_time_period_ms {
                 ..0 => Ok((removal_record(id), now)),
@@ -200,25 +203,29 @@ impl Controller {
     }
 
     /// Returns removal records for expired tokens, up to the limit for one decision.
-    pub(crate) fn remove_expired_tokens(&self, now: Timestamp) -> Vec<MetadataRecord> {
-        let tokens = self.image().delegation_tokens.iter();
+    pub(crate) fn remove_expired(image: &MetadataImage, now: Timestamp) -> Vec<MetadataRecord> {
+        let tokens = image.delegation_tokens.iter();
         let expired = tokens.filter(|(_, token)| token.is_expired(now));
         expired.take(REMOVALS_MAX).map(|(id, _)| removal_record(id)).collect()
     }
 
-    fn token_key(&self) -> Result<&TokenKey, ErrorCode> {
-        let key = self.token_ids.key.as_ref();
+    fn token_key(&self, image: &MetadataImage) -> Result<&TokenKey, ErrorCode> {
+        let key = self.key.as_ref();
         let key = key.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
-        if self.version().supports_delegation_tokens() {
+        if image.metadata_version().supports_delegation_tokens() {
             Ok(key)
         } else {
             Err(ErrorCode::UNSUPPORTED_VERSION)
         }
     }
 
-    fn find_token(&self, secret: &[u8]) -> Result<(&String, &DelegationToken), ErrorCode> {
-        let id = self.token_ids.find(self.token_key()?, secret);
-        let found = id.and_then(|id| Some((id, self.image().delegation_tokens.get(id)?)));
+    fn find_token<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+        secret: &[u8],
+    ) -> Result<(&'a String, &'a DelegationToken), ErrorCode> {
+        let id = self.by_fingerprint.get(&self.token_key(image)?.fingerprint(secret));
+        let found = id.and_then(|id| Some((id, image.delegation_tokens.get(id)?)));
         found.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
     }
 }
