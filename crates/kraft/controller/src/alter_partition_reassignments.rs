@@ -23,6 +23,7 @@ use klamm_types::{ErrorCode, NodeId, PartitionId};
 use crate::controller::Decision;
 use crate::error::code_and_message;
 use crate::partition_change::Election;
+use crate::replica_assigner::ReplicaAssigner;
 use crate::{ApiError, Controller, ControllerResponse, RECORDS_PER_REQUEST_MAX, reassignment};
 
 impl Controller {
@@ -91,7 +92,7 @@ impl Controller {
         requested: Vec<NodeId>,
         may_change_factor: bool,
     ) -> Result<Option<MetadataRecord>, ApiError> {
-        self.check_manual_assignment(&requested, None)?;
+        ReplicaAssigner::new(self).check_manual_assignment(&requested, None)?;
         let factor = reassignment::replication_factor(partition);
         if !may_change_factor && factor != requested.len() {
             return Err(ApiError::new(

@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 
 use klamm_machine::Outcome;
-use klamm_metadata::{LeaderRecoveryState, PartitionRegistration, TopicImage, UsuallyEmptyNodeList};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use klamm_protocol::messages::create_partitions_response::{CreatePartitionsResponse, CreatePartitionsTopicResult};
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionId, Uuid};
+use klamm_types::{ErrorCode, PartitionId};
 
 use crate::controller::Decision;
-use crate::create_topics::Assignments;
 use crate::error::code_and_message;
 use crate::mutation_quotas::MutationQuota;
 use crate::random::Random;
+use crate::replica_assigner::ReplicaAssigner;
 use crate::{ApiError, Controller, ControllerResponse, RECORDS_PER_REQUEST_MAX, RequestContext};
 
 impl Controller {
@@ -86,82 +85,13 @@ impl Controller {
         let policy = &self.config.topic_policy;
         policy.check_expansion(&requested.name, topic.partitions.len() + additional)?;
         quota.take(additional)?;
-        let assignments = self.new_assignments(random, requested, topic, current_count, additional)?;
+        let assigner = ReplicaAssigner::new(self);
+        let assignments = assigner.assign_additional_partitions(random, requested, topic, current_count, additional)?;
         let ids = (current_count..).map(PartitionId);
         let records = ids.zip(assignments);
         Ok(records
-            .map(|(id, replicas)| self.new_partition(topic.id, id, &replicas))
+            .map(|(id, replicas)| assigner.new_partition(topic.id, id, &replicas))
             .collect())
-    }
-
-    fn new_assignments(
-        &self,
-        random: &mut Random,
-        requested: &CreatePartitionsTopic,
-        topic: &TopicImage,
-        current_count: i32,
-        additional: usize,
-    ) -> Result<Assignments, ApiError> {
-        let first = topic.partitions.values().next();
-        // During a reassignment, a partition lists both its old and its new replicas. Kafka gives new partitions that many
-        // replicas for good, so that count is accepted in a manual assignment.
-        let listed = first.map_or(0, |partition| partition.replicas.len());
-        let factor = listed.saturating_sub(first.map_or(0, |partition| partition.removing_replicas.len()));
-        if let Some(manual) = &requested.assignments {
-            let mut assignments = Vec::with_capacity(manual.len());
-            for (id, assignment) in (current_count..).zip(manual) {
-                let replicas: Vec<NodeId> = assignment.broker_ids.iter().copied().map(NodeId).collect();
-                let expected = if replicas.len() == listed { listed } else { factor };
-                self.check_manual_assignment(&replicas, Some(expected))?;
-                self.check_any_replica_active(&replicas, id)?;
-                assignments.push(replicas);
-            }
-            return Ok(assignments);
-        }
-        let invalid = |message: String| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message);
-        let factor = i16::try_from(factor).map_err(|_| ApiError::code_only(ErrorCode::UNKNOWN_SERVER_ERROR))?;
-        let assignments = self.place_replicas(random, additional, factor).map_err(invalid)?;
-        if assignments
-            .iter()
-            .any(|replicas| self.active_replicas(replicas).is_empty())
-        {
-            return Err(invalid(format!(
-                "Unable to replicate the partition {factor} time(s): All brokers are currently fenced or in \
-                 controlled shutdown."
-            )));
-        }
-        Ok(assignments)
-    }
-
-    /// Returns the active replicas, which form the initial ISR.
-    pub(crate) fn active_replicas(&self, replicas: &[NodeId]) -> Vec<NodeId> {
-        let cluster = &self.image().cluster;
-        let active = replicas.iter().filter(|replica| cluster.is_active(**replica));
-        active.copied().collect()
-    }
-
-    /// Returns the record for a new partition, with all active replicas in the ISR. The leader is the first active replica,
-    /// but brokers that are receiving metadata are preferred over brokers with stale metadata.
-    pub(crate) fn new_partition(&self, topic_id: Uuid, id: PartitionId, replicas: &[NodeId]) -> MetadataRecord {
-        let image = self.image();
-        let isr = self.active_replicas(replicas);
-        let stale_brokers = self.sessions.stale_brokers();
-        let leader = isr.iter().min_by_key(|replica| stale_brokers.contains(*replica));
-        let directories = replicas.iter().map(|replica| image.cluster.default_directory(*replica));
-        let partition = PartitionRegistration {
-            leader: leader.copied().unwrap_or(NodeId::NONE),
-            replicas: replicas.into(),
-            directories: directories.collect(),
-            isr: isr.into_iter().collect(),
-            removing_replicas: UsuallyEmptyNodeList::default(),
-            adding_replicas: UsuallyEmptyNodeList::default(),
-            elr: UsuallyEmptyNodeList::default(),
-            last_known_elr: UsuallyEmptyNodeList::default(),
-            leader_epoch: LeaderEpoch(0),
-            partition_epoch: PartitionEpoch(0),
-            leader_recovery_state: LeaderRecoveryState::Recovered,
-        };
-        MetadataRecord::Partition(partition.to_record(topic_id, id, self.version()))
     }
 }
 

@@ -4,7 +4,7 @@
 //! the response, and version 7 the topic ID. A validate-only request gets the same response but writes no records.
 //! The built-in topic policy takes the place of `create.topic.policy.class.name`, which names a Java class.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use klamm_config::Overrides;
 use klamm_machine::Outcome;
@@ -15,17 +15,14 @@ use klamm_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
 use klamm_protocol::messages::topic_record::TopicRecord;
-use klamm_types::{ErrorCode, NodeId, PartitionId, TopicName, Uuid, validate_topic_name};
+use klamm_types::{ErrorCode, PartitionId, TopicName, Uuid, validate_topic_name};
 
 use crate::alter_configs::ConfigChange;
 use crate::controller::Decision;
 use crate::mutation_quotas::MutationQuota;
-use crate::placement::{place, usable_brokers};
 use crate::random::Random;
+use crate::replica_assigner::ReplicaAssigner;
 use crate::{ApiError, Controller, ControllerResponse, RECORDS_PER_REQUEST_MAX, RequestContext};
-
-/// Replicas of each new partition, in the order of partition ids.
-pub(crate) type Assignments = Vec<Vec<NodeId>>;
 
 impl Controller {
     pub(crate) fn create_topics(
@@ -114,7 +111,8 @@ impl Controller {
         quota: &mut MutationQuota,
     ) -> Result<(Vec<MetadataRecord>, CreatableTopicResult), ApiError> {
         let config_records = self.config_records(context, topic)?;
-        let assignments = self.assignments(random, topic)?;
+        let assigner = ReplicaAssigner::new(self);
+        let assignments = assigner.assign_topic(random, topic)?;
         let factor = assignments.first().map_or(0, Vec::len);
         let (policy, schema) = (&self.config.topic_policy, &self.config.schema);
         let effective = || schema.effective_topic_values(&self.image().configs, &requested_overrides(topic));
@@ -129,7 +127,7 @@ impl Controller {
         let result = self.success_result(context, topic, topic_id, assignments.len(), factor);
         records.extend(config_records);
         for (id, replicas) in (0..).zip(assignments) {
-            records.push(self.new_partition(topic_id, PartitionId(id), &replicas));
+            records.push(assigner.new_partition(topic_id, PartitionId(id), &replicas));
         }
         Ok((records, result))
     }
@@ -190,133 +188,6 @@ impl Controller {
             .map(|config| (config.name.clone(), ConfigChange::set(config.value.clone())))
             .collect();
         self.change_configs(context, &ConfigResource::topic(&topic.name), &changes, true)
-    }
-
-    fn assignments(&self, random: &mut Random, topic: &CreatableTopic) -> Result<Assignments, ApiError> {
-        if !topic.assignments.is_empty() {
-            return self.manual_assignments(topic);
-        }
-        if topic.replication_factor < -1 || topic.replication_factor == 0 {
-            return Err(ApiError::new(
-                ErrorCode::INVALID_REPLICATION_FACTOR,
-                "Replication factor must be larger than 0, or -1 to use the default value.",
-            ));
-        }
-        let count = match topic.num_partitions {
-            -1 => self.config.default_partitions,
-            count => count,
-        };
-        let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
-            ApiError::new(
-                ErrorCode::INVALID_PARTITIONS,
-                "Number of partitions was set to an invalid non-positive value.",
-            )
-        })?;
-        let factor = match topic.replication_factor {
-            -1 => self.config.default_replication_factor,
-            factor => factor,
-        };
-        let invalid = |reason: String| {
-            let message = format!("Unable to replicate the partition {factor} time(s): {reason}");
-            ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
-        };
-        let assignments = self.place_replicas(random, count, factor).map_err(invalid)?;
-        if assignments
-            .iter()
-            .any(|replicas| self.active_replicas(replicas).is_empty())
-        {
-            let reason = "All brokers are currently fenced or in controlled shutdown.";
-            return Err(invalid(reason.to_owned()));
-        }
-        Ok(assignments)
-    }
-
-    pub(crate) fn place_replicas(&self, random: &mut Random, count: usize, factor: i16) -> Result<Assignments, String> {
-        let shutting_down = |broker: NodeId| self.sessions.shutdown_offset(broker).is_some();
-        let mut brokers = usable_brokers(&self.image().cluster, shutting_down);
-        for broker in &mut brokers {
-            // Treat a broker that is not receiving metadata as fenced, because it would not learn that it leads the new
-            // partition.
-            broker.is_fenced |= self.sessions.stale_brokers().contains(&broker.id);
-        }
-        place(random, &brokers, count, factor)
-    }
-
-    fn manual_assignments(&self, topic: &CreatableTopic) -> Result<Assignments, ApiError> {
-        let invalid_request = |message: &str| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-        if topic.replication_factor != -1 {
-            return invalid_request(
-                "A manual partition assignment was specified, but replication factor was not set to -1.",
-            );
-        }
-        if topic.num_partitions != -1 {
-            return invalid_request(
-                "A manual partition assignment was specified, but numPartitions was not set to -1.",
-            );
-        }
-        let invalid = |message: String| ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message);
-        let mut assigned: BTreeMap<i32, Vec<NodeId>> = BTreeMap::new();
-        let mut factor = None;
-        for assignment in &topic.assignments {
-            let index = assignment.partition_index;
-            if assigned.contains_key(&index) {
-                let message = format!("Found multiple manual partition assignments for partition {index}");
-                return Err(invalid(message));
-            }
-            let replicas: Vec<NodeId> = assignment.broker_ids.iter().copied().map(NodeId).collect();
-            self.check_manual_assignment(&replicas, factor)?;
-            self.check_any_replica_active(&replicas, index)?;
-            factor = Some(replicas.len());
-            assigned.insert(index, replicas);
-        }
-        if !assigned.keys().copied().eq((0..).take(assigned.len())) {
-            let message = "partitions should be a consecutive 0-based integer sequence";
-            return Err(invalid(message.to_owned()));
-        }
-        Ok(assigned.into_values().collect())
-    }
-
-    pub(crate) fn check_any_replica_active(&self, replicas: &[NodeId], partition: i32) -> Result<(), ApiError> {
-        if self.active_replicas(replicas).is_empty() {
-            let message = format!(
-                "All brokers specified in the manual partition assignment for partition {partition} are fenced or in \
-                 controlled shutdown."
-            );
-            return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
-        }
-        Ok(())
-    }
-
-    pub(crate) fn check_manual_assignment(&self, replicas: &[NodeId], factor: Option<usize>) -> Result<(), ApiError> {
-        let invalid = |problem: String| {
-            let message = format!("The manual partition assignment includes {problem}");
-            Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message))
-        };
-        if replicas.is_empty() {
-            return invalid("an empty replica list.".to_owned());
-        }
-        let mut sorted = replicas.to_vec();
-        sorted.sort_unstable();
-        let mut seen = BTreeSet::new();
-        for broker in sorted {
-            let Some(registration) = self.image().cluster.broker(broker) else {
-                return invalid(format!("broker {broker}, but no such broker is registered."));
-            };
-            if !registration.has_uncordoned_directory() {
-                return invalid(format!("broker {broker}, but all its log directories are cordoned."));
-            }
-            if !seen.insert(broker) {
-                return invalid(format!("the broker {broker} more than once."));
-            }
-        }
-        match factor {
-            Some(factor) if factor != replicas.len() => invalid(format!(
-                "a partition with {} replica(s), but this is not consistent with previous partitions, which have \
-                 {factor} replica(s).",
-                replicas.len()
-            )),
-            _ => Ok(()),
-        }
     }
 
     fn success_result(

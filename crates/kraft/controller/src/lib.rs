@@ -4,7 +4,7 @@
 //! [`Controller`] is a state machine ([`klamm_machine::Machine`]): a request and the current state produce records and
 //! a response, and only replaying records changes the state. Each request type has a module of the same name. Shared
 //! logic is in [`leadership`](self) (leader and ISR changes on broker events), `partition_change` (building a partition
-//! change record) and `placement` (replica placement). Error codes and messages match Kafka's.
+//! change record) and `replica_assigner` (replica assignments). Error codes and messages match Kafka's.
 //!
 //! The crate uses no clock and no source of randomness: each request carries the time and a seed.
 
@@ -38,6 +38,7 @@ mod partition_change;
 mod placement;
 mod random;
 mod reassignment;
+mod replica_assigner;
 mod request;
 mod sessions;
 mod unregister_broker;
