@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_config::Overrides;
 use klamm_machine::Outcome;
-use klamm_metadata::{ConfigResource, ResourceType};
+use klamm_metadata::{ConfigResource, MetadataImage, ResourceType};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use klamm_protocol::messages::alter_configs_response::{self as legacy, AlterConfigsResponse};
@@ -169,6 +169,13 @@ impl Controller {
         changes: &BTreeMap<String, ConfigChange>,
         is_new: bool,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
+        let validator = ConfigValidator {
+            image: self.image(),
+            schema: &self.config.schema,
+            context,
+            resource,
+            is_new,
+        };
         let current_values = self.image().configs.for_resource(resource);
         let existing: Overrides = current_values.map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
         let mut requested = existing.clone();
@@ -179,14 +186,14 @@ impl Controller {
             if value.as_ref() == current && resource.kind != ResourceType::Broker {
                 continue;
             }
-            self.check_change(context, resource, name, value.as_deref(), current)?;
+            validator.check_change(name, value.as_deref(), current)?;
             match &value {
                 Some(value) => drop(requested.insert(name.clone(), value.clone())),
                 None => drop(requested.remove(name)),
             }
             records.push(config_record(resource, name, value));
         }
-        self.check_resource(context, resource, &requested, &existing, is_new)?;
+        validator.check_resource(&requested, &existing)?;
         // CreateTopics checks a new topic against the policy itself, so that one error lists all violations.
         if resource.kind == ResourceType::Topic && !is_new {
             let (policy, schema) = (&self.config.topic_policy, &self.config.schema);
@@ -199,21 +206,26 @@ impl Controller {
         }
         Ok(records)
     }
+}
 
+/// Validates the configuration changes to one resource.
+struct ConfigValidator<'a> {
+    image: &'a MetadataImage,
+    schema: &'a ConfigSchema,
+    context: &'a RequestContext,
+    resource: &'a ConfigResource,
+    /// Whether the resource is a topic that the same request creates.
+    is_new: bool,
+}
+
+impl ConfigValidator<'_> {
     /// Checks the rules that depend on the cluster's features and are therefore not in the configuration schema.
-    fn check_change(
-        &self,
-        context: &RequestContext,
-        resource: &ConfigResource,
-        name: &str,
-        value: Option<&str>,
-        current: Option<&String>,
-    ) -> Result<(), ApiError> {
+    fn check_change(&self, name: &str, value: Option<&str>, current: Option<&String>) -> Result<(), ApiError> {
         let invalid = |message: &str| Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
-        let is_broker = resource.kind == ResourceType::Broker;
-        let elr_enabled = self.image().features.elr_enabled();
+        let is_broker = self.resource.kind == ResourceType::Broker;
+        let elr_enabled = self.image.features.elr_enabled();
         if is_broker && name == MIN_ISR && elr_enabled {
-            if !resource.name.is_empty() {
+            if !self.resource.name.is_empty() {
                 return invalid("Broker-level min.insync.replicas cannot be altered while ELR is enabled.");
             }
             if value.is_none() {
@@ -221,13 +233,13 @@ impl Controller {
             }
         }
         if is_broker && name == CORDONED_LOG_DIRS {
-            if !self.version().supports_cordoned_log_dirs() {
+            if !self.image.metadata_version().supports_cordoned_log_dirs() {
                 return invalid(
                     "The cordoned.log.dirs configuration value cannot be set because it requires metadata.version >= \
                      4.3-IV0",
                 );
             }
-            if !context.is_forwarded && !is_subset(value, current) {
+            if !self.context.is_forwarded && !is_subset(value, current) {
                 return invalid(
                     "When updating cordoned.log.dirs via controllers,  the new value must be a subset of the current \
                      configuration value.",
@@ -244,17 +256,10 @@ impl Controller {
         Ok(())
     }
 
-    fn check_resource(
-        &self,
-        context: &RequestContext,
-        resource: &ConfigResource,
-        requested: &Overrides,
-        existing: &Overrides,
-        is_new: bool,
-    ) -> Result<(), ApiError> {
-        let name = resource.name.as_str();
-        check_resource_name(resource.kind, name)?;
-        let validated = self.config.schema.validate(resource, requested, existing);
+    fn check_resource(&self, requested: &Overrides, existing: &Overrides) -> Result<(), ApiError> {
+        let name = self.resource.name.as_str();
+        check_resource_name(self.resource.kind, name)?;
+        let validated = self.schema.validate(self.resource, requested, existing);
         validated.map_err(|error| {
             let code = if error.is_invalid_request() {
                 ErrorCode::INVALID_REQUEST
@@ -263,12 +268,12 @@ impl Controller {
             };
             ApiError::new(code, error.message())
         })?;
-        match resource.kind {
-            ResourceType::Topic if !is_new && self.image().topics.id(name).is_none() => Err(ApiError::new(
+        match self.resource.kind {
+            ResourceType::Topic if !self.is_new && self.image.topics.id(name).is_none() => Err(ApiError::new(
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 format!("The topic '{name}' does not exist."),
             )),
-            ResourceType::Broker if !name.is_empty() && !self.is_known_node(context, name) => Err(ApiError::new(
+            ResourceType::Broker if !name.is_empty() && !self.is_known_node(name) => Err(ApiError::new(
                 ErrorCode::BROKER_ID_NOT_REGISTERED,
                 format!("No node with id {name} found."),
             )),
@@ -276,10 +281,10 @@ impl Controller {
         }
     }
 
-    fn is_known_node(&self, context: &RequestContext, name: &str) -> bool {
-        let cluster = &self.image().cluster;
+    fn is_known_node(&self, name: &str) -> bool {
+        let cluster = &self.image.cluster;
         name.parse().map(NodeId).is_ok_and(|id| {
-            cluster.broker(id).is_some() || cluster.controller(id).is_some() || context.voters.contains(&id)
+            cluster.broker(id).is_some() || cluster.controller(id).is_some() || self.context.voters.contains(&id)
         })
     }
 }

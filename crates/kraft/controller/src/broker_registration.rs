@@ -31,7 +31,13 @@ impl Controller {
                 ..Default::default()
             })
         };
-        match self.try_register_broker(now, context, &request) {
+        let attempt = RegistrationAttempt {
+            controller: self,
+            now,
+            context,
+            request: &request,
+        };
+        match attempt.register() {
             Ok((records, epoch)) => Outcome::new(records, response(ErrorCode::NONE, epoch)),
             Err(error) => {
                 let mut decision: Decision = Outcome::reply(response(error.code, -1));
@@ -44,26 +50,33 @@ impl Controller {
             }
         }
     }
+}
 
-    fn try_register_broker(
-        &self,
-        now: Timestamp,
-        context: &RequestContext,
-        request: &BrokerRegistrationRequest,
-    ) -> Result<(Vec<MetadataRecord>, i64), ApiError> {
-        let id = NodeId(request.broker_id);
-        let existing = self.image().cluster.broker(id);
-        self.check_incarnation(now, request, existing)?;
-        self.check_directories(request)?;
-        self.check_features(context, request)?;
+/// One broker's registration request, which is checked against its previous incarnation and the rest of the cluster.
+struct RegistrationAttempt<'a> {
+    controller: &'a Controller,
+    now: Timestamp,
+    context: &'a RequestContext,
+    request: &'a BrokerRegistrationRequest,
+}
 
-        let same_incarnation = existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
-        let mut record = self.registration_record(request);
+impl RegistrationAttempt<'_> {
+    fn register(&self) -> Result<(Vec<MetadataRecord>, i64), ApiError> {
+        let id = NodeId(self.request.broker_id);
+        let existing = self.controller.image().cluster.broker(id);
+        self.check_incarnation(existing)?;
+        self.check_directories()?;
+        self.check_features()?;
+
+        let same_incarnation = existing.filter(|broker| broker.incarnation_id == self.request.incarnation_id);
+        let mut record = self.registration_record();
         let mut records = Vec::new();
         if same_incarnation.is_none() {
-            let was_clean = context.api_version >= 3
-                && existing.is_some_and(|broker| broker.epoch.0 == request.previous_broker_epoch);
-            records = self.clean_up_previous_incarnation(&BrokerRegistration::from_record(&record), was_clean);
+            let was_clean = self.context.api_version >= 3
+                && existing.is_some_and(|broker| broker.epoch.0 == self.request.previous_broker_epoch);
+            records = self
+                .controller
+                .clean_up_previous_incarnation(&BrokerRegistration::from_record(&record), was_clean);
         }
         match same_incarnation {
             Some(broker) => {
@@ -73,7 +86,7 @@ impl Controller {
             }
             // The broker epoch is the offset of the batch's first record, even if that record cleans up after the previous
             // incarnation. Any offset is a valid epoch as long as it exceeds all earlier epochs.
-            None => record.broker_epoch = context.next_offset.0,
+            None => record.broker_epoch = self.context.next_offset.0,
         }
         let epoch = record.broker_epoch;
         records.push(MetadataRecord::RegisterBroker(record));
@@ -87,45 +100,42 @@ impl Controller {
     /// session expires, in two cases. First, the broker on this node died with the previous controller, because a combined
     /// node is one process. Second, the new process has the same log directories and listener addresses, which is
     /// impossible while the old process runs.
-    fn is_alive(&self, now: Timestamp, broker: &BrokerRegistration, request: &BrokerRegistrationRequest) -> bool {
-        let is_known_dead = broker.id == self.config.node_id || has_same_directories_and_listeners(request, broker);
-        let has_sent_heartbeat = self.sessions.has_sent_heartbeat(broker.id, broker.epoch);
-        (has_sent_heartbeat || !is_known_dead) && self.sessions.is_valid(now, broker.id, broker.epoch)
+    fn is_alive(&self, broker: &BrokerRegistration) -> bool {
+        let is_known_dead =
+            broker.id == self.controller.config.node_id || has_same_directories_and_listeners(self.request, broker);
+        let has_sent_heartbeat = self.controller.sessions.has_sent_heartbeat(broker.id, broker.epoch);
+        (has_sent_heartbeat || !is_known_dead) && self.controller.sessions.is_valid(self.now, broker.id, broker.epoch)
     }
 
-    fn check_incarnation(
-        &self,
-        now: Timestamp,
-        request: &BrokerRegistrationRequest,
-        existing: Option<&BrokerRegistration>,
-    ) -> Result<(), ApiError> {
-        if request.cluster_id != self.config.cluster_id {
+    fn check_incarnation(&self, existing: Option<&BrokerRegistration>) -> Result<(), ApiError> {
+        if self.request.cluster_id != self.controller.config.cluster_id {
             let message = format!(
                 "Expected cluster ID {}, but got cluster ID {}",
-                self.config.cluster_id, request.cluster_id
+                self.controller.config.cluster_id, self.request.cluster_id
             );
             return Err(ApiError::new(ErrorCode::INCONSISTENT_CLUSTER_ID, message));
         }
         // Replica assignments cannot contain negative broker IDs.
-        if request.broker_id < 0 {
-            let message = format!("Invalid negative broker ID {}", request.broker_id);
+        if self.request.broker_id < 0 {
+            let message = format!("Invalid negative broker ID {}", self.request.broker_id);
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
-        let other = existing.filter(|broker| broker.incarnation_id != request.incarnation_id);
-        if other.is_some_and(|broker| self.is_alive(now, broker, request)) {
+        let other = existing.filter(|broker| broker.incarnation_id != self.request.incarnation_id);
+        if other.is_some_and(|broker| self.is_alive(broker)) {
             return Err(ApiError::new(
                 ErrorCode::DUPLICATE_BROKER_REGISTRATION,
                 "Another broker is registered with that broker id. If the broker was recently restarted this should \
                  self-resolve once the heartbeat manager expires the broker's session.",
             ));
         }
-        if request.is_migrating_zk_broker {
+        if self.request.is_migrating_zk_broker {
             return Err(ApiError::new(
                 ErrorCode::BROKER_ID_NOT_REGISTERED,
                 "Controller does not support registering ZK brokers.",
             ));
         }
-        let unknown = request
+        let unknown = self
+            .request
             .listeners
             .iter()
             .find(|listener| !(0..=3).contains(&listener.security_protocol));
@@ -141,12 +151,12 @@ impl Controller {
         }
     }
 
-    fn check_directories(&self, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
-        if !self.version().supports_directory_assignment() {
+    fn check_directories(&self) -> Result<(), ApiError> {
+        if !self.controller.version().supports_directory_assignment() {
             return Ok(());
         }
         let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, message));
-        let directories = &request.log_dirs;
+        let directories = &self.request.log_dirs;
         if directories.is_empty() {
             return invalid("No directories specified in request".to_owned());
         }
@@ -156,8 +166,8 @@ impl Controller {
         if directories.iter().collect::<BTreeSet<_>>().len() != directories.len() {
             return invalid("Duplicate directory ID in request".to_owned());
         }
-        let brokers = self.image().cluster.brokers.values();
-        for other in brokers.filter(|broker| broker.id.0 != request.broker_id) {
+        let brokers = self.controller.image().cluster.brokers.values();
+        for other in brokers.filter(|broker| broker.id.0 != self.request.broker_id) {
             if let Some(directory) = directories
                 .iter()
                 .find(|directory| other.directories.contains(directory))
@@ -173,34 +183,35 @@ impl Controller {
     }
 
     /// Checks that the broker supports the level of every finalized feature.
-    fn check_features(&self, context: &RequestContext, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
+    fn check_features(&self) -> Result<(), ApiError> {
         let finalized = |name: &str| match name {
-            KRAFT_VERSION => context.kraft_version,
-            _ => self.image().features.level(name),
+            KRAFT_VERSION => self.context.kraft_version,
+            _ => self.controller.image().features.level(name),
         };
-        for feature in &request.features {
+        for feature in &self.request.features {
             check_feature(&feature.name, supported_range(feature), finalized(&feature.name))?;
         }
-        let is_listed = |name: &str| request.features.iter().any(|feature| feature.name == name);
+        let is_listed = |name: &str| self.request.features.iter().any(|feature| feature.name == name);
         if !is_listed(METADATA_VERSION) {
             return Err(ApiError::new(
                 ErrorCode::INVALID_REGISTRATION,
                 "Request features do not contain 'metadata.version'",
             ));
         }
-        let levels = self.image().features.levels.keys().map(String::as_str);
+        let levels = self.controller.image().features.levels.keys().map(String::as_str);
         for name in levels.chain([KRAFT_VERSION]).filter(|name| !is_listed(name)) {
             check_feature(name, VersionRange::DISABLED, finalized(name))?;
         }
         Ok(())
     }
 
-    fn registration_record(&self, request: &BrokerRegistrationRequest) -> RegisterBrokerRecord {
+    fn registration_record(&self) -> RegisterBrokerRecord {
         RegisterBrokerRecord {
-            broker_id: request.broker_id,
-            incarnation_id: request.incarnation_id,
-            rack: request.rack.clone(),
-            end_points: request
+            broker_id: self.request.broker_id,
+            incarnation_id: self.request.incarnation_id,
+            rack: self.request.rack.clone(),
+            end_points: self
+                .request
                 .listeners
                 .iter()
                 .map(|listener| BrokerEndpoint {
@@ -211,7 +222,8 @@ impl Controller {
                     ..Default::default()
                 })
                 .collect(),
-            features: request
+            features: self
+                .request
                 .features
                 .iter()
                 .map(|feature| BrokerFeature {
@@ -221,8 +233,8 @@ impl Controller {
                     ..Default::default()
                 })
                 .collect(),
-            log_dirs: if self.version().supports_directory_assignment() {
-                request.log_dirs.clone()
+            log_dirs: if self.controller.version().supports_directory_assignment() {
+                self.request.log_dirs.clone()
             } else {
                 Vec::new()
             },

@@ -32,7 +32,13 @@ impl Controller {
         quota: &mut MutationQuota,
     ) -> Decision {
         let names = count_names(&request);
-        let decided = self.try_create_topics(context, &request, &names, quota);
+        let creation = TopicCreation {
+            controller: self,
+            context,
+            quota,
+            random: Random::new(context.seed),
+        };
+        let decided = creation.create_all(&request, &names);
         let (records, mut topics) = decided.unwrap_or_else(|error| {
             let accepted = request.topics.iter().filter(|topic| is_accepted(topic, &names));
             let rejected = accepted.map(|topic| error_result(&topic.name, error.clone()));
@@ -47,13 +53,22 @@ impl Controller {
         let records = if request.validate_only { Vec::new() } else { records };
         Outcome::new(records, ControllerResponse::CreateTopics(response))
     }
+}
 
-    fn try_create_topics(
-        &self,
-        context: &RequestContext,
+/// One CreateTopics request in progress. Its topics share the client's quota and one sequence of random choices.
+struct TopicCreation<'a> {
+    controller: &'a Controller,
+    context: &'a RequestContext,
+    quota: &'a mut MutationQuota,
+    random: Random,
+}
+
+impl<'a> TopicCreation<'a> {
+    fn create_all(
+        mut self,
+
         request: &CreateTopicsRequest,
         names: &BTreeMap<&str, usize>,
-        quota: &mut MutationQuota,
     ) -> Result<(Vec<MetadataRecord>, Vec<CreatableTopicResult>), ApiError> {
         let requested: Vec<&CreatableTopic> = request
             .topics
@@ -69,13 +84,13 @@ impl Controller {
             .nth(1)
             .is_some();
         let normalized = has_several_candidates.then(|| self.normalized_names());
-        let mut random = Random::new(context.seed);
+
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(requested.len());
         for topic in requested {
             let created = self
                 .check_new_name(&topic.name, normalized.as_ref())
-                .and_then(|()| self.try_create_topic(context, &mut random, topic, quota));
+                .and_then(|()| self.create(topic));
             match created {
                 Ok((topic_records, result)) => {
                     records.extend(topic_records);
@@ -93,7 +108,7 @@ impl Controller {
     fn check_total_partitions(&self, topics: &[&CreatableTopic]) -> Result<(), ApiError> {
         let counts = topics.iter().map(|topic| match topic.num_partitions {
             _ if !topic.assignments.is_empty() => topic.assignments.len() as i64,
-            -1 => self.config.default_partitions.into(),
+            -1 => self.controller.config.default_partitions.into(),
             count => count.max(0).into(),
         });
         if counts.sum::<i64>() > PARTITIONS_PER_REQUEST_MAX {
@@ -103,28 +118,24 @@ impl Controller {
         Ok(())
     }
 
-    fn try_create_topic(
-        &self,
-        context: &RequestContext,
-        random: &mut Random,
-        topic: &CreatableTopic,
-        quota: &mut MutationQuota,
-    ) -> Result<(Vec<MetadataRecord>, CreatableTopicResult), ApiError> {
-        let config_records = self.config_records(context, topic)?;
-        let assigner = ReplicaAssigner::new(self);
-        let assignments = assigner.assign_topic(random, topic)?;
+    fn create(&mut self, topic: &CreatableTopic) -> Result<(Vec<MetadataRecord>, CreatableTopicResult), ApiError> {
+        let config_records = self.config_records(topic)?;
+        let assigner = ReplicaAssigner::new(self.controller);
+        let assignments = assigner.assign_topic(&mut self.random, topic)?;
         let factor = assignments.first().map_or(0, Vec::len);
-        let (policy, schema) = (&self.config.topic_policy, &self.config.schema);
-        let effective = || schema.effective_topic_values(&self.image().configs, &requested_overrides(topic));
+        let controller = self.controller;
+        let policy = &controller.config.topic_policy;
+        let schema = &controller.config.schema;
+        let effective = || schema.effective_topic_values(&controller.image().configs, &requested_overrides(topic));
         policy.check_new_topic(&topic.name, assignments.len(), factor, effective)?;
-        quota.take(assignments.len())?;
-        let topic_id = random.uuid();
+        self.quota.take(assignments.len())?;
+        let topic_id = self.random.uuid();
         let mut records = vec![MetadataRecord::Topic(TopicRecord {
             name: topic.name.clone(),
             topic_id,
             ..Default::default()
         })];
-        let result = self.success_result(context, topic, topic_id, assignments.len(), factor);
+        let result = self.success_result(topic, topic_id, assignments.len(), factor);
         records.extend(config_records);
         for (id, replicas) in (0..).zip(assignments) {
             records.push(assigner.new_partition(topic_id, PartitionId(id), &replicas));
@@ -133,8 +144,14 @@ impl Controller {
     }
 
     /// Returns the existing topics that a new name can collide with, keyed by normalized name.
-    fn normalized_names(&self) -> BTreeMap<String, &TopicName> {
-        let names = self.image().topics.by_name.keys().filter(|name| may_collide(name));
+    fn normalized_names(&self) -> BTreeMap<String, &'a TopicName> {
+        let names = self
+            .controller
+            .image()
+            .topics
+            .by_name
+            .keys()
+            .filter(|name| may_collide(name));
         let mut normalized = BTreeMap::new();
         for name in names {
             normalized.entry(TopicName::collision_key(name)).or_insert(name);
@@ -143,7 +160,7 @@ impl Controller {
     }
 
     fn check_new_name(&self, name: &str, normalized: Option<&BTreeMap<String, &TopicName>>) -> Result<(), ApiError> {
-        let topics = &self.image().topics;
+        let topics = &self.controller.image().topics;
         if topics.by_name.contains_key(name) {
             let message = format!("Topic '{name}' already exists.");
             return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, message));
@@ -165,11 +182,7 @@ impl Controller {
         }
     }
 
-    fn config_records(
-        &self,
-        context: &RequestContext,
-        topic: &CreatableTopic,
-    ) -> Result<Vec<MetadataRecord>, ApiError> {
+    fn config_records(&self, topic: &CreatableTopic) -> Result<Vec<MetadataRecord>, ApiError> {
         let without_value = topic.configs.iter().filter(|config| config.value.is_none());
         let without_value: Vec<&str> = without_value.map(|config| config.name.as_str()).collect();
         if !without_value.is_empty() {
@@ -187,12 +200,13 @@ impl Controller {
             .iter()
             .map(|config| (config.name.clone(), ConfigChange::set(config.value.clone())))
             .collect();
-        self.change_configs(context, &ConfigResource::topic(&topic.name), &changes, true)
+        self.controller
+            .change_configs(self.context, &ConfigResource::topic(&topic.name), &changes, true)
     }
 
     fn success_result(
         &self,
-        context: &RequestContext,
+
         topic: &CreatableTopic,
         topic_id: Uuid,
         partitions: usize,
@@ -204,17 +218,18 @@ impl Controller {
             error_message: None,
             ..Default::default()
         };
-        if !context.may_describe(&topic.name) {
+        if !self.context.may_describe(&topic.name) {
             return CreatableTopicResult {
                 topic_config_error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
                 ..result
             };
         }
         let overrides = requested_overrides(topic);
-        let effective =
-            self.config
-                .schema
-                .effective_topic_configs(&self.image().configs, self.config.node_id, &overrides);
+        let effective = self.controller.config.schema.effective_topic_configs(
+            &self.controller.image().configs,
+            self.controller.config.node_id,
+            &overrides,
+        );
         let configs = effective.into_iter().map(|entry| CreatableTopicConfigs {
             name: entry.name,
             value: entry.value.filter(|_| !entry.is_sensitive),

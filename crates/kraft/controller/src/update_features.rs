@@ -36,7 +36,7 @@ impl Controller {
     pub(crate) fn update_features(&self, context: &RequestContext, request: UpdateFeaturesRequest) -> Decision {
         let (mut records, mut response) = (Vec::new(), UpdateFeaturesResponse::default());
         response.error_message = None;
-        match self.try_update_features(context, &request) {
+        match FeatureUpdates::new(self, context, &request).into_records() {
             Ok(updates) => {
                 records = updates;
                 if context.api_version <= 1 {
@@ -61,55 +61,67 @@ impl Controller {
         }
         Outcome::new(records, ControllerResponse::UpdateFeatures(response))
     }
+}
 
-    fn try_update_features(
-        &self,
-        context: &RequestContext,
-        request: &UpdateFeaturesRequest,
-    ) -> Result<Vec<MetadataRecord>, ApiError> {
-        let features = &self.image().features;
+/// The atomic set of updates in one request.
+struct FeatureUpdates<'a> {
+    controller: &'a Controller,
+    context: &'a RequestContext,
+    request: &'a UpdateFeaturesRequest,
+    /// The levels after all updates, against which dependencies are checked.
+    proposed: BTreeMap<&'a str, i16>,
+    records: Vec<MetadataRecord>,
+}
+
+impl<'a> FeatureUpdates<'a> {
+    fn new(controller: &'a Controller, context: &'a RequestContext, request: &'a UpdateFeaturesRequest) -> Self {
+        let features = &controller.image().features;
         let mut proposed: BTreeMap<&str, i16> = features
             .levels
             .iter()
             .map(|(name, level)| (name.as_str(), *level))
             .collect();
-        proposed.insert(METADATA_VERSION, self.version().level());
+        proposed.insert(METADATA_VERSION, controller.version().level());
         let updates = request.feature_updates.iter();
         proposed.extend(updates.map(|update| (update.feature.as_str(), update.max_version_level)));
+        Self {
+            controller,
+            context,
+            request,
+            proposed,
+            records: Vec::new(),
+        }
+    }
 
-        let mut records = Vec::new();
+    fn into_records(mut self) -> Result<Vec<MetadataRecord>, ApiError> {
+        let request = self.request;
         if requested_level(request, ELIGIBLE_LEADER_REPLICAS_VERSION) > 0 {
-            self.move_min_isr_to_cluster_level(&mut records);
-            if !features.elr_enabled() {
-                self.clear_stale_elrs(&mut records);
+            self.move_min_isr_to_cluster_level();
+            if !self.controller.image().features.elr_enabled() {
+                self.clear_stale_elrs();
             }
         }
         for update in &request.feature_updates {
-            records.extend(self.update_feature(context, update, &proposed)?);
+            let record = self.update_feature(update)?;
+            self.records.extend(record);
         }
-        Ok(records)
+        Ok(self.records)
     }
 
-    fn update_feature(
-        &self,
-        context: &RequestContext,
-        update: &FeatureUpdateKey,
-        proposed: &BTreeMap<&str, i16>,
-    ) -> Result<Option<MetadataRecord>, ApiError> {
+    fn update_feature(&self, update: &FeatureUpdateKey) -> Result<Option<MetadataRecord>, ApiError> {
         let (name, level) = (update.feature.as_str(), update.max_version_level);
         let invalid = |reason: &str| invalid_update(name, level, reason);
-        let upgrade_type = upgrade_type(context, update)
+        let upgrade_type = upgrade_type(self.context, update)
             .ok_or_else(|| invalid("The controller does not support the given upgrade type."))?;
         let current = match name {
-            METADATA_VERSION => self.version().level(),
-            KRAFT_VERSION => context.kraft_version,
-            _ => self.image().features.level(name),
+            METADATA_VERSION => self.controller.version().level(),
+            KRAFT_VERSION => self.context.kraft_version,
+            _ => self.controller.image().features.level(name),
         };
         if level < 0 {
             return Err(invalid("A feature version cannot be less than 0."));
         }
-        self.check_supported(context, name, level)
-            .map_err(|reason| invalid(&reason))?;
+        self.check_supported(name, level).map_err(|reason| invalid(&reason))?;
         if level < current && upgrade_type == UpgradeType::Upgrade {
             return Err(invalid(
                 "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
@@ -130,7 +142,7 @@ impl Controller {
                 return Ok(Some(MetadataRecord::NoOp(NoOpRecord::default())));
             }
             KRAFT_VERSION => return Ok(None),
-            _ => check_dependencies(name, level, proposed).map_err(|reason| invalid(&reason))?,
+            _ => check_dependencies(name, level, &self.proposed).map_err(|reason| invalid(&reason))?,
         }
         Ok(Some(MetadataRecord::FeatureLevel(FeatureLevelRecord {
             name: name.to_owned(),
@@ -140,7 +152,7 @@ impl Controller {
     }
 
     fn check_metadata_version(&self, level: i16, upgrade_type: UpgradeType) -> Result<(), ApiError> {
-        let current = self.version();
+        let current = self.controller.version();
         let Some(requested) = MetadataVersion::from_level(level) else {
             let (min, max) = (
                 MetadataVersion::MINIMUM.level(),
@@ -166,19 +178,19 @@ impl Controller {
     }
 
     /// Checks that every node supports the level. The error names a node that does not.
-    fn check_supported(&self, context: &RequestContext, name: &str, level: i16) -> Result<(), String> {
-        let local_id = self.config.node_id;
+    fn check_supported(&self, name: &str, level: i16) -> Result<(), String> {
+        let local_id = self.controller.config.node_id;
         check_range(
             &format!("Local controller {local_id}"),
             VersionRange::supported(name),
             level,
         )?;
-        let cluster = &self.image().cluster;
+        let cluster = &self.controller.image().cluster;
         for broker in cluster.brokers.values() {
             let range = broker.features.get(name).copied().unwrap_or(VersionRange::DISABLED);
             check_range(&format!("Broker {}", broker.id), range, level)?;
         }
-        if !self.version().supports_controller_registration() {
+        if !self.controller.version().supports_controller_registration() {
             return Ok(());
         }
         for controller in cluster
@@ -190,7 +202,7 @@ impl Controller {
             check_range(&format!("Controller {}", controller.id), range, level)?;
         }
         let is_unknown = |id: &&NodeId| **id != local_id && cluster.controller(**id).is_none();
-        match context.voters.iter().find(is_unknown) {
+        match self.context.voters.iter().find(is_unknown) {
             Some(id) => Err(format!(
                 "controller {id} has not registered, and may not support this feature"
             )),
@@ -200,17 +212,17 @@ impl Controller {
 
     /// Clears the ELRs that remain from an earlier period in which ELR was enabled, because leaders have since committed
     /// records that those ELR members lack.
-    fn clear_stale_elrs(&self, records: &mut Vec<MetadataRecord>) {
+    fn clear_stale_elrs(&mut self) {
         let has_stale_elr = |partition: &PartitionRegistration| partition.has_leader() && !partition.elr.is_empty();
-        if partitions_of(self.image().topics.iter()).any(|(_, _, partition)| has_stale_elr(partition)) {
+        if partitions_of(self.controller.image().topics.iter()).any(|(_, _, partition)| has_stale_elr(partition)) {
             let all = ConfigResource::default_broker();
-            records.push(clear_elr_record(&all));
-            records.extend(self.restore_leaderless_elrs(&all));
+            self.records.push(clear_elr_record(&all));
+            self.records.extend(self.controller.restore_leaderless_elrs(&all));
         }
     }
 
-    fn move_min_isr_to_cluster_level(&self, records: &mut Vec<MetadataRecord>) {
-        let configs = &self.image().configs;
+    fn move_min_isr_to_cluster_level(&mut self) {
+        let configs = &self.controller.image().configs;
         let key = "min.insync.replicas";
         let brokers = configs
             .resources
@@ -221,10 +233,10 @@ impl Controller {
             .map(|(resource, _)| resource.name.as_str())
             .collect();
         if !overriding_brokers.contains(&"") {
-            records.push(self.cluster_min_isr_record());
+            self.records.push(self.controller.cluster_min_isr_record());
         }
         for broker in overriding_brokers.into_iter().filter(|name| !name.is_empty()) {
-            records.push(MetadataRecord::Config(ConfigRecord {
+            self.records.push(MetadataRecord::Config(ConfigRecord {
                 resource_type: ResourceType::Broker.id(),
                 resource_name: broker.to_owned(),
                 name: key.to_owned(),
