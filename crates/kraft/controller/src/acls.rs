@@ -27,7 +27,8 @@ use crate::{ApiError, Controller, ControllerResponse, RECORDS_PER_REQUEST_MAX, R
 impl Controller {
     pub(crate) fn create_acls(&self, context: &RequestContext, request: CreateAclsRequest) -> Decision {
         let mut random = Random::new(context.seed);
-        let (mut records, mut created) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut created = BTreeSet::new();
         let mut outcomes: Vec<Result<(), ApiError>> = Vec::with_capacity(request.creations.len());
         for creation in request.creations {
             let acl = validate_creation(creation, self.version());

@@ -125,7 +125,8 @@ impl Controller {
     ) -> (Vec<MetadataRecord>, Vec<ResourceResult>) {
         let duplicates = duplicates(&resources);
         let mut reported = BTreeSet::new();
-        let (mut records, mut results) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut results = Vec::new();
         for Resource { kind, name, changes } in resources {
             let key = (kind, name.clone());
             let outcome = match ResourceType::from_id(kind) {
@@ -196,7 +197,8 @@ impl Controller {
         validator.check_resource(&requested, &existing)?;
         // CreateTopics checks a new topic against the policy itself, so that one error lists all violations.
         if resource.kind == ResourceType::Topic && !is_new {
-            let (policy, schema) = (&self.config.topic_policy, &self.config.schema);
+            let policy = &self.config.topic_policy;
+            let schema = &self.config.schema;
             let effective = || schema.effective_topic_values(&self.image().configs, &requested);
             policy.check_config_change(&resource.name, &existing, &requested, effective)?;
         }

@@ -40,7 +40,8 @@ impl Controller {
                 .values_mut()
                 .for_each(|change| *change = Err(ApiError::excessively_large()));
         }
-        let (mut records, mut results) = (Vec::new(), Vec::with_capacity(changes.len()));
+        let mut records = Vec::new();
+        let mut results = Vec::with_capacity(changes.len());
         for (user, change) in changes {
             let (error_code, error_message) = code_and_message(change.map(|record| records.push(record)));
             results.push(AlterUserScramCredentialsResult {

@@ -83,7 +83,8 @@ impl ConfigSchema {
         };
         let mut layers = BrokerConfigs::new((*self.node).clone());
         // Values that another node accepted but this node considers invalid are treated as unset.
-        let (default, own) = (ConfigResource::default_broker(), ConfigResource::broker(node));
+        let default = ConfigResource::default_broker();
+        let own = ConfigResource::broker(node);
         layers.set_all_overrides(&overrides(&default), &overrides(&own));
         describe_topic(&layers, topic_overrides)
     }

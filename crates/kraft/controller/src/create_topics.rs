@@ -66,7 +66,6 @@ struct TopicCreation<'a> {
 impl<'a> TopicCreation<'a> {
     fn create_all(
         mut self,
-
         request: &CreateTopicsRequest,
         names: &BTreeMap<&str, usize>,
     ) -> Result<(Vec<MetadataRecord>, Vec<CreatableTopicResult>), ApiError> {
@@ -84,7 +83,6 @@ impl<'a> TopicCreation<'a> {
             .nth(1)
             .is_some();
         let normalized = has_several_candidates.then(|| self.normalized_names());
-
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(requested.len());
         for topic in requested {
@@ -145,13 +143,8 @@ impl<'a> TopicCreation<'a> {
 
     /// Returns the existing topics that a new name can collide with, keyed by normalized name.
     fn normalized_names(&self) -> BTreeMap<String, &'a TopicName> {
-        let names = self
-            .controller
-            .image()
-            .topics
-            .by_name
-            .keys()
-            .filter(|name| may_collide(name));
+        let topics = &self.controller.image().topics;
+        let names = topics.by_name.keys().filter(|name| may_collide(name));
         let mut normalized = BTreeMap::new();
         for name in names {
             normalized.entry(TopicName::collision_key(name)).or_insert(name);
@@ -206,7 +199,6 @@ impl<'a> TopicCreation<'a> {
 
     fn success_result(
         &self,
-
         topic: &CreatableTopic,
         topic_id: Uuid,
         partitions: usize,

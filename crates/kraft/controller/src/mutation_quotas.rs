@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn an_overdrawn_bucket_rejects_or_throttles_requests_until_it_refills() {
-        let (mut mutation_quotas, quotas) = (MutationQuotas::new(11, 1), one_mutation_per_second());
+        let mut mutation_quotas = MutationQuotas::new(11, 1);
+        let quotas = one_mutation_per_second();
         // Returns whether the request was accepted, and its throttle time.
         let mut request = |user: &str, version: i16, now_ms: i64, partitions: usize| {
             let mut quota = mutation_quotas.for_request(Timestamp(now_ms), &context_for(user, version), &quotas, 6);
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn the_number_of_buckets_is_limited() {
-        let (mut mutation_quotas, quotas) = (MutationQuotas::new(11, 1), one_mutation_per_second());
+        let mut mutation_quotas = MutationQuotas::new(11, 1);
+        let quotas = one_mutation_per_second();
         for user in 0..=BUCKETS_MAX + 10 {
             let context = context_for(&user.to_string(), 7);
             let mut quota = mutation_quotas.for_request(Timestamp(0), &context, &quotas, 6);

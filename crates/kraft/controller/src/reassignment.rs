@@ -18,7 +18,8 @@ pub(crate) fn completed(
     if removing.is_empty() && adding.is_empty() {
         return None;
     }
-    let (replicas, isr) = (without(replicas, removing), without(isr, removing));
+    let replicas = without(replicas, removing);
+    let isr = without(isr, removing);
     let leaves_no_replica = !removing.is_empty() && (isr.is_empty() || replicas.is_empty());
     let in_sync = |nodes: &[NodeId]| nodes.iter().all(|node| isr.contains(node));
     let shrinks = adding.len() < removing.len();

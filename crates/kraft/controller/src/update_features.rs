@@ -34,7 +34,8 @@ enum UpgradeType {
 
 impl Controller {
     pub(crate) fn update_features(&self, context: &RequestContext, request: UpdateFeaturesRequest) -> Decision {
-        let (mut records, mut response) = (Vec::new(), UpdateFeaturesResponse::default());
+        let mut records = Vec::new();
+        let mut response = UpdateFeaturesResponse::default();
         response.error_message = None;
         match FeatureUpdates::new(self, context, &request).into_records() {
             Ok(updates) => {
@@ -109,7 +110,8 @@ impl<'a> FeatureUpdates<'a> {
     }
 
     fn update_feature(&self, update: &FeatureUpdateKey) -> Result<Option<MetadataRecord>, ApiError> {
-        let (name, level) = (update.feature.as_str(), update.max_version_level);
+        let name = update.feature.as_str();
+        let level = update.max_version_level;
         let invalid = |reason: &str| invalid_update(name, level, reason);
         let upgrade_type = upgrade_type(self.context, update)
             .ok_or_else(|| invalid("The controller does not support the given upgrade type."))?;
@@ -154,10 +156,8 @@ impl<'a> FeatureUpdates<'a> {
     fn check_metadata_version(&self, level: i16, upgrade_type: UpgradeType) -> Result<(), ApiError> {
         let current = self.controller.version();
         let Some(requested) = MetadataVersion::from_level(level) else {
-            let (min, max) = (
-                MetadataVersion::MINIMUM.level(),
-                MetadataVersion::LATEST_PRODUCTION.level(),
-            );
+            let min = MetadataVersion::MINIMUM.level();
+            let max = MetadataVersion::LATEST_PRODUCTION.level();
             let message = format!("Invalid metadata.version {level}. Valid versions are from {min} to {max}.");
             return Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
         };

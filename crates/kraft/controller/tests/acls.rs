@@ -176,7 +176,8 @@ fn hosts_are_validated_and_ranges_require_4_4_iv1() {
         assert_eq!(results, [expected], "{host}");
         assert_eq!(records, usize::from(expected == "NONE: "), "{host}");
     };
-    let (old, new) = (MetadataVersion::V4_4_IV0, MetadataVersion::V4_4_IV1);
+    let old = MetadataVersion::V4_4_IV0;
+    let new = MetadataVersion::V4_4_IV1;
     check(new, "10.0.0.0/8", "NONE: ");
     check(new, "2001:db8::/32", "NONE: ");
     check(old, "::1", "NONE: ");

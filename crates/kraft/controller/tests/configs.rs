@@ -334,7 +334,8 @@ fn a_change_that_would_expire_the_state_of_an_internal_topic_is_rejected() {
 
 #[test]
 fn an_internal_topic_is_created_without_retention_and_keeps_that_override() {
-    let (mut cluster, name) = (Cluster::with_brokers(1, ""), "__remote_log_metadata");
+    let mut cluster = Cluster::with_brokers(1, "");
+    let name = "__remote_log_metadata";
     for (retention_ms, expected) in [("1000", ErrorCode::INVALID_CONFIG), ("-1", ErrorCode::NONE)] {
         let response: CreateTopicsResponse = cluster.request_response(create_request(vec![CreatableTopic {
             name: name.to_owned(),

@@ -161,10 +161,8 @@ fn only_owners_and_renewers_change_the_expiry_time() {
     assert_eq!(renew(cluster, "bob", &hmac, -1), (ErrorCode::NONE, 300));
     assert_eq!(renew(cluster, "alice", &hmac, 250), (ErrorCode::NONE, 250));
     assert_eq!(renew(cluster, "alice", &hmac, 9000), (ErrorCode::NONE, 300));
-    let (mismatch, unknown) = (
-        (ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH, 0),
-        (ErrorCode::DELEGATION_TOKEN_NOT_FOUND, 0),
-    );
+    let mismatch = (ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH, 0);
+    let unknown = (ErrorCode::DELEGATION_TOKEN_NOT_FOUND, 0);
     assert_eq!(renew(cluster, "eve", &hmac, -1), mismatch);
     assert_eq!(expire(cluster, "eve", &hmac, -1), mismatch);
     assert_eq!(renew(cluster, "alice", b"guessed", -1), unknown);
@@ -248,7 +246,8 @@ fn a_token_is_found_after_a_restart_and_a_rollback() {
         },
         call: removal.into(),
     };
-    let (now, offset) = (cluster.now, cluster.next_offset);
+    let now = cluster.now;
+    let offset = cluster.next_offset;
     let outcome = cluster.controller.decide(now, request);
     assert!(matches!(outcome.response, ControllerResponse::ExpireDelegationToken(_)));
     cluster.controller.replay(offset, &outcome.records[0]);

@@ -318,7 +318,8 @@ proptest! {
                 cluster.request(call);
             }
         }
-        let (image, offset) = (cluster.image().clone(), cluster.next_offset);
+        let image = cluster.image().clone();
+        let offset = cluster.next_offset;
         let mut images = vec![image.clone()];
         for step in &uncommitted_steps {
             let Some(call) = call(&mut cluster, step) else { continue };

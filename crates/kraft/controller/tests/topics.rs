@@ -312,7 +312,8 @@ fn topics_are_deleted_by_name_and_by_id() {
         cluster.create(name, 1, 1);
     }
     let id = |cluster: &Cluster, name: &str| cluster.image().topics.id(name).unwrap();
-    let (b, c) = (id(&cluster, "b"), id(&cluster, "c"));
+    let b = id(&cluster, "b");
+    let c = id(&cluster, "c");
     let state = |name: Option<&str>, topic_id: Uuid| DeleteTopicState {
         name: name.map(str::to_owned),
         topic_id,

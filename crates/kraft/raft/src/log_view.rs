@@ -67,10 +67,8 @@ impl LogView {
     /// log's last record of the point's epoch, which proves that the log matches the committed one up to that record.
     pub fn committed(&self, points: &[CommitPoint]) -> Offset {
         let matching = points.iter().filter_map(|point| {
-            let (start, end) = (
-                self.epochs.get(&point.end.epoch)?,
-                self.end_of_epoch(point.end.epoch).offset,
-            );
+            let start = self.epochs.get(&point.end.epoch)?;
+            let end = self.end_of_epoch(point.end.epoch).offset;
             (*start < end).then_some(end.min(point.end.offset))
         });
         let snapshots = self.snapshots.keys().map(|id| id.offset);
@@ -85,11 +83,13 @@ impl LogView {
 
     /// Validates the epochs loaded from disk: no epoch may start before its predecessor or after the log end offset.
     pub(crate) fn check(&self) -> Result<(), StartError> {
-        let (start, end) = (self.start, self.end);
+        let start = self.start;
+        let end = self.end;
         let mut before = None;
         for (epoch, epoch_start) in &self.epochs {
             if *epoch_start > end || before.is_some_and(|before| before > *epoch_start) {
-                let (epoch, epoch_start) = (*epoch, *epoch_start);
+                let epoch = *epoch;
+                let epoch_start = *epoch_start;
                 return Err(StartError::InconsistentEpoch {
                     start,
                     end,
@@ -190,7 +190,8 @@ impl LogView {
     }
 
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, next_offset: Offset) {
-        let (end, last) = (self.end, self.epochs.last_key_value().map(|(last, _)| *last));
+        let end = self.end;
+        let last = self.epochs.last_key_value().map(|(last, _)| *last);
         assert!(
             next_offset >= end,
             "an append must not move the log end offset back from {end} to {next_offset}"
@@ -207,7 +208,8 @@ impl LogView {
     }
 
     pub(crate) fn truncate_to(&mut self, offset: Offset) {
-        let (start, end) = (self.start, self.end);
+        let start = self.start;
+        let end = self.end;
         assert!(
             (start..=end).contains(&offset),
             "cannot truncate to offset {offset}, outside the log's range {start} to {end}"

@@ -272,7 +272,8 @@ impl Node {
 
     fn propose(&mut self, words: &Words<'_>, out: &mut String) {
         let raft = self.raft.as_mut().unwrap();
-        let (epoch, count) = (words.epoch(1), words.number(2));
+        let epoch = words.epoch(1);
+        let count = words.number(2);
         match raft.propose(epoch, count as usize) {
             Ok(base) => {
                 writeln!(out, "  append at {base}").unwrap();

@@ -63,7 +63,8 @@ impl Raft {
         let Role::Follower(follower) = &self.role else {
             return PollResult::At(NEVER);
         };
-        let (deadline, update_deadline) = (follower.fetch_deadline, follower.update_voter_deadline);
+        let deadline = follower.fetch_deadline;
+        let update_deadline = follower.update_voter_deadline;
         let leader = follower.leader;
         if now >= deadline {
             self.become_prospective(now);

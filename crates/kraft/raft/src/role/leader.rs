@@ -263,7 +263,8 @@ impl Leader {
             return Ok(None);
         }
         let Some(voters) = self.volatile_voters.clone().filter(|_| from < to) else {
-            let (from, to) = (from.level(), to.level());
+            let from = from.level();
+            let to = to.level();
             return Err(UpgradeError::Downgrade { from, to });
         };
         if voters.iter().any(|voter| !voter.kraft_versions.contains(to)) {

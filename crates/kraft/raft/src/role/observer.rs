@@ -13,7 +13,8 @@ impl Raft {
         let Role::Follower(follower) = &self.role else {
             return PollResult::At(NEVER);
         };
-        let (leader, update_deadline) = (follower.leader, follower.update_voter_deadline);
+        let leader = follower.leader;
+        let update_deadline = follower.update_voter_deadline;
         let is_joining = self.membership.kraft_version().has_dynamic_voters()
             && self.config.can_become_voter
             && self.config.auto_join;

@@ -263,7 +263,8 @@ impl Checker {
             };
             disk.is_some_and(|disk| has_synced_prefix(disk, offset, expected))
         });
-        let (replicas_with_prefix, voters) = (replicas_with_prefix.count(), raft.membership().voters().len());
+        let replicas_with_prefix = replicas_with_prefix.count();
+        let voters = raft.membership().voters().len();
         if replicas_with_prefix < voters / 2 + 1 {
             self.report_violation(format!(
                 "R3: {} commits {offset}, which {replicas_with_prefix} of {voters} voters have",
@@ -374,7 +375,8 @@ fn has_synced_prefix(disk: &Disk, end: Offset, epoch: Option<LeaderEpoch>) -> bo
 
 fn is_one_change(before: &VoterSet, after: &VoterSet) -> bool {
     let keys = |voters: &VoterSet| -> Vec<ReplicaKey> { voters.iter().map(|voter| voter.key).collect() };
-    let (before, after) = (keys(before), keys(after));
+    let before = keys(before);
+    let after = keys(after);
     let removed = before.iter().filter(|key| !after.contains(key)).count();
     let added = after.iter().filter(|key| !before.contains(key)).count();
     removed + added <= 1

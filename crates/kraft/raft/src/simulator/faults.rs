@@ -261,7 +261,8 @@ impl World {
         };
         let lagging = (0..self.nodes.len()).find(|index| high_watermark(*index) != Some(expected));
         if let Some(index) = lagging {
-            let (id, high_watermark) = (self.nodes[index].id, high_watermark(index).unwrap_or(Offset::UNKNOWN));
+            let id = self.nodes[index].id;
+            let high_watermark = high_watermark(index).unwrap_or(Offset::UNKNOWN);
             let roles = self.roles();
             self.checker.report_violation(format!(
                 "liveness: {id} has the high watermark {high_watermark} instead of {expected}: {roles}"

@@ -57,10 +57,8 @@ fn env_number(name: &str, default: u64) -> u64 {
 
 #[test]
 fn no_seed_violates_an_invariant() {
-    let (seeds, seconds) = (
-        env_number("KLAMM_RAFT_SEEDS", 200),
-        env_number("KLAMM_RAFT_SECONDS", 60),
-    );
+    let seeds = env_number("KLAMM_RAFT_SEEDS", 200);
+    let seconds = env_number("KLAMM_RAFT_SECONDS", 60);
     let first = env_number("KLAMM_RAFT_FIRST_SEED", 1);
     let is_repeated = env_number("KLAMM_RAFT_REPEAT", 0) > 0;
     for seed in first..first + seeds {

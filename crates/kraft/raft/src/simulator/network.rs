@@ -44,7 +44,8 @@ impl World {
         correlation_id: CorrelationId,
         request: Request,
     ) {
-        let (sender, incarnation) = (self.nodes[index].id, self.nodes[index].incarnation);
+        let sender = self.nodes[index].id;
+        let incarnation = self.nodes[index].incarnation;
         let return_address = ReturnAddress {
             sender,
             incarnation,
@@ -90,7 +91,8 @@ impl World {
             cluster_id: Some(CLUSTER.to_owned()),
             request,
         };
-        let (incarnation, payload) = (None, Vec::new());
+        let incarnation = None;
+        let payload = Vec::new();
         self.queue_at(
             deliver_at,
             Delivery {
@@ -173,9 +175,11 @@ impl World {
     }
 
     pub(crate) fn send_event(&mut self, index: usize, event: Event) {
-        let (to, incarnation) = (self.nodes[index].id, self.nodes[index].incarnation);
+        let to = self.nodes[index].id;
+        let incarnation = self.nodes[index].incarnation;
         let deliver_at = self.now + self.random.below(5);
-        let (incarnation, payload) = (Some(incarnation), Vec::new());
+        let incarnation = Some(incarnation);
+        let payload = Vec::new();
         self.queue_at(
             deliver_at,
             Delivery {

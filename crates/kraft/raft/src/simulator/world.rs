@@ -290,7 +290,8 @@ impl World {
     pub(crate) fn flush_later(&mut self, index: usize) {
         let end = self.nodes[index].disk.end();
         let deliver_at = self.now + self.random.below(8);
-        let (to, incarnation) = (self.nodes[index].id, Some(self.nodes[index].incarnation));
+        let to = self.nodes[index].id;
+        let incarnation = Some(self.nodes[index].incarnation);
         let event = Event::Flushed { end };
         self.queue_at(
             deliver_at,
