@@ -34,7 +34,7 @@ pub(crate) enum ConfigChange {
 }
 
 /// One resource of a request, before validation.
-struct Resource {
+struct ResourceChanges {
     kind: i8,
     name: String,
     changes: Result<BTreeMap<String, ConfigChange>, ApiError>,
@@ -65,7 +65,7 @@ impl Controller {
                     changes.entry(name.to_owned()).or_insert(ConfigChange::Set(None));
                 }
             }
-            Resource {
+            ResourceChanges {
                 kind: resource.resource_type,
                 name: resource.resource_name,
                 changes: Ok(changes),
@@ -94,7 +94,7 @@ impl Controller {
         context: &RequestContext,
         request: IncrementalAlterConfigsRequest,
     ) -> Decision {
-        let resources = request.resources.into_iter().map(|resource| Resource {
+        let resources = request.resources.into_iter().map(|resource| ResourceChanges {
             kind: resource.resource_type,
             name: resource.resource_name,
             changes: incremental_changes(resource.configs),
@@ -120,14 +120,14 @@ impl Controller {
     fn alter_resources(
         &self,
         context: &RequestContext,
-        resources: Vec<Resource>,
+        resources: Vec<ResourceChanges>,
         validate_only: bool,
     ) -> (Vec<MetadataRecord>, Vec<ResourceResult>) {
         let duplicates = duplicates(&resources);
         let mut reported = BTreeSet::new();
         let mut records = Vec::new();
         let mut results = Vec::new();
-        for Resource { kind, name, changes } in resources {
+        for ResourceChanges { kind, name, changes } in resources {
             let key = (kind, name.clone());
             let outcome = match ResourceType::from_id(kind) {
                 None => Err(ApiError::new(
@@ -371,7 +371,7 @@ fn check_resource_name(kind: ResourceType, name: &str) -> Result<(), ApiError> {
     }
 }
 
-fn duplicates(resources: &[Resource]) -> BTreeSet<(i8, String)> {
+fn duplicates(resources: &[ResourceChanges]) -> BTreeSet<(i8, String)> {
     let mut seen = BTreeSet::new();
     let keys = resources.iter().map(|resource| (resource.kind, resource.name.clone()));
     keys.filter(|key| !seen.insert(key.clone())).collect()

@@ -28,7 +28,7 @@ pub(crate) type Decision = Outcome<MetadataRecord, ControllerResponse, (), Contr
 #[derive(Clone)]
 pub struct Controller {
     pub(crate) config: ControllerConfig,
-    state: State,
+    state: ReplayedState,
     /// The undo history for uncommitted records, oldest first.
     history: VecDeque<UndoSegment>,
     pub(crate) sessions: BrokerSessions,
@@ -41,7 +41,7 @@ pub struct Controller {
 
 /// The state that results from replaying the records. Clones share all data.
 #[derive(Clone)]
-struct State {
+struct ReplayedState {
     image: MetadataImage,
     /// The start offset of the open metadata transaction, and the image that an abort restores.
     transaction: Option<(Offset, MetadataImage)>,
@@ -55,7 +55,7 @@ struct State {
 /// records: fencing or unfencing a broker changes all its partitions.
 #[derive(Clone)]
 struct UndoSegment {
-    before: State,
+    before: ReplayedState,
     records: Vec<(Offset, MetadataRecord)>,
 }
 
@@ -140,7 +140,7 @@ impl Controller {
             lost_replica_candidates: LostReplicaCandidates::new(&image),
             tokens: DelegationTokens::new(&config, &image),
             sessions: BrokerSessions::new(&config),
-            state: State {
+            state: ReplayedState {
                 registration_offsets: Arc::new(registered.collect()),
                 transaction: None,
                 image,
@@ -352,7 +352,7 @@ impl Machine for Controller {
     }
 }
 
-impl State {
+impl ReplayedState {
     fn replay(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), ReplayError> {
         match (record, &mut self.transaction) {
             (MetadataRecord::BeginTransaction(_), Some(_)) => return Err(ReplayError::NestedTransaction),
