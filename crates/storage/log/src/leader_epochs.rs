@@ -66,8 +66,9 @@ pub struct EpochEndOffset {
     pub end_offset: Offset,
 }
 
+/// The leader epoch cache of a log.
 #[derive(Debug, Default)]
-pub(crate) struct LeaderEpochs {
+pub struct LeaderEpochs {
     entries: Vec<EpochEntry>,
     /// The lowest start offset among the entries that differ between the in-memory cache and the checkpoint file.
     dirty_from: Option<Offset>,
@@ -146,6 +147,17 @@ impl LeaderEpochs {
     /// Records that the log was truncated.
     pub(crate) fn mark_truncated(&mut self) {
         self.is_truncated = true;
+    }
+
+    /// Records that the log was truncated, and writes the file.
+    pub(crate) fn write_after_truncation(&mut self, dir: &PartitionDir) -> Result<()> {
+        self.mark_truncated();
+        match self.write_if_truncated(dir) {
+            // Ignore a temporary shortage. The next append retries the checkpoint write and is rejected if that write
+            // fails.
+            Err(LogError::OutOfSpace { .. } | LogError::OutOfDescriptors { .. }) => Ok(()),
+            written => written,
+        }
     }
 
     /// Aligns a loaded cache with the log end offset `end`. If the first records of an epoch were lost, the log is treated
@@ -228,12 +240,16 @@ impl LeaderEpochs {
         self.dirty_from = Some(self.dirty_from.map_or(start_offset, |from| from.min(start_offset)));
     }
 
-    pub(crate) fn entries(&self) -> &[EpochEntry] {
+    pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
     pub(crate) fn latest(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
+    }
+
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        self.latest().map(|entry| entry.epoch)
     }
 
     pub(crate) fn earliest(&self) -> Option<EpochEntry> {
@@ -290,7 +306,7 @@ impl LeaderEpochs {
     }
 
     /// The epoch that the record at `offset` was or will be written in.
-    pub(crate) fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|e| e.start_offset <= offset);
         let entry = after.checked_sub(1).and_then(|i| self.entries.get(i));
         entry.map(|e| e.epoch)

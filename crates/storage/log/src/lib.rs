@@ -50,7 +50,7 @@ pub use clean_shutdown::CleanShutdown;
 pub use cleaning::{CleanedSegment, CleaningRound, CleaningStep, RemovedBatchReview};
 pub use error::{LogError, Result};
 pub use file_name::{DirKind, DirName, FileKind, FileName, FileState, marked_dir_name};
-pub use leader_epochs::{EpochEndOffset, EpochEntry};
+pub use leader_epochs::{EpochEndOffset, EpochEntry, LeaderEpochs};
 pub use log_config::{LogConfig, TieringConfig};
 pub use log_dir::{LogDir, LogDirEntry};
 pub use log_end::{LogEnd, LogTail};

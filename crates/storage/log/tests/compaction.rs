@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::log_fixture::find_by_time;
 use crate::simulated::{env, leader};
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
@@ -558,7 +559,7 @@ fn max_timestamp_skips_a_batch_that_compaction_has_emptied() {
     fixture.put(&["a=2"]);
     fixture.clean();
     assert_eq!(fixture.batches(), ["0..0: 0", "1..1: 1"]);
-    let found = fixture.log.offset_of_max_timestamp().unwrap().unwrap();
+    let found = find_by_time(&fixture.log, None).unwrap();
     assert_eq!((found.offset, found.timestamp), (Offset(1), NOW));
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::log_fixture::find_by_time;
 use crate::simulated::{env, leader, new_log};
 use klamm_io::Disk;
 use klamm_io::sim::SimClock;
@@ -51,7 +52,7 @@ fn remove_sealed(log: &mut PartitionLog, clock: &SimClock) {
     log.update_config(Arc::new(config));
     log.delete_old_segments().unwrap();
     clock.advance(Duration::from_secs(61));
-    log.remove_due_files().unwrap();
+    log.take_due_files().remove().unwrap();
 }
 
 fn offsets(info: &ReadInfo) -> Vec<i64> {
@@ -101,7 +102,7 @@ fn a_timestamp_lookup_is_unaffected_by_appends_and_retention() {
     append(&mut log, 31);
     assert_eq!(since.run().unwrap().map(|found| found.offset), Some(Offset(14)));
     assert_eq!(newest.run().unwrap().map(|found| found.offset), Some(Offset(16)));
-    let latest = log.offset_of_max_timestamp().unwrap();
+    let latest = find_by_time(&log, None);
     assert_eq!(latest.map(|found| found.offset), Some(Offset(20)));
 }
 

@@ -196,11 +196,17 @@ fn check(disk: &SimDisk, model: &Model, context: &str) -> PartitionLog {
         let aborted = |log: &PartitionLog| log.collect_aborted_txns(start, end).unwrap();
         assert_eq!(aborted(&log), aborted(&other), "{context}");
         let epochs: Vec<_> = other
-            .epoch_entries()
+            .epochs()
+            .entries()
             .iter()
             .map(|e| (e.epoch, e.start_offset.max(start)))
             .collect();
-        let recovered: Vec<_> = log.epoch_entries().iter().map(|e| (e.epoch, e.start_offset)).collect();
+        let recovered: Vec<_> = log
+            .epochs()
+            .entries()
+            .iter()
+            .map(|e| (e.epoch, e.start_offset))
+            .collect();
         assert!(epochs.ends_with(&recovered), "{context}: {epochs:?} {recovered:?}");
     } else {
         let is_unknown = model.batches.last().is_none_or(|(_, last, _)| *last < seen);
@@ -292,7 +298,7 @@ fn a_superseded_epoch_without_records_does_not_reappear() {
             );
         }
         append_in(&mut log, &mut data(1, 3, false), 4).unwrap();
-        let (epochs, recovery_point) = (log.epoch_entries().to_vec(), log.recovery_point());
+        let (epochs, recovery_point) = (log.epochs().entries().to_vec(), log.recovery_point());
         assert_eq!(epochs.len(), 1);
         disk.restart();
         let state = OpenState {
@@ -300,7 +306,7 @@ fn a_superseded_epoch_without_records_does_not_reappear() {
             ..OpenState::default()
         };
         assert_eq!(
-            open(&disk, state).unwrap().epoch_entries(),
+            open(&disk, state).unwrap().epochs().entries(),
             epochs,
             "truncated: {is_truncated}"
         );
@@ -323,10 +329,10 @@ fn an_epoch_whose_records_are_lost_does_not_reappear() {
     file.set_len(remaining as u64).unwrap();
     let mut log = open(&disk, OpenState::default()).unwrap();
     append_in(&mut log, &mut data(1, 3, false), 5).unwrap();
-    let epochs = log.epoch_entries().to_vec();
+    let epochs = log.epochs().entries().to_vec();
     assert_eq!(epochs.len(), 2);
     disk.restart();
-    assert_eq!(open(&disk, OpenState::default()).unwrap().epoch_entries(), epochs);
+    assert_eq!(open(&disk, OpenState::default()).unwrap().epochs().entries(), epochs);
 }
 
 /// Tests a crash at each step of recovering a log that has a torn batch in the middle. The next recovery must truncate at

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::log_fixture::append_together;
 use crate::simulated::{env, leader, new_log};
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, Random};
@@ -133,7 +134,7 @@ impl LogPair {
         };
         let mut batches = batches.to_vec();
         let mut slices: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
-        self.logs[log].append_all_as_leader(&mut slices, append)
+        append_together(&mut self.logs[log], &mut slices, append)
     }
 
     /// Truncates the log, possibly removing batches that their producers then send again.
@@ -195,7 +196,7 @@ impl LogPair {
         let [log, reference] = &self.logs;
         assert_eq!(log.failure(), None);
         assert_eq!(log.log_end_offset(), reference.log_end_offset());
-        assert_eq!(log.epoch_entries(), reference.epoch_entries());
+        assert_eq!(log.epochs().entries(), reference.epochs().entries());
         assert_eq!(log.active_producers(), reference.active_producers());
         assert_eq!(log.last_stable_offset(), reference.last_stable_offset());
         assert!(read_everything(log) == read_everything(reference));

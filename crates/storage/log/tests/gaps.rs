@@ -243,7 +243,7 @@ fn a_stale_clean_shutdown_marker_loses_no_leader_epoch() {
             ..OpenState::default()
         };
         let log = open(&new, state).unwrap();
-        let epochs = [0, 1, 2, 3].map(|offset| log.epoch_for_offset(Offset(offset)).unwrap().0);
+        let epochs = [0, 1, 2, 3].map(|offset| log.epochs().epoch_for_offset(Offset(offset)).unwrap().0);
         assert_eq!(epochs, [0, 2, 2, 5]);
     }
 }

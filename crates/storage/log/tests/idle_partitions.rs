@@ -171,7 +171,7 @@ fn closing_many_logs_does_not_rely_on_a_sync_of_the_file_system() {
             };
             let log = open(&disk, n, clean).unwrap();
             assert_eq!(
-                (log.log_end_offset(), log.latest_epoch()),
+                (log.log_end_offset(), log.epochs().latest_epoch()),
                 (Offset(1), Some(LeaderEpoch(2)))
             );
             let expected = [

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::kafka_fixture::{KafkaDir, ProducedRecord, fixture_clock};
+use crate::log_fixture::find_by_time;
 use klamm_io::sim::SimClock;
 use klamm_io::{OsRandom, RealDisk};
 use klamm_log::{
@@ -55,7 +56,7 @@ fn recovering_a_clean_directory_changes_nothing() {
         let other = &recovered[partition];
         assert_eq!(log.log_end_offset(), other.log_end_offset(), "{partition}");
         assert_eq!(log.log_start_offset(), other.log_start_offset(), "{partition}");
-        assert_eq!(log.epoch_entries(), other.epoch_entries(), "{partition}");
+        assert_eq!(log.epochs().entries(), other.epochs().entries(), "{partition}");
         assert_eq!(log.active_producers(), other.active_producers(), "{partition}");
         assert_eq!(log.last_stable_offset(), other.last_stable_offset(), "{partition}");
     }
@@ -85,7 +86,7 @@ fn offsets_are_found_by_timestamp() {
     let log = &logs[&partition];
     let produced = produced_of(&dir, &partition);
     for record in produced.iter().step_by(97) {
-        let found = log.offset_for_timestamp(Timestamp(record.timestamp)).unwrap().unwrap();
+        let found = find_by_time(log, Some(Timestamp(record.timestamp))).unwrap();
         let expected = produced.iter().find(|r| r.timestamp >= record.timestamp).unwrap();
         assert_eq!(
             (found.offset.0, found.timestamp.0),
@@ -94,8 +95,8 @@ fn offsets_are_found_by_timestamp() {
     }
     let max = produced.iter().map(|r| r.timestamp).max().unwrap();
     let first = produced.iter().find(|r| r.timestamp == max).unwrap();
-    assert_eq!(log.offset_of_max_timestamp().unwrap().unwrap().offset.0, first.offset);
-    assert_eq!(log.offset_for_timestamp(Timestamp(max + 1)).unwrap(), None);
+    assert_eq!(find_by_time(log, None).unwrap().offset.0, first.offset);
+    assert_eq!(find_by_time(log, Some(Timestamp(max + 1))), None);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use klamm_log::LogStartReason::DeleteRecords;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{Offset, Timestamp};
 
-use crate::log_fixture::{Fixture, NOW};
+use crate::log_fixture::{Fixture, NOW, find_by_time};
 
 /// The record timestamps of each batch, in milliseconds after [`NOW`]. Two batches fill a segment. The largest timestamps
 /// come first and some occur twice, so that a lookup fails the test if it considers deleted records.
@@ -50,7 +50,7 @@ fn a_lookup_by_timestamp_finds_the_first_remaining_record() {
     for_each_log_start(|fixture, records| {
         for target in (0..=91).map(|ms| NOW.plus_ms(ms)) {
             let expected = records.iter().copied().find(|(_, timestamp)| *timestamp >= target);
-            let found = fixture.log.offset_for_timestamp(target).unwrap();
+            let found = find_by_time(&fixture.log, Some(target));
             let found = found.map(|found| (found.offset, found.timestamp));
             assert_eq!(found, expected, "log start {}", fixture.log.log_start_offset());
         }
@@ -63,7 +63,7 @@ fn max_timestamp_considers_only_remaining_records() {
     for_each_log_start(|fixture, records| {
         let max = records.iter().map(|(_, timestamp)| *timestamp).max();
         let expected = records.iter().copied().find(|(_, timestamp)| Some(*timestamp) == max);
-        let found = fixture.log.offset_of_max_timestamp().unwrap();
+        let found = find_by_time(&fixture.log, None);
         let found = found.map(|found| (found.offset, found.timestamp));
         assert_eq!(found, expected, "log start {}", fixture.log.log_start_offset());
     });

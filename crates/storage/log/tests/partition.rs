@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::log_fixture::{DIR, Fixture, NOW, batch, config};
+use crate::log_fixture::{DIR, Fixture, NOW, append_together, batch, config, find_by_time};
 use crate::simulated::{env, leader};
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimDisk};
 use klamm_io::{Disk, OpenMode};
@@ -52,9 +52,7 @@ fn appending_batches_together_equals_appending_them_one_by_one() {
         let one_by_one = batches().map(|mut batch| alone.append(&mut batch));
         let mut batches = batches();
         let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-        let batched = together
-            .log
-            .append_all_as_leader(&mut slices, leader(AppendOrigin::Client));
+        let batched = append_together(&mut together.log, &mut slices, leader(AppendOrigin::Client));
         let describe = |result: &Result<AppendInfo>| match result {
             Ok(info) => format!("{info:?}"),
             Err(e) => e.to_string(),
@@ -82,9 +80,7 @@ fn a_failed_write_fails_all_batches_appended_together() {
     fixture.disk.inject(Fault::once(DiskOp::Write, FaultKind::TornWrite));
     let mut batches = [0, 1, 2].map(|_| batch(-1, -1, -1, NOW, false));
     let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-    let results = fixture
-        .log
-        .append_all_as_leader(&mut slices, leader(AppendOrigin::Client));
+    let results = append_together(&mut fixture.log, &mut slices, leader(AppendOrigin::Client));
     assert!(matches!(
         results.as_slice(),
         [
@@ -119,9 +115,7 @@ fn a_failure_partway_through_an_append_fails_all_its_batches() {
         fixture.disk.inject(fault.clone());
         let mut batches = [0, 2, 4, 6, 8].map(|sequence| batch(1, 0, sequence, NOW, false));
         let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-        let results = fixture
-            .log
-            .append_all_as_leader(&mut slices, leader(AppendOrigin::Client));
+        let results = append_together(&mut fixture.log, &mut slices, leader(AppendOrigin::Client));
         assert!(results.iter().all(Result::is_err), "{fault:?}: {results:?}");
         assert_eq!(fixture.log.log_end_offset(), Offset(end), "{fault:?}");
         let retry = fixture.append(&mut batch(1, 0, 2, NOW, false));
@@ -408,7 +402,7 @@ fn a_power_loss_leaves_a_prefix_of_batches_that_are_synced_together() {
         let mut batches: Vec<Vec<u8>> = (0..6).map(|i| batch(1, 0, i * 2, NOW, false)).collect();
         let mut batches: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
         let append = leader(AppendOrigin::Client);
-        fixture.log.append_all_as_leader(&mut batches, append)
+        append_together(&mut fixture.log, &mut batches, append)
     };
     let mut fault_free = Fixture::new(config.clone());
     let before = fault_free.disk.changes();
@@ -451,7 +445,7 @@ fn records_without_timestamps_expire_by_file_modification_time() {
     }
     fixture.reopen(OpenState::default());
     // The preceding records have no timestamps, and nothing shows that they have expired.
-    let found = fixture.log.offset_for_timestamp(NOW).unwrap();
+    let found = find_by_time(&fixture.log, Some(NOW));
     assert_eq!(found.map(|found| found.offset), Some(Offset(8)));
     assert_eq!(fixture.log.delete_old_segments().unwrap(), 0);
     fixture.clock.advance(Duration::from_secs(3700));
@@ -581,11 +575,11 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
         }
         let is_marked = |names: Vec<String>| names.iter().any(|name| name.ends_with(".log.deleted"));
         assert!(is_marked(fixture.names()));
-        fixture.log.remove_due_files().unwrap();
+        fixture.log.take_due_files().remove().unwrap();
         assert!(is_marked(fixture.names()), "the delay has not passed");
         fixture.clock.advance(Duration::from_secs(60));
         assert!(fixture.log.next_removal().is_some());
-        fixture.log.remove_due_files().unwrap();
+        fixture.log.take_due_files().remove().unwrap();
         assert!(!is_marked(fixture.names()));
         assert_eq!(fixture.log.next_removal(), None);
     }
@@ -657,7 +651,7 @@ fn truncation_also_truncates_epochs_and_producer_state() {
         let end = to.min(18);
         assert_eq!(fixture.log.log_end_offset(), Offset(end), "{to}");
         let epochs = (0..3).filter(|epoch| epoch * 6 < end).count();
-        assert_eq!(fixture.log.epoch_entries().len(), epochs, "{to}");
+        assert_eq!(fixture.log.epochs().entries().len(), epochs, "{to}");
         let sequence = fixture.log.active_producers().first().map_or(-1, |p| p.last_sequence.0);
         assert_eq!(i64::from(sequence) + 1, end - end % 2, "{to}");
         if end % 2 == 0 {

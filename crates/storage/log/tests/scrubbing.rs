@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::simulated::{leader, new_log};
 use klamm_io::sim::{SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, OpenMode, Random};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, ScrubStep};
+use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, ScrubStep};
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -124,7 +124,7 @@ impl Replica {
                 ScrubStep::CorruptDerivedFile => self.log.repair_indexes(segment).unwrap(),
                 ScrubStep::CorruptBatch(corruption) => {
                     self.log.mark_corrupt(&corruption);
-                    let mut repair = self.log.start_repair(segment).unwrap().unwrap();
+                    let mut repair = Repair::start(&self.log, segment, None).unwrap().unwrap();
                     loop {
                         let found = other
                             .log
@@ -250,7 +250,7 @@ fn a_repair_of_an_uncompacted_log_detects_that_the_other_replica_lacks_the_segme
     let replica = Replica::new();
     let log = &replica.log;
     for is_missing in [false, true] {
-        let mut repair = log.start_repair(Offset::ZERO).unwrap().unwrap();
+        let mut repair = Repair::start(log, Offset::ZERO, None).unwrap().unwrap();
         let from = if is_missing { repair.end() } else { Offset::ZERO };
         let read = log.read(from, 1 << 20, FetchIsolation::LogEnd, true).unwrap();
         assert!(repair.add(&read.region.unwrap().read(Path::new(DIR)).unwrap()).unwrap());
@@ -262,7 +262,7 @@ fn a_repair_of_an_uncompacted_log_detects_that_the_other_replica_lacks_the_segme
 #[test]
 fn a_repair_rejects_batches_from_another_log() {
     let replica = Replica::new();
-    let mut repair = replica.log.start_repair(Offset::ZERO).unwrap().unwrap();
+    let mut repair = Repair::start(&replica.log, Offset::ZERO, None).unwrap().unwrap();
     let mut stray = BatchBuilder::new(BatchSpec {
         base_offset: repair.end() - 1,
         ..BatchSpec::default()
@@ -382,7 +382,7 @@ fn a_segment_swap_invalidates_a_scrub() {
     let (mut replica, other) = (Replica::new(), Replica::new());
     let scrub = replica.log.start_scrub(Offset::ZERO).unwrap();
     assert!(replica.log.has_scrubbed_segment(&scrub));
-    let mut repair = replica.log.start_repair(scrub.base_offset()).unwrap().unwrap();
+    let mut repair = Repair::start(&replica.log, scrub.base_offset(), None).unwrap().unwrap();
     loop {
         let found = other
             .log

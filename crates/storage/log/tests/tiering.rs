@@ -81,7 +81,7 @@ fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start_offset
     }
     fixture.reopen(OpenState::default());
     assert_eq!(
-        (starts(&fixture), fixture.log.epoch_entries()[0].start_offset),
+        (starts(&fixture), fixture.log.epochs().entries()[0].start_offset),
         ((0, 12), Offset(0))
     );
 }
@@ -143,11 +143,11 @@ fn a_restart_after_the_remote_part_is_atomic_under_a_power_loss() {
         fixture.disk.clear_faults();
         fixture.reopen(OpenState::default());
         if !is_complete && fixture.log.log_end_offset() == Offset(0) {
-            assert!(fixture.log.epoch_entries().is_empty(), "operation {operations}");
+            assert!(fixture.log.epochs().entries().is_empty(), "operation {operations}");
             continue;
         }
         assert_eq!(
-            (starts(&fixture), fixture.log.epoch_entries()),
+            (starts(&fixture), fixture.log.epochs().entries()),
             ((0, 8), &state.epochs[..]),
             "operation {operations}"
         );

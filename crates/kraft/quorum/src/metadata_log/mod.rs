@@ -159,7 +159,8 @@ impl MetadataLog {
     pub(crate) fn view(&self) -> LogView {
         let epochs = self
             .log
-            .epoch_entries()
+            .epochs()
+            .entries()
             .iter()
             .map(|entry| (entry.epoch, entry.start_offset));
         let snapshots = self.snapshots.iter().map(|(id, size_bytes)| (*id, *size_bytes));

@@ -74,7 +74,7 @@ impl MetadataLog {
             self.delete_snapshots_where(|id| id < next, &reason)?;
         }
         self.log.delete_old_segments()?;
-        self.log.remove_due_files()?;
+        self.log.take_due_files().remove()?;
         match self.mark_durable() {
             // If the node is out of disk space or file descriptors, leave the recovery point to be persisted by the next
             // retention check.
@@ -135,7 +135,7 @@ impl MetadataLog {
         let Some(id) = self.latest_snapshot() else {
             return Ok(());
         };
-        let epoch = self.log.latest_epoch().unwrap_or(LeaderEpoch(0));
+        let epoch = self.log.epochs().latest_epoch().unwrap_or(LeaderEpoch(0));
         let is_ahead = id.epoch > epoch || (id.epoch == epoch && id.offset > self.log.log_end_offset());
         if is_ahead {
             let reason = RemovalReason::Superseded(id);

@@ -100,33 +100,21 @@ impl PreparedAppend<'_> {
 impl PartitionLog {
     /// Returns a validator that checks batches for this log without the log lock.
     pub fn batch_validator(&self) -> Arc<BatchValidator> {
-        self.validator().clone()
-    }
-
-    fn validator(&self) -> &Arc<BatchValidator> {
-        self.batch_validator.get_or_init(|| {
-            let (partition, clock) = (self.topic_partition.clone(), self.dir.env.clock.clone());
+        let validator = self.batch_validator.get_or_init(|| {
+            let partition = self.topic_partition.clone();
+            let clock = self.dir.env.clock.clone();
             Arc::new(BatchValidator::new(partition, self.config.clone(), clock))
-        })
+        });
+        validator.clone()
     }
 
     /// Checks a batch, assigns its offsets, and appends it. The batch is changed in place.
     pub fn append_as_leader(&mut self, batch: &mut [u8], append: LeaderAppend) -> Result<AppendInfo> {
-        let checked = self.validator().check(batch, append.origin)?;
+        let checked = self.batch_validator().check(batch, append.origin)?;
         let mut staged = StagedBatches::default();
         let info = self.stage_checked(batch, checked, append, &mut staged)?;
         self.finish_append(&mut staged)?;
         Ok(info)
-    }
-
-    /// Like [`Self::append_as_leader`], but appends several batches that arrived together, in order.
-    pub fn append_all_as_leader(&mut self, batches: &mut [&mut [u8]], append: LeaderAppend) -> Vec<Result<AppendInfo>> {
-        let validator = self.batch_validator();
-        let checked = batches.iter_mut().map(|batch| {
-            let checked = validator.check(batch, append.origin);
-            (&mut **batch, checked, append.verification)
-        });
-        self.append_checked(checked, append).into_vec()
     }
 
     /// Appends batches that arrived together, in order. Each comes with the result of [`BatchValidator::check`] and, if its

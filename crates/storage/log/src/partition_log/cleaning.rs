@@ -7,7 +7,7 @@ use klamm_types::{Offset, Timestamp};
 use super::PartitionLog;
 use super::pending_deletions::rename_segment;
 use crate::cleaning::{CleanedSegment, CleaningRound, RoundScope, cleaned_segment};
-use crate::error::{LogError, Result};
+use crate::error::Result;
 use crate::file_name::{FileName, FileState};
 use crate::scrubbing::Corruption;
 use crate::segment::Segment;
@@ -180,9 +180,9 @@ impl PartitionLog {
                 self.snapshots.untrack(old.base_offset());
             }
         }
-        self.sync_dir_during_swap()?;
+        self.flush_state.sync_dir_during_swap(&self.dir)?;
         self.dir.change_state(log.in_state(FileState::Swap), FileState::Live)?;
-        self.sync_dir_during_swap()?;
+        self.flush_state.sync_dir_during_swap(&self.dir)?;
         // At this point only index files can still have the `.swap` suffix, and they belong to the new log file.
         for name in indexes {
             self.dir.change_state(name.in_state(FileState::Swap), FileState::Live)?;
@@ -195,18 +195,6 @@ impl PartitionLog {
         self.deletions.schedule_removal(&self.dir, deleted, &self.config);
         self.write_transaction_checksums()?;
         Ok(true)
-    }
-
-    /// Syncs the directory during a swap. The swap must complete, so the sync is deferred if no file descriptor is
-    /// available.
-    fn sync_dir_during_swap(&mut self) -> Result<()> {
-        match self.dir.sync() {
-            Err(LogError::OutOfDescriptors { .. }) => {
-                self.flush_state.record_dir_change();
-                Ok(())
-            }
-            synced => synced,
-        }
     }
 
     /// Hides corrupt data from readers. Returns `false` if the corruption was already known or the segment no longer

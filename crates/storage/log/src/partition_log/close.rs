@@ -150,7 +150,7 @@ impl PartitionLog {
             plan.dirs.push(self.dir.path().to_owned());
         }
         if !self.flush_state.is_parent_synced() {
-            plan.dirs.push(self.parent_dir());
+            plan.dirs.push(self.dir.parent());
         }
         Ok(plan)
     }

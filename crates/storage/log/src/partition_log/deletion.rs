@@ -153,7 +153,7 @@ impl PartitionLog {
                     target: "LogFutureTimestampLogger",
                     "[UnifiedLog partition={}, dir={}] LogSegment(baseOffset={}, size={}, lastModifiedTime={}, \
                      largestRecordTimestamp={largest}) contains future timestamp(s), making it ineligible to be deleted",
-                    self.topic_partition, self.parent_dir().display(), segment.base_offset(), segment.size(), segment.modified()
+                    self.topic_partition, self.dir.parent().display(), segment.base_offset(), segment.size(), segment.modified()
                 );
             }
             if now.ms_since(largest) <= retention_ms {
@@ -224,14 +224,9 @@ impl PartitionLog {
         self.log_start_offset > Offset::ZERO || self.config.tiering.is_some()
     }
 
-    /// Returns the next deadline for [`Self::remove_due_files`].
+    /// Returns the next deadline for [`Self::take_due_files`].
     pub fn next_removal(&self) -> Option<Monotonic> {
         self.deletions.next_removal()
-    }
-
-    /// Removes the files whose delay has passed.
-    pub fn remove_due_files(&mut self) -> Result<()> {
-        self.take_due_files().remove()
     }
 
     /// Takes the files whose delay has passed, so that the caller can do the slow removal without the log lock.
@@ -252,7 +247,7 @@ impl PartitionLog {
             _ => marked_dir_name(&self.topic_partition, kind, id),
         };
         let from = self.dir.path().to_owned();
-        let to = self.parent_dir().join(name);
+        let to = self.dir.parent().join(name);
         let renamed = self.dir.env.disk.rename(&from, &to).disk("rename", &from);
         self.fail_on_disk_error(renamed)?;
         self.dir.path = to.into();

@@ -187,8 +187,9 @@ impl PartitionLog {
         if !fit_one_segment || self.epochs.delays_next_append() {
             return true;
         }
-        let roll_may_sync =
-            self.roll_syncs_segment(end) || !self.flush_state.is_dir_synced() || self.needs_topic_id_sync();
+        let roll_may_sync = self.flush_state.roll_syncs_segment(self.log_end_offset, end, config)
+            || !self.flush_state.is_dir_synced()
+            || self.needs_topic_id_sync();
         if is_empty || !roll_may_sync {
             return false;
         }
@@ -196,11 +197,6 @@ impl PartitionLog {
         let now = self.dir.env.clock.wall();
         let should_roll = self.active.should_roll(&self.dir, config, bytes, end - 1, newest, now);
         should_roll.unwrap_or(true) || !self.active.can_index(&self.dir, count).unwrap_or(false)
-    }
-
-    /// Returns whether a roll at an offset up to `end` may have to sync the files of the active segment.
-    fn roll_syncs_segment(&self, end: Offset) -> bool {
-        self.recovery_point() >= self.log_end_offset || self.flush_state.has_reached_flush_messages(end, &self.config)
     }
 
     /// Returns the syncs that a roll needs. After them, the log rolls without a sync unless it has changed in between.
@@ -211,7 +207,8 @@ impl PartitionLog {
     }
 
     fn plan_roll_flush(&mut self) -> Result<FlushPlan> {
-        if self.active.size() == 0 || !self.roll_syncs_segment(self.log_end_offset) {
+        let end = self.log_end_offset;
+        if self.active.size() == 0 || !self.flush_state.roll_syncs_segment(end, end, &self.config) {
             return self.plan_flush(0..0, self.recovery_point());
         }
         // Sealing may create index files. The segment still accepts appends afterwards.

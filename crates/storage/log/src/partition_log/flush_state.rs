@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use klamm_io::Monotonic;
 use klamm_types::Offset;
 
-use crate::error::Result;
+use crate::error::{LogError, Result};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 
@@ -109,6 +109,23 @@ impl FlushState {
             self.dir.record_sync(self.dir);
         }
         Ok(())
+    }
+
+    /// Syncs the directory during a swap. The swap must complete, so the sync is deferred if no file descriptor is
+    /// available.
+    pub(super) fn sync_dir_during_swap(&mut self, dir: &PartitionDir) -> Result<()> {
+        match dir.sync() {
+            Err(LogError::OutOfDescriptors { .. }) => {
+                self.record_dir_change();
+                Ok(())
+            }
+            synced => synced,
+        }
+    }
+
+    /// Returns whether a roll at an offset up to `end` may have to sync the files of the active segment.
+    pub(super) fn roll_syncs_segment(&self, log_end_offset: Offset, end: Offset, config: &LogConfig) -> bool {
+        self.recovery_point >= log_end_offset || self.has_reached_flush_messages(end, config)
     }
 
     /// Returns the directories that have unsynced changes, in the order in which to sync them.

@@ -28,7 +28,7 @@ impl PartitionLog {
         }
         self.rename_dir(DirKind::Current, Uuid::ZERO)?;
         // Copy leader epochs from the old log, because epochs without records cannot be derived from the batches.
-        for entry in old.epoch_entries() {
+        for entry in old.epochs.entries() {
             self.epochs.assign(entry.epoch, entry.start_offset);
         }
         self.update_config(old.config.clone());

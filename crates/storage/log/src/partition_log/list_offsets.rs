@@ -1,4 +1,4 @@
-//! ListOffsets lookups: the earliest offset, the latest offset, the offset for a timestamp, and the offset of the record
+//! ListOffsets lookups: the earliest offset, the offset for a timestamp, and the offset of the record
 //! with the largest timestamp.
 
 use std::cell::Cell;
@@ -41,28 +41,9 @@ impl PartitionLog {
         }
     }
 
-    /// Returns the log end offset. For clients, the caller must limit it to the offsets that they may read.
-    pub fn latest_offset(&self) -> ListedOffset {
-        ListedOffset {
-            offset: self.log_end_offset,
-            timestamp: Timestamp::NONE,
-            leader_epoch: self.latest_epoch(),
-        }
-    }
-
-    /// The first record with a timestamp of at least `timestamp`.
-    pub fn offset_for_timestamp(&self, timestamp: Timestamp) -> Result<Option<ListedOffset>> {
-        self.start_time_lookup(Some(timestamp))?.run()
-    }
-
-    /// Returns the first record with the largest timestamp, considering only records at or after the log start offset
-    /// (KIP-734).
-    pub fn offset_of_max_timestamp(&self) -> Result<Option<ListedOffset>> {
-        self.start_time_lookup(None)?.run()
-    }
-
     /// Starts a lookup of the first record at or after `timestamp`, or of the first record with the largest timestamp
-    /// if `timestamp` is `None`. The slow part, reading records, runs without the log lock.
+    /// if `timestamp` is `None` (KIP-734). Records below the log start offset are ignored. The slow part, reading records,
+    /// runs without the log lock.
     pub fn start_time_lookup(&self, timestamp: Option<Timestamp>) -> Result<TimeLookup> {
         let active = match self.active.size() {
             0 => None,

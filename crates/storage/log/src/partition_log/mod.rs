@@ -70,7 +70,7 @@ use self::topic_id::TopicIdFile;
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::lazy_box::LazyBox;
-use crate::leader_epochs::{EpochEndOffset, EpochEntry, LeaderEpochs};
+use crate::leader_epochs::{EpochEndOffset, LeaderEpochs};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerStates;
@@ -80,7 +80,7 @@ use crate::transaction_checksums::TransactionChecksums;
 
 #[derive(Debug)]
 pub struct PartitionLog {
-    dir: PartitionDir,
+    pub(crate) dir: PartitionDir,
     /// Whether the directory exists. See [`OpenState::defers_directory`].
     has_dir: bool,
     topic_partition: TopicPartition,
@@ -167,7 +167,7 @@ impl PartitionLog {
     pub fn create_dir(&mut self) -> Result<()> {
         if !self.has_dir {
             let disk = &*self.dir.env.disk;
-            crate::log_dir::check_is_present(disk, &self.parent_dir())?;
+            crate::log_dir::check_is_present(disk, &self.dir.parent())?;
             let created = disk.create_dir_all(self.dir.path());
             created
                 .disk("create", self.dir.path())
@@ -291,16 +291,8 @@ impl PartitionLog {
         self.producers.first_undecided_offset()
     }
 
-    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
-        self.epochs.latest().map(|entry| entry.epoch)
-    }
-
-    pub fn epoch_entries(&self) -> &[EpochEntry] {
-        self.epochs.entries()
-    }
-
-    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.epoch_for_offset(offset)
+    pub fn epochs(&self) -> &LeaderEpochs {
+        &self.epochs
     }
 
     /// Returns the largest epoch up to `epoch` and its end offset (KIP-101, KIP-279).
@@ -392,10 +384,6 @@ impl PartitionLog {
             .map_or(self.log_end_offset, Segment::base_offset)
     }
 
-    pub(crate) fn partition_dir(&self) -> &PartitionDir {
-        &self.dir
-    }
-
     /// Returns the number of truncations since the log was opened.
     pub fn truncations(&self) -> u64 {
         self.truncations
@@ -418,7 +406,7 @@ impl PartitionLog {
         }
         tracing::info!(
             target: "org.apache.kafka.storage.internals.log.UnifiedLog",
-            "[UnifiedLog partition={partition}, dir={}] {step} because {reason}", self.parent_dir().display()
+            "[UnifiedLog partition={partition}, dir={}] {step} because {reason}", self.dir.parent().display()
         );
         self.dir.env.removals.record(reason);
         Ok(())

@@ -80,9 +80,4 @@ impl PartitionLog {
             producers.clear_verifications();
         }
     }
-
-    /// Whether the producer has a transaction with records in this partition.
-    pub fn has_ongoing_txn(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
-        self.producers.has_ongoing_txn(producer_id, epoch)
-    }
 }

@@ -95,7 +95,7 @@ impl PartitionLog {
     /// example if the marker was restored from a backup. Its checkpoint file may then lack the latest epochs.
     pub(super) fn restore_epochs_from(&mut self, offset: Offset) -> Result<()> {
         let mut starts = Vec::new();
-        let mut latest = self.latest_epoch().unwrap_or(LeaderEpoch::NONE);
+        let mut latest = self.epochs.latest_epoch().unwrap_or(LeaderEpoch::NONE);
         for segment in self.segments_from(self.segment_of(offset).unwrap_or(0)) {
             let scanned = segment.for_each_batch(&self.dir, 0..segment.size(), |_, batch| {
                 if batch_epoch(batch) > latest {

@@ -71,7 +71,7 @@ pub struct RemoteState {
 impl LogView {
     pub fn of(log: &PartitionLog) -> Self {
         let (log_start_offset, local_start_offset) = (log.log_start_offset, log.local_start_offset());
-        let mut epochs = log.epoch_entries().to_vec();
+        let mut epochs = log.epochs.entries().to_vec();
         // The first local offsets have no epoch if they are a compaction gap or in an old message format.
         if let Some(first) = epochs.first_mut() {
             first.start_offset = first.start_offset.min(local_start_offset);
@@ -205,7 +205,7 @@ impl RemoteState {
         Ok(Self {
             log_start_offset: log.log_start_offset,
             next_offset,
-            epochs: log.epoch_entries().to_vec(),
+            epochs: log.epochs.entries().to_vec(),
             // Without the snapshot, the current log has also rebuilt its producers from the local records alone.
             producers: producer_snapshot::encode(&entries.unwrap_or_default()),
         })

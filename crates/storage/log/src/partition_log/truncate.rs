@@ -6,7 +6,7 @@ use klamm_types::Offset;
 
 use super::PartitionLog;
 use crate::active_segment::ActiveSegment;
-use crate::error::{LogError, Result};
+use crate::error::Result;
 use crate::removal::TruncationReason;
 use crate::segment::Segment;
 
@@ -77,21 +77,11 @@ impl PartitionLog {
         self.high_watermark = self.high_watermark.min(offset);
         self.uploaded_end = self.uploaded_end.min(offset);
         self.epochs.truncate_from_end(offset);
-        self.write_epochs_after_truncation()?;
+        self.epochs.write_after_truncation(&self.dir)?;
         // Any error from here on puts the log into the failed state, because the records are already removed and a retried
         // truncation would do nothing.
         let rebuilt = self.rebuild_producers(offset);
         self.fail_on_any_error(rebuilt)
-    }
-
-    fn write_epochs_after_truncation(&mut self) -> Result<()> {
-        self.epochs.mark_truncated();
-        match self.epochs.write_if_truncated(&self.dir) {
-            // Ignore a temporary shortage. The next append retries the checkpoint write and is rejected if that write
-            // fails.
-            Err(LogError::OutOfSpace { .. } | LogError::OutOfDescriptors { .. }) => Ok(()),
-            written => written,
-        }
     }
 
     /// Deletes all records and restarts the log at `offset`.
@@ -134,7 +124,7 @@ impl PartitionLog {
         self.uploaded_end = Offset::UNKNOWN;
         self.flush_state.truncate_to(offset);
         self.epochs.clear();
-        self.write_epochs_after_truncation()?;
+        self.epochs.write_after_truncation(&self.dir)?;
         // A leftover snapshot would make startup load producers that have no records in the log.
         let removal = self.snapshots.remove_all(&self.dir);
         self.fail_on_any_error(removal)?;

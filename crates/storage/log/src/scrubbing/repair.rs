@@ -38,16 +38,11 @@ pub struct Repair {
 #[derive(Debug, Default)]
 pub struct OpenTransactions(BTreeMap<ProducerId, Offset>);
 
-impl PartitionLog {
+impl Repair {
     /// Starts repairing the sealed segment with this base offset. Returns `None` if there is no such segment.
     /// Compaction must not run concurrently, because it uses the same file names.
-    pub fn start_repair(&self, base_offset: Offset) -> Result<Option<Repair>> {
-        Repair::start(self, base_offset, None)
-    }
-}
-
-impl Repair {
-    /// Like [`PartitionLog::start_repair`]. With `transactions`, the repair continues a copy of all sealed segments.
+    ///
+    /// With `transactions`, the repair continues a copy of all sealed segments.
     pub fn start(
         log: &PartitionLog,
         base_offset: Offset,
@@ -59,7 +54,7 @@ impl Repair {
         let Some(corrupt) = log.sealed().get(index) else {
             return Ok(None);
         };
-        let dir = log.partition_dir();
+        let dir = &log.dir;
         let mut writer = SegmentWriter::create(dir, base_offset, log.config().index_interval_bytes)?;
         if transactions.is_none() {
             for txn in corrupt.transactions.entries(dir)? {

@@ -88,7 +88,7 @@ impl PartitionLog {
         let segment = self.sealed().get(index)?.clone();
         let end = self.sealed_end_offset(index);
         Some(Scrub {
-            dir: self.partition_dir().clone(),
+            dir: self.dir.clone(),
             position: 0,
             checker: SequenceChecker::new(segment.base_offset(), end),
             segment,

@@ -329,8 +329,8 @@ fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
     // If recovery suspects data loss, fetch from the first suspect offset. Otherwise the leader would count the suspect
     // records as replicated and add this replica to the ISR before they are fetched again.
     let (offset, last_epoch) = match log.suspect_offset() {
-        Some(suspect) => (suspect, log.epoch_for_offset(suspect - 1)),
-        None => (log.log_end_offset(), log.latest_epoch()),
+        Some(suspect) => (suspect, log.epochs().epoch_for_offset(suspect - 1)),
+        None => (log.log_end_offset(), log.epochs().latest_epoch()),
     };
     match &state.role {
         Role::Follower(follower) if follower.leader() == Some(leader) => Some(FetchPosition {

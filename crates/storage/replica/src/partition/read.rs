@@ -211,7 +211,7 @@ impl Partition {
             partition: tiered::id_of(self),
             offset: request.offset,
             visible: start..state.visible_end(request.isolation)?,
-            epochs: log.epoch_entries().to_vec(),
+            epochs: log.epochs().entries().to_vec(),
             leader_epoch: read.leader_epoch,
             max_bytes: request.max_bytes,
             min_one_message: request.min_one_message,

@@ -88,7 +88,7 @@ impl Partition {
 
 /// Copies the records that the future log still lacks. Returns `true` if the future log has caught up.
 fn copy_remainder(new: &mut PartitionLog, old: &PartitionLog) -> klamm_log::Result<bool> {
-    let logs_match = new.latest_epoch().is_none_or(|epoch| {
+    let logs_match = new.epochs().latest_epoch().is_none_or(|epoch| {
         let known = old.end_offset_for_epoch(epoch);
         known.is_some_and(|known| known.epoch == epoch && known.end_offset >= new.log_end_offset())
     });

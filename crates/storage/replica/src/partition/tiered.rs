@@ -165,7 +165,7 @@ impl TieredReplica {
                 timestamp,
                 wants_largest,
                 offsets: log.log_start_offset()..log.local_start_offset().min(state.visible_end(isolation)?),
-                epochs: log.epoch_entries().to_vec(),
+                epochs: log.epochs().entries().to_vec(),
             };
             remote_tier(&state)?.search(query)
         };
@@ -200,7 +200,7 @@ pub(super) fn boundary_offset(log: &PartitionLog, query: OffsetQuery) -> ListedO
     ListedOffset {
         offset,
         timestamp: Timestamp::NONE,
-        leader_epoch: Some(log.epoch_for_offset(offset).unwrap_or(LeaderEpoch::NONE)),
+        leader_epoch: Some(log.epochs().epoch_for_offset(offset).unwrap_or(LeaderEpoch::NONE)),
     }
 }
 
