@@ -170,7 +170,7 @@ impl LogPair {
         });
         let is_rejected = truncate(&mut self.logs[0]).is_err();
         self.disks[0].clear_faults();
-        match self.logs[0].failure() {
+        match self.logs[0].health().failure_reason() {
             // The log is consistent, although it may not be truncated yet.
             None => self.logs[0].flush().unwrap(),
             Some(_) => self.logs[0] = open(&self.disks[0], &self.clock),
@@ -194,7 +194,7 @@ impl LogPair {
 
     fn check(&self) {
         let [log, reference] = &self.logs;
-        assert_eq!(log.failure(), None);
+        assert_eq!(log.health().failure_reason(), None);
         assert_eq!(log.log_end_offset(), reference.log_end_offset());
         assert_eq!(log.epochs().entries(), reference.epochs().entries());
         assert_eq!(log.active_producers(), reference.active_producers());
@@ -385,7 +385,7 @@ fn a_truncation_closes_idle_files_to_free_a_descriptor() {
     });
     // Running out of file descriptors here must not fail the log, which would take the whole log directory offline.
     log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
-    assert_eq!(log.failure(), None);
+    assert_eq!(log.health().failure_reason(), None);
 }
 
 #[test]
@@ -509,7 +509,7 @@ fn retention_removes_files_that_it_has_no_space_to_rename() {
         ..Fault::once(DiskOp::Rename, FaultKind::NoSpace)
     });
     assert_eq!(log.delete_old_segments().unwrap(), 2);
-    assert_eq!(log.failure(), None);
+    assert_eq!(log.health().failure_reason(), None);
     let first = Path::new(DIR).join("00000000000000000000.log");
     assert!(!disk.exists(&first).unwrap());
 }
@@ -548,7 +548,7 @@ fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
             });
             let rejected = log.truncate_fully_and_start_at(offset, CheckpointedStart(offset));
             assert!(matches!(rejected, Err(LogError::OutOfSpace { .. })), "{rejected:?}");
-            assert_eq!((disk.faults(), log.failure()), (0, None));
+            assert_eq!((disk.faults(), log.health().failure_reason()), (0, None));
             assert!(read_everything(&log) == before && log.segments_count() == segments);
         }
         log.truncate_fully_and_start_at(offset, CheckpointedStart(offset))

@@ -207,7 +207,10 @@ fn a_follower_rejects_batches_whose_offsets_run_backward() {
         let mut log = open(&SimDisk::new(1), OpenState::default()).unwrap();
         let result = log.append_as_follower(&fetched, LeaderEpoch(0));
         assert!(matches!(result, Err(LogError::OffsetsOutOfOrder)), "{result:?}");
-        assert_eq!((log.log_end_offset(), log.failure()), (Offset(end), None));
+        assert_eq!(
+            (log.log_end_offset(), log.health().failure_reason()),
+            (Offset(end), None)
+        );
     }
 }
 

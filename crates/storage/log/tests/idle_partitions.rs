@@ -220,7 +220,7 @@ fn an_append_without_file_descriptors_is_rejected_and_can_be_retried() {
             matches!(rejected, Err(LogError::OutOfDescriptors { .. })),
             "after {after}"
         );
-        assert_eq!(log.failure(), None);
+        assert_eq!(log.health().failure_reason(), None);
         append(&mut log).unwrap();
         assert_eq!(
             (log.log_end_offset(), count_batches(&log)),

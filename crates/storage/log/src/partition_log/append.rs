@@ -141,7 +141,7 @@ impl PartitionLog {
             })
             .collect();
         let written = self.finish_append(&mut staged).and(out_of_space);
-        if let Some(failure) = &self.failed {
+        if let Some(failure) = self.health.failure() {
             // The batches may have been spread over several writes. Report all batches as failed, including batches that an
             // earlier write stored successfully.
             fail_all(&mut results, || failure.to_error());
@@ -162,7 +162,7 @@ impl PartitionLog {
         append: LeaderAppend,
         staged: &mut StagedBatches<'a>,
     ) -> Result<AppendInfo> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let validated = checked.assign(batch, self.log_end_offset, append.leader_epoch);
         let bytes = match validated.rewritten {
             Some(rewritten) => Cow::Owned(rewritten),
@@ -245,7 +245,7 @@ impl PartitionLog {
             is_duplicate: false,
         };
         let result = self.apply_prepared(prepared, &changes, staged);
-        self.fail_on_disk_error(result)?;
+        self.health.fail_on_disk_error(result)?;
         Ok(info)
     }
 
@@ -303,7 +303,7 @@ impl PartitionLog {
         }
         for completed in &changes.completed {
             let result = self.complete_txn(completed);
-            self.fail_on_any_error(result)?;
+            self.health.fail_on_any_error(result)?;
         }
         self.producers.set_end_offset(self.log_end_offset);
         Ok(())
@@ -316,7 +316,7 @@ impl PartitionLog {
             return self.write_and_flush(staged);
         }
         let result = self.write_staged(staged);
-        self.fail_on_disk_error(result)?;
+        self.health.fail_on_disk_error(result)?;
         self.assert_invariants("after an append")
     }
 
@@ -330,7 +330,7 @@ impl PartitionLog {
         {
             result = self.flush();
         }
-        self.fail_on_disk_error(result)?;
+        self.health.fail_on_disk_error(result)?;
         self.assert_invariants("after an append")
     }
 
@@ -353,7 +353,7 @@ impl PartitionLog {
         }
         match written.map_err(LogError::into_retriable) {
             Err(error @ LogError::OutOfSpace { .. }) => self.roll_back_unwritten().and(Err(error)),
-            written => self.fail_on_any_error(written),
+            written => self.health.fail_on_any_error(written),
         }
     }
 
@@ -362,7 +362,7 @@ impl PartitionLog {
     fn roll_back_unwritten(&mut self) -> Result<()> {
         self.epochs.truncate_from_end(self.log_end_offset + 1);
         let restored = self.restore_producers(self.log_end_offset);
-        self.fail_on_any_error(restored)
+        self.health.fail_on_any_error(restored)
     }
 
     /// Creates the directory and the segment files if their creation was deferred while the partition was empty. Also writes

@@ -52,7 +52,7 @@ impl PartitionLog {
         let has_remote_part = self.log_start_offset < self.local_start_offset();
         // After a missed marker, an aborted record can look committed and would supersede a committed one.
         let needs_reconciliation = self.compaction_gaps.is_some();
-        if !self.config.is_compact || has_remote_part || needs_reconciliation || self.failed.is_some() {
+        if !self.config.is_compact || has_remote_part || needs_reconciliation || self.health.is_failed() {
             return Ok(None);
         }
         let expected = self
@@ -92,7 +92,7 @@ impl PartitionLog {
     /// Starts a cleaning round. The round covers only flushed records, because compaction must not remove a record in favor
     /// of a newer record that a power failure could lose. `map_bytes` limits the size of the offset map.
     pub fn start_cleaning(&self, cleanable: &CleanableRange, map_bytes: usize) -> Result<CleaningRound> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let count = self.segment_of(cleanable.end.min(self.recovery_point())).unwrap_or(0);
         let end = self.segment(count).map_or(self.log_end_offset, Segment::base_offset);
         let segments = self.sealed.get(..count).unwrap_or_default().to_vec();
@@ -121,10 +121,10 @@ impl PartitionLog {
     /// the meantime, removes the cleaned files and returns `false`. A crash at any point leaves either the old segments or
     /// the new segment.
     pub fn replace_segments(&mut self, cleaned: CleanedSegment) -> Result<bool> {
-        self.check_not_failed()?;
+        self.health.check()?;
         self.assert_invariants("before a segment swap")?;
         let result = self.swap_segments(&cleaned);
-        let is_replaced = self.fail_on_disk_error(result)?;
+        let is_replaced = self.health.fail_on_disk_error(result)?;
         self.assert_invariants("after a segment swap")?;
         Ok(is_replaced)
     }

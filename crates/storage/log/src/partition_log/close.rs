@@ -9,11 +9,10 @@ use std::sync::Arc;
 use klamm_io::{Disk, OpenMode};
 use klamm_types::Offset;
 
+use super::PartitionLog;
 use super::topic_id::TopicIdFile;
-use super::{Failure, PartitionLog};
 use crate::error::{DiskContext, LogError, Result};
-use crate::leader_epochs;
-use crate::partition_metadata;
+use crate::{leader_epochs, partition_metadata};
 
 /// The syncs and renames that remain after a closing log has written everything.
 #[derive(Debug)]
@@ -89,17 +88,17 @@ impl PartitionLog {
 
     /// Writes everything that startup after a clean shutdown relies on, and returns the remaining syncs and renames.
     pub fn start_close(&mut self) -> Result<ClosePlan> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let result = self.plan_close();
-        self.fail_on_disk_error(result)
+        self.health.fail_on_disk_error(result)
     }
 
     /// Records the outcome of the plan. The log rejects all changes afterwards.
     pub fn finish_close(&mut self, plan: &ClosePlan, outcome: Result<()>) -> Result<()> {
-        self.fail_on_disk_error(outcome)?;
+        self.health.fail_on_disk_error(outcome)?;
         self.flush_state.advance_recovery_point(plan.up_to);
         self.suspect_ranges.reset();
-        self.failed = Some(Failure::Storage("the log was closed".to_owned()).into());
+        self.health.close("the log was closed");
         Ok(())
     }
 

@@ -44,12 +44,12 @@ impl CompactionGaps {
 
     /// Durably marks the log as needing a reconciliation. Blocks on disk I/O.
     pub fn mark(log: &mut PartitionLog) -> Result<()> {
-        log.check_not_failed()?;
+        log.health.check()?;
         let path = log.dir.path().join(FILE_NAME);
         let created = log.dir.env.disk.open(&path, OpenMode::Create);
         created.disk("create", &path).map_err(LogError::into_retriable)?;
         let synced = log.dir.sync();
-        log.fail_on_disk_error(synced)?;
+        log.health.fail_on_disk_error(synced)?;
         Self::restore(log);
         Ok(())
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use klamm_io::Monotonic;
 use klamm_types::{Offset, Uuid};
 
+use super::PartitionLog;
 use super::pending_deletions::{DueFiles, RetentionPlan};
-use super::{Failure, PartitionLog};
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirKind, marked_dir_name};
 use crate::removal::{LogStartReason, SegmentReason};
@@ -21,7 +21,7 @@ impl PartitionLog {
     /// # Errors
     /// `OffsetOutOfRange` if `offset` is above the high watermark, because unreplicated records cannot be deleted.
     pub fn increment_log_start_offset(&mut self, offset: Offset, reason: LogStartReason) -> Result<bool> {
-        self.check_not_failed()?;
+        self.health.check()?;
         if offset > self.high_watermark {
             return Err(LogError::OffsetOutOfRange {
                 offset,
@@ -67,7 +67,7 @@ impl PartitionLog {
 
     /// Removes the segments that are past retention from the log, and returns the renames of their files.
     pub fn start_retention(&mut self) -> Result<RetentionPlan> {
-        self.check_not_failed()?;
+        self.health.check()?;
         self.assert_invariants("before a deletion")?;
         let mut deleted = self.delete_first_segments(SegmentReason::BelowLogStart(self.log_start_offset))?;
         // A compacted topic's remote segments do not expire, so the log start offset must not pass them.
@@ -88,7 +88,7 @@ impl PartitionLog {
     /// Records the outcome of the plan and schedules the renamed files for removal.
     pub fn finish_retention(&mut self, outcome: Result<()>) -> Result<()> {
         self.deletions.schedule_renamed(&self.dir, &self.config);
-        self.fail_on_disk_error(outcome)
+        self.health.fail_on_disk_error(outcome)
     }
 
     /// Returns the number of sealed segments that are entirely below `offset`.
@@ -184,7 +184,7 @@ impl PartitionLog {
             return Ok(0);
         }
         let result = self.remove_first_segments(count);
-        let count = self.fail_on_disk_error(result)?;
+        let count = self.health.fail_on_disk_error(result)?;
         tracing::info!(
             target: "org.apache.kafka.storage.internals.log.UnifiedLog",
             "Deleting {count} segments of {} because {reason}; the log start offset is now {}",
@@ -249,7 +249,7 @@ impl PartitionLog {
         let from = self.dir.path().to_owned();
         let to = self.dir.parent().join(name);
         let renamed = self.dir.env.disk.rename(&from, &to).disk("rename", &from);
-        self.fail_on_disk_error(renamed)?;
+        self.health.fail_on_disk_error(renamed)?;
         self.dir.path = to.into();
         self.flush_state.record_parent_change();
         Ok(())
@@ -263,7 +263,7 @@ impl PartitionLog {
             self.deletions.cancel_renames();
             self.rename_dir(DirKind::Delete, id)?;
         }
-        self.failed = Some(Failure::Storage("the log was deleted".to_owned()).into());
+        self.health.close("the log was deleted");
         Ok(())
     }
 

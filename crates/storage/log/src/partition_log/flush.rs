@@ -18,8 +18,8 @@ use klamm_io::{Disk, FileHandle};
 use klamm_records::validate::CheckedBatch;
 use klamm_types::{Offset, Timestamp};
 
+use super::PartitionLog;
 use super::flush_state::FlushStart;
-use super::{Failure, PartitionLog};
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::index_file::IndexEntry;
@@ -112,14 +112,14 @@ impl Writeback {
 impl PartitionLog {
     /// Starts a new segment at the log end offset, unless the active segment is empty and already starts at that offset.
     pub fn roll(&mut self) -> Result<()> {
-        self.check_not_failed()?;
+        self.health.check()?;
         if self.needs_group_commit() {
             // Flush before rolling: if the end of this segment were lost, recovery would mistake the missing offsets for a
             // gap left by compaction.
             self.flush()?;
         }
         let result = self.roll_to(self.log_end_offset);
-        self.fail_on_disk_error(result)
+        self.health.fail_on_disk_error(result)
     }
 
     pub(super) fn roll_to(&mut self, first_offset: Offset) -> Result<()> {
@@ -201,9 +201,9 @@ impl PartitionLog {
 
     /// Returns the syncs that a roll needs. After them, the log rolls without a sync unless it has changed in between.
     pub fn start_roll_flush(&mut self) -> Result<FlushPlan> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let result = self.plan_roll_flush();
-        self.fail_on_disk_error(result)
+        self.health.fail_on_disk_error(result)
     }
 
     fn plan_roll_flush(&mut self) -> Result<FlushPlan> {
@@ -229,9 +229,9 @@ impl PartitionLog {
 
     /// Returns the syncs that make all current records durable.
     pub fn start_flush(&mut self) -> Result<FlushPlan> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let result = self.plan_flush(self.first_unflushed()..self.sealed.len() + 1, self.log_end_offset);
-        self.fail_on_disk_error(result)
+        self.health.fail_on_disk_error(result)
     }
 
     /// Returns whether a background flush is needed, either so that a later append does not have to sync or to shorten
@@ -246,14 +246,14 @@ impl PartitionLog {
 
     /// Returns the syncs for the oldest unflushed sealed segments. Repeat until it returns `None`.
     pub fn start_flush_sealed(&mut self) -> Result<Option<FlushPlan>> {
-        if self.failed.is_some() || !self.needs_flush() {
+        if self.health.is_failed() || !self.needs_flush() {
             return Ok(None);
         }
         let first = self.first_unflushed();
         let end = self.sealed.len().min(first + FLUSH_SEGMENTS_MAX);
         let up_to = self.segment(end).map_or(self.recovery_point(), Segment::base_offset);
         let result = self.plan_flush(first..end, up_to);
-        self.fail_on_disk_error(result).map(Some)
+        self.health.fail_on_disk_error(result).map(Some)
     }
 
     /// Returns the index of the segment that contains the recovery point.
@@ -296,7 +296,7 @@ impl PartitionLog {
 
     /// Records the outcome of a flush. Other flushes may have started and finished in the meantime.
     pub fn finish_flush(&mut self, plan: &FlushPlan, outcome: Result<()>) -> Result<()> {
-        self.fail_on_disk_error(outcome)?;
+        self.health.fail_on_disk_error(outcome)?;
         self.flush_state.finish_flush(plan.start);
         if plan.has_topic_id {
             self.mark_topic_id_synced();
@@ -337,7 +337,7 @@ impl PartitionLog {
 
     /// Records the outcome of [`Writeback::wait`]. An error fails the log, like a failed sync.
     pub fn finish_writeback(&mut self, outcome: Result<()>) -> Result<()> {
-        self.fail_on_disk_error(outcome)
+        self.health.fail_on_disk_error(outcome)
     }
 
     /// Returns the offset up to which records may be acknowledged without exceeding the number of unsynced records that
@@ -353,7 +353,7 @@ impl PartitionLog {
 
     /// Returns the number of appended bytes that are not flushed and whose writeback has not been started.
     pub fn dirty_bytes(&self) -> u64 {
-        if self.recovery_point() >= self.log_end_offset || self.failed.is_some() {
+        if self.recovery_point() >= self.log_end_offset || self.health.is_failed() {
             0
         } else if self.recovery_point() < self.active.base_offset() {
             self.active.inherited_dirty_bytes + u64::from(self.active.dirty_bytes())
@@ -386,14 +386,9 @@ impl PartitionLog {
 
     /// Writes the leader epoch checkpoint if it is out of date.
     pub fn write_epochs(&mut self) -> Result<()> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let result = self.epochs.write_if_dirty(&self.dir);
-        self.fail_on_disk_error(result)
-    }
-
-    /// Returns the error that made the log fail, if any.
-    pub fn failure_error(&self) -> Option<LogError> {
-        self.failed.as_deref().map(Failure::to_error)
+        self.health.fail_on_disk_error(result)
     }
 }
 

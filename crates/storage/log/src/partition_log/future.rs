@@ -14,7 +14,7 @@ impl PartitionLog {
     /// # Errors
     /// If the rename fails, this log fails and `old` is unchanged.
     pub fn replace_current_log(&mut self, old: &Self) -> Result<()> {
-        self.check_not_failed()?;
+        self.health.check()?;
         assert_eq!(
             self.log_start_offset, old.log_start_offset,
             "the logs start at different offsets"

@@ -18,7 +18,7 @@ use super::compaction_gaps::{self, CompactionGaps};
 use super::flush_state::FlushState;
 use super::producer_snapshots::ProducerSnapshots;
 use super::topic_id::TopicIdFile;
-use super::{PartitionLog, misnamed_segments};
+use super::{LogHealth, PartitionLog, misnamed_segments};
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirName, FileKind, FileName, FileState};
@@ -26,11 +26,10 @@ use crate::lazy_box::LazyBox;
 use crate::leader_epochs::{self, LeaderEpochs};
 use crate::log_config::LogConfig;
 use crate::partition_dir::{LogEnv, PartitionDir};
-use crate::partition_metadata;
-use crate::producer_snapshot;
 use crate::removal::TruncationReason;
 use crate::segment::{ListedFiles, Segment};
 use crate::transaction_checksums::{self, TransactionChecksums};
+use crate::{partition_metadata, producer_snapshot};
 
 /// A partition's state according to the checkpoints of its log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +146,7 @@ impl PartitionLog {
             compaction_gaps: None,
             transaction_checksums: LazyBox::default(),
             upper_position: OnceLock::new(),
-            failed: None,
+            health: LogHealth::default(),
             dir,
         };
         if is_deferred {

@@ -22,6 +22,7 @@ mod export;
 mod flush;
 mod flush_state;
 mod future;
+mod health;
 mod indexer;
 mod invariants;
 mod list_offsets;
@@ -54,6 +55,7 @@ pub use self::compaction_gaps::CompactionGaps;
 pub use self::export::SegmentExport;
 pub use self::flush::{FlushPlan, Writeback};
 use self::flush_state::FlushState;
+pub use self::health::LogHealth;
 pub use self::indexer::SegmentIndexer;
 use self::invariants::LogOffsets;
 pub use self::list_offsets::{ListedOffset, TimeLookup};
@@ -120,25 +122,7 @@ pub struct PartitionLog {
     transaction_checksums: LazyBox<TransactionChecksums>,
     /// The most recently used upper read limit and its file position, cached to avoid repeating the index lookup.
     upper_position: OnceLock<Box<CachedPosition>>,
-    /// The reason why the log rejects changes, if it does.
-    failed: Option<Box<Failure>>,
-}
-
-/// The reason why a log rejects all changes.
-#[derive(Debug)]
-enum Failure {
-    /// A write or a sync failed, or the log was closed.
-    Storage(String),
-    Invariant(String),
-}
-
-impl Failure {
-    fn to_error(&self) -> LogError {
-        match self {
-            Self::Storage(reason) => LogError::Failed(reason.clone()),
-            Self::Invariant(reason) => LogError::InvariantViolated(reason.clone()),
-        }
-    }
+    health: LogHealth,
 }
 
 crate::lazy_box::initial_value!(Vec<Range<Offset>>, Vec::new());
@@ -247,11 +231,8 @@ impl PartitionLog {
         self.sealed.len() + 1
     }
 
-    /// The reason why the log rejects all changes, or `None` if it accepts them.
-    pub fn failure(&self) -> Option<&str> {
-        self.failed.as_deref().map(|failure| match failure {
-            Failure::Storage(reason) | Failure::Invariant(reason) => reason.as_str(),
-        })
+    pub fn health(&self) -> &LogHealth {
+        &self.health
     }
 
     /// Sets the high watermark, which may decrease on a follower. An offset outside the log is not applied and makes the
@@ -274,7 +255,7 @@ impl PartitionLog {
 
     /// Makes the log reject all further changes because an invariant of the log or its partition does not hold.
     pub fn fail_invariant(&mut self, reason: String) {
-        self.failed.get_or_insert(Failure::Invariant(reason).into());
+        self.health.fail_invariant(reason);
     }
 
     /// Returns the last stable offset: the first offset that a `read_committed` consumer may not read yet.
@@ -362,7 +343,7 @@ impl PartitionLog {
             return Ok(());
         };
         self.fail_invariant(format!("{step}: {violation}"));
-        self.check_not_failed()
+        self.health.check()
     }
 
     pub fn active_base_offset(&self) -> Offset {
@@ -410,31 +391,6 @@ impl PartitionLog {
         );
         self.dir.env.removals.record(reason);
         Ok(())
-    }
-
-    /// Returns an error if the log has failed.
-    fn check_not_failed(&self) -> Result<()> {
-        self.failure_error().map_or(Ok(()), Err)
-    }
-
-    /// Fails the log permanently if `result` is a disk error, because memory and disk may now differ.
-    fn fail_on_disk_error<T>(&mut self, result: Result<T>) -> Result<T> {
-        if let Err(error @ LogError::Disk { .. }) = &result {
-            self.failed
-                .get_or_insert_with(|| Failure::Storage(error.to_string()).into());
-        }
-        result
-    }
-
-    /// Like [`Self::fail_on_disk_error`], but fails the log on any error. Use this for a step that leaves partial changes
-    /// when it fails. The producer state may then include unwritten batches, and a retry of those batches must not be
-    /// acknowledged as a duplicate.
-    fn fail_on_any_error<T>(&mut self, result: Result<T>) -> Result<T> {
-        if let Err(error) = &result {
-            self.failed
-                .get_or_insert_with(|| Failure::Storage(error.to_string()).into());
-        }
-        result
     }
 
     fn invalidate_upper_position(&mut self) {

@@ -216,17 +216,17 @@ impl Reconciliation {
     /// Ends a finished comparison. Returns `false` if the log needs another one. Blocks on disk I/O.
     pub fn finish(&self, log: &mut PartitionLog) -> Result<bool> {
         assert!(self.segments.is_empty(), "the comparison must be finished");
-        log.check_not_failed()?;
+        log.health.check()?;
         if self.must_repeat || !self.is_current(log) {
             return Ok(false);
         }
         if let Some(first) = first_removed_transaction(log)? {
             log.snapshots.remove_if(&log.dir, |offset| offset > first)?;
             let rebuilt = log.rebuild_producers(log.log_end_offset);
-            log.fail_on_any_error(rebuilt)?;
+            log.health.fail_on_any_error(rebuilt)?;
         }
         let synced = log.dir.sync();
-        log.fail_on_disk_error(synced)?;
+        log.health.fail_on_disk_error(synced)?;
         CompactionGaps::clear(log);
         Ok(true)
     }

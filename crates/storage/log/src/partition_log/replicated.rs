@@ -15,7 +15,7 @@ impl PartitionLog {
     /// final batch, and batches with an epoch newer than `leader_epoch`, which come from a different leader than the
     /// fetch was meant for.
     pub fn append_as_follower(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch) -> Result<AppendInfo> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let segments = self.prepare_replicated(bytes, leader_epoch, AppendOrigin::Replication)?;
         self.append_prepared(segments)
     }
@@ -46,7 +46,7 @@ impl PartitionLog {
 
     /// Appends batches that already have their offsets and epoch, as built by the leader of the metadata quorum.
     pub fn append_as_raft_leader(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch) -> Result<AppendInfo> {
-        self.check_not_failed()?;
+        self.health.check()?;
         for batch in Batches::new(bytes) {
             let epoch = batch.map_err(corrupt)?.leader_epoch();
             if epoch != leader_epoch {

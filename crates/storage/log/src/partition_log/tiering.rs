@@ -104,7 +104,7 @@ impl LogView {
     /// Adds to `log` the epochs of its remote part that a lost leader epoch checkpoint had. Does nothing if the log was
     /// truncated after this view was taken.
     pub fn restore_epochs(&self, log: &mut PartitionLog, earlier: &[EpochEntry]) -> Result<()> {
-        log.check_not_failed()?;
+        log.health.check()?;
         if log.truncations != self.truncations {
             return Ok(());
         }
@@ -230,9 +230,9 @@ impl RemoteState {
             log.epochs.clear();
             log.epochs.mark_truncated();
         }
-        let next = log.fail_on_disk_error(prepared)?;
+        let next = log.health.fail_on_disk_error(prepared)?;
         let replaced = self.replace_segment(log, next);
-        log.fail_on_any_error(replaced)?;
+        log.health.fail_on_any_error(replaced)?;
         log.assert_invariants("after restarting at the end of remote storage")
     }
 

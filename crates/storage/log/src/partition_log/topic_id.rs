@@ -93,7 +93,7 @@ impl PartitionLog {
     /// Writes the file if necessary and returns the path to sync, individually or with the whole file system. Call
     /// [`Self::finish_topic_id_sync`] after the sync. Appends may happen in between.
     pub fn start_topic_id_sync(&mut self) -> Result<Option<PathBuf>> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let (path, has_final_name) = match self.topic_id_file {
             _ if !self.has_dir => return Ok(None),
             TopicIdFile::Written => return Ok(None),
@@ -102,7 +102,7 @@ impl PartitionLog {
             }
             TopicIdFile::Unwritten | TopicIdFile::Syncing { has_final_name: false } => {
                 let written = self.write_temporary_topic_id();
-                self.fail_on_disk_error(written)?;
+                self.health.fail_on_disk_error(written)?;
                 (partition_metadata::temporary_path(self.dir.path()), false)
             }
         };
@@ -113,12 +113,12 @@ impl PartitionLog {
     /// Renames the synced file to its final name. Returns `false` if it was rewritten in the meantime and needs another
     /// sync.
     pub fn finish_topic_id_sync(&mut self) -> Result<bool> {
-        self.check_not_failed()?;
+        self.health.check()?;
         match self.topic_id_file {
             TopicIdFile::Syncing { has_final_name } => {
                 if !has_final_name {
                     let renamed = partition_metadata::rename_temporary(self.dir.env.disk.as_ref(), self.dir.path());
-                    self.fail_on_disk_error(renamed)?;
+                    self.health.fail_on_disk_error(renamed)?;
                 }
                 self.flush_state.record_dir_change();
                 self.topic_id_file = TopicIdFile::Written;

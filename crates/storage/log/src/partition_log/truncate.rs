@@ -26,7 +26,7 @@ impl PartitionLog {
             // delete it after becoming the leader.
             None => self.reset_to(offset.min(self.log_start_offset)),
         };
-        self.fail_on_disk_error(result)?;
+        self.health.fail_on_disk_error(result)?;
         self.assert_invariants("after a truncation")?;
         Ok(true)
     }
@@ -40,7 +40,7 @@ impl PartitionLog {
         if offset < Offset::ZERO {
             self.fail_invariant(format!("cannot truncate to the negative offset {offset}"));
         }
-        self.check_not_failed()?;
+        self.health.check()?;
         self.assert_invariants("before a truncation")
     }
 
@@ -81,14 +81,14 @@ impl PartitionLog {
         // Any error from here on puts the log into the failed state, because the records are already removed and a retried
         // truncation would do nothing.
         let rebuilt = self.rebuild_producers(offset);
-        self.fail_on_any_error(rebuilt)
+        self.health.fail_on_any_error(rebuilt)
     }
 
     /// Deletes all records and restarts the log at `offset`.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset, reason: TruncationReason) -> Result<()> {
         self.check_truncation(offset)?;
         let result = self.restart_at(offset, reason);
-        self.fail_on_disk_error(result)?;
+        self.health.fail_on_disk_error(result)?;
         self.assert_invariants("after a full truncation")
     }
 
@@ -108,7 +108,7 @@ impl PartitionLog {
         self.deletions
             .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)?;
         let renamed = next.rename_to_final(&self.dir);
-        self.fail_on_any_error(renamed)?;
+        self.health.fail_on_any_error(renamed)?;
         *self.active = next;
         self.sealed = Arc::default();
         self.flush_state.record_dir_change();
@@ -127,7 +127,7 @@ impl PartitionLog {
         self.epochs.write_after_truncation(&self.dir)?;
         // A leftover snapshot would make startup load producers that have no records in the log.
         let removal = self.snapshots.remove_all(&self.dir);
-        self.fail_on_any_error(removal)?;
+        self.health.fail_on_any_error(removal)?;
         self.snapshots.write(&self.dir, &self.producers)
     }
 }

@@ -429,13 +429,13 @@ impl Partition {
     /// Takes an error that the replica manager may not have seen yet.
     pub(crate) fn take_error(&self) -> Option<LogError> {
         let mut state = self.state.lock();
-        let failure = state.log.as_ref().and_then(PartitionLog::failure_error);
+        let failure = state.log.as_ref().and_then(|log| log.health().failure_error());
         failure.or_else(|| state.reported.take().map(|error| *error))
     }
 
     fn queue_disk_work(&self, state: &State) {
         // Coordinators append without the replica manager, so the flush task detects their disk failures.
-        let has_error = |log: &PartitionLog| log.failure().is_some() || state.reported.is_some();
+        let has_error = |log: &PartitionLog| log.health().is_failed() || state.reported.is_some();
         let needs_flush = state
             .log
             .as_ref()

@@ -57,7 +57,7 @@ impl Partition {
         let (Some(old), Some(new)) = (&state.log, &mut copied.log) else {
             return Err(PartitionError::Offline);
         };
-        if old.failure().is_some() {
+        if old.health().is_failed() {
             return Err(PartitionError::Offline);
         }
         // Copy the rest under the lock, because the future log of a busy partition would never catch up otherwise.

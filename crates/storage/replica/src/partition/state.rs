@@ -123,7 +123,7 @@ impl State {
         let (Role::Leader(leader), Some(log)) = (&self.role, &self.log) else {
             return false;
         };
-        if leader.in_sync_count() < self.in_sync_min(leader) || log.failure().is_some() {
+        if leader.in_sync_count() < self.in_sync_min(leader) || log.health().is_failed() {
             return false;
         }
         let reached = leader.high_watermark(log.acknowledgeable_end());
