@@ -369,7 +369,7 @@ impl PartitionLog {
     /// the leader epoch checkpoint if an earlier truncation failed to write it.
     fn create_deferred_files(&mut self) -> Result<()> {
         self.create_dir()?;
-        self.write_topic_id()?;
+        self.topic_id_file.write(&self.dir, &mut self.flush_state)?;
         self.epochs.write_if_truncated(&self.dir)?;
         if self.active.is_deferred() {
             let created = ActiveSegment::create_first(&self.dir, self.segment_options());

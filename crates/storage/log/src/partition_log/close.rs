@@ -10,7 +10,6 @@ use klamm_io::{Disk, OpenMode};
 use klamm_types::Offset;
 
 use super::PartitionLog;
-use super::topic_id::TopicIdFile;
 use crate::error::{DiskContext, LogError, Result};
 use crate::{leader_epochs, partition_metadata};
 
@@ -143,7 +142,14 @@ impl PartitionLog {
                 .map_err(LogError::into_retriable)?;
             plan.replace(temporary, self.dir.path().join(leader_epochs::FILE_NAME));
         }
-        self.plan_topic_id(&mut plan)?;
+        if let Some(unsynced) = self.topic_id_file.take_unsynced(&self.dir)? {
+            let path = self.dir.path().join(partition_metadata::FILE_NAME);
+            if unsynced == path {
+                plan.files.push(path);
+            } else {
+                plan.replace(unsynced, path);
+            }
+        }
         let is_dir_changed = !self.flush_state.is_dir_synced() || !plan.renames.is_empty();
         if is_dir_changed || !plan.files.is_empty() {
             plan.dirs.push(self.dir.path().to_owned());
@@ -152,20 +158,6 @@ impl PartitionLog {
             plan.dirs.push(self.dir.parent());
         }
         Ok(plan)
-    }
-
-    fn plan_topic_id(&mut self, plan: &mut ClosePlan) -> Result<()> {
-        let path = self.dir.path().join(partition_metadata::FILE_NAME);
-        match self.topic_id_file {
-            TopicIdFile::Written => {}
-            TopicIdFile::Unsynced | TopicIdFile::Syncing { has_final_name: true } => plan.files.push(path),
-            TopicIdFile::Unwritten | TopicIdFile::Syncing { has_final_name: false } => {
-                self.write_temporary_topic_id()?;
-                plan.replace(partition_metadata::temporary_path(self.dir.path()), path);
-            }
-        }
-        self.topic_id_file = TopicIdFile::Written;
-        Ok(())
     }
 }
 

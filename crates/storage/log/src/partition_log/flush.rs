@@ -275,9 +275,10 @@ impl PartitionLog {
                 epochs = self.epochs.start_write(&self.dir);
             }
         }
-        let topic_id = self.topic_id_to_sync()?;
-        let has_topic_id = topic_id.is_some();
-        files.extend(topic_id);
+        let has_topic_id = self.needs_topic_id_sync();
+        if has_topic_id {
+            files.push(self.topic_id_file.open(&self.dir, &mut self.flush_state)?);
+        }
         let snapshots = self.snapshots.start_sync(&self.dir, &mut files)?;
         Ok(FlushPlan {
             disk: self.dir.env.disk.clone(),
@@ -299,7 +300,7 @@ impl PartitionLog {
         self.health.fail_on_disk_error(outcome)?;
         self.flush_state.finish_flush(plan.start);
         if plan.has_topic_id {
-            self.mark_topic_id_synced();
+            self.topic_id_file.mark_synced();
         }
         if let Some(epochs) = &plan.epochs {
             self.epochs.finish_write(epochs);

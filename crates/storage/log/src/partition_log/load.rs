@@ -126,7 +126,6 @@ impl PartitionLog {
             batch_validator: OnceLock::new(),
             has_dir: !is_deferred,
             topic_partition,
-            topic_id: None,
             topic_id_file: TopicIdFile::default(),
             config,
             sealed: NO_SEGMENTS.clone(),
@@ -151,7 +150,7 @@ impl PartitionLog {
         };
         if is_deferred {
             log.flush_state.truncate_to(Offset::ZERO);
-            log.load_topic_id(state.topic_id, false, false)?;
+            log.topic_id_file = TopicIdFile::assign(state.topic_id);
         } else {
             log.load(&state, &listing, is_new, progress)?;
         }
@@ -190,14 +189,8 @@ impl PartitionLog {
             MissingTopicId::Reject => false,
         };
         let is_owner_unknown = can_be_recreated && !may_assign && has_records();
-        self.load_topic_id(
-            state.topic_id,
-            has_file(partition_metadata::FILE_NAME),
-            is_owner_unknown,
-        )?;
-        if !state.is_clean && self.topic_id.is_some() && self.topic_id_file == TopicIdFile::Written {
-            self.topic_id_file = TopicIdFile::Unsynced;
-        }
+        let has_topic_id = has_file(partition_metadata::FILE_NAME);
+        self.topic_id_file = TopicIdFile::load(&self.dir, state, has_topic_id, is_owner_unknown)?;
         self.load_epochs(has_file(leader_epochs::FILE_NAME))?;
         self.load_segments(listing)?;
         self.load_log_end(state, listing, progress)?;

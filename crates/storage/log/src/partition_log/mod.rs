@@ -86,7 +86,6 @@ pub struct PartitionLog {
     /// Whether the directory exists. See [`OpenState::defers_directory`].
     has_dir: bool,
     topic_partition: TopicPartition,
-    topic_id: Option<Uuid>,
     topic_id_file: TopicIdFile,
     config: Arc<LogConfig>,
     batch_validator: OnceLock<Arc<BatchValidator>>,
@@ -134,7 +133,7 @@ impl PartitionLog {
 
     /// Returns the topic ID, or `None` for a directory that predates topic IDs.
     pub fn topic_id(&self) -> Option<Uuid> {
-        self.topic_id
+        self.topic_id_file.topic_id()
     }
 
     pub fn dir(&self) -> &Path {

@@ -238,7 +238,7 @@ impl RemoteState {
 
     /// Writes the durable state of the new log, and returns its segment, whose files have temporary names.
     fn write_files(&self, log: &mut PartitionLog) -> Result<ActiveSegment> {
-        log.write_topic_id()?;
+        log.topic_id_file.write(&log.dir, &mut log.flush_state)?;
         log.flush()?;
         for entry in self.epochs.iter().filter(|entry| entry.start_offset < self.next_offset) {
             log.epochs.assign(entry.epoch, entry.start_offset);

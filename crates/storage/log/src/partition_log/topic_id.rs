@@ -10,13 +10,22 @@ use std::path::PathBuf;
 use klamm_io::{FileHandle, OpenMode};
 use klamm_types::Uuid;
 
-use super::PartitionLog;
+use super::flush_state::FlushState;
+use super::{OpenState, PartitionLog};
 use crate::error::{DiskContext, LogError, Result};
+use crate::partition_dir::PartitionDir;
 use crate::partition_metadata;
+
+/// The topic ID of a log, and the progress of making it durable.
+#[derive(Debug, Default)]
+pub(super) struct TopicIdFile {
+    topic_id: Option<Uuid>,
+    state: SyncState,
+}
 
 /// The state of the `partition.metadata` file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum TopicIdFile {
+enum SyncState {
     /// The file is durable, or there is no ID to write.
     #[default]
     Written,
@@ -29,146 +38,148 @@ pub(super) enum TopicIdFile {
 }
 
 impl PartitionLog {
-    /// Loads and checks the topic ID. `is_owner_unknown` means that, if `partition.metadata` is missing, the records may
-    /// belong to an earlier topic with the same name.
-    pub(super) fn load_topic_id(
-        &mut self,
-        expected: Option<Uuid>,
-        has_file: bool,
-        is_owner_unknown: bool,
-    ) -> Result<()> {
-        let assign = |log: &mut Self, expected| {
-            if is_owner_unknown {
-                Err(LogError::InconsistentTopicId {
-                    expected,
-                    found: Uuid::ZERO,
-                })
-            } else {
-                log.assign_topic_id(expected)
-            }
-        };
-        if !has_file {
-            return expected.map_or(Ok(()), |expected| assign(self, expected));
-        }
-        match (
-            partition_metadata::read(self.dir.env.disk.as_ref(), self.dir.path()),
-            expected,
-        ) {
-            (Ok(found), Some(expected)) if found != expected => Err(LogError::InconsistentTopicId { expected, found }),
-            (Ok(found), _) => {
-                self.topic_id = Some(found);
-                Ok(())
-            }
-            // The file is corrupt because a power failure occurred before its contents were synced.
-            (Err(LogError::Corrupt { path, reason }), Some(expected)) => {
-                tracing::warn!(path = %path.display(), reason, "cannot read the topic ID");
-                assign(self, expected)
-            }
-            (Err(error), _) => Err(error),
-        }
-    }
-
-    /// Assigns a topic ID to a directory that has none. The file is written later, at the latest before the first
-    /// append.
-    pub fn assign_topic_id(&mut self, topic_id: Uuid) -> Result<()> {
-        match self.topic_id {
-            Some(found) if found == topic_id => Ok(()),
-            Some(found) => Err(LogError::InconsistentTopicId {
-                expected: topic_id,
-                found,
-            }),
-            None => {
-                self.topic_id = Some(topic_id);
-                self.topic_id_file = TopicIdFile::Unwritten;
-                Ok(())
-            }
-        }
-    }
-
     /// Returns whether the directory exists but its topic ID is not durable yet.
     pub fn needs_topic_id_sync(&self) -> bool {
-        self.has_dir && self.topic_id_file != TopicIdFile::Written
+        self.has_dir && self.topic_id_file.state != SyncState::Written
     }
 
     /// Writes the file if necessary and returns the path to sync, individually or with the whole file system. Call
     /// [`Self::finish_topic_id_sync`] after the sync. Appends may happen in between.
     pub fn start_topic_id_sync(&mut self) -> Result<Option<PathBuf>> {
         self.health.check()?;
-        let (path, has_final_name) = match self.topic_id_file {
-            _ if !self.has_dir => return Ok(None),
-            TopicIdFile::Written => return Ok(None),
-            TopicIdFile::Unsynced | TopicIdFile::Syncing { has_final_name: true } => {
-                (self.dir.path().join(partition_metadata::FILE_NAME), true)
-            }
-            TopicIdFile::Unwritten | TopicIdFile::Syncing { has_final_name: false } => {
-                let written = self.write_temporary_topic_id();
-                self.health.fail_on_disk_error(written)?;
-                (partition_metadata::temporary_path(self.dir.path()), false)
-            }
-        };
-        self.topic_id_file = TopicIdFile::Syncing { has_final_name };
-        Ok(Some(path))
+        if !self.has_dir {
+            return Ok(None);
+        }
+        let started = self.topic_id_file.start_sync(&self.dir);
+        self.health.fail_on_disk_error(started)
     }
 
     /// Renames the synced file to its final name. Returns `false` if it was rewritten in the meantime and needs another
     /// sync.
     pub fn finish_topic_id_sync(&mut self) -> Result<bool> {
         self.health.check()?;
-        match self.topic_id_file {
-            TopicIdFile::Syncing { has_final_name } => {
-                if !has_final_name {
-                    let renamed = partition_metadata::rename_temporary(self.dir.env.disk.as_ref(), self.dir.path());
-                    self.health.fail_on_disk_error(renamed)?;
+        let finished = self.topic_id_file.finish_sync(&self.dir, &mut self.flush_state);
+        self.health.fail_on_disk_error(finished)
+    }
+}
+
+impl TopicIdFile {
+    /// Assigns an ID to a log that has none. The file is written later, at the latest before the first append.
+    pub(super) fn assign(topic_id: Option<Uuid>) -> Self {
+        let state = topic_id.map_or(SyncState::Written, |_| SyncState::Unwritten);
+        Self { topic_id, state }
+    }
+
+    /// Loads and checks the topic ID. `is_owner_unknown` means that, if `partition.metadata` is missing, the records may
+    /// belong to an earlier topic with the same name.
+    pub(super) fn load(dir: &PartitionDir, open: &OpenState, has_file: bool, is_owner_unknown: bool) -> Result<Self> {
+        if has_file {
+            match (
+                partition_metadata::read(dir.env.disk.as_ref(), dir.path()),
+                open.topic_id,
+            ) {
+                (Ok(found), Some(expected)) if found != expected => {
+                    return Err(LogError::InconsistentTopicId { expected, found });
                 }
-                self.flush_state.record_dir_change();
-                self.topic_id_file = TopicIdFile::Written;
-                Ok(true)
+                (Ok(found), _) => {
+                    let topic_id = Some(found);
+                    let state = if open.is_clean {
+                        SyncState::Written
+                    } else {
+                        SyncState::Unsynced
+                    };
+                    return Ok(Self { topic_id, state });
+                }
+                // The file is corrupt because a power failure occurred before its contents were synced.
+                (Err(LogError::Corrupt { path, reason }), Some(_)) => {
+                    tracing::warn!(path = %path.display(), reason, "cannot read the topic ID");
+                }
+                (Err(error), _) => return Err(error),
             }
-            other => Ok(other == TopicIdFile::Written),
+        }
+        match open.topic_id {
+            Some(expected) if is_owner_unknown => Err(LogError::InconsistentTopicId {
+                expected,
+                found: Uuid::ZERO,
+            }),
+            expected => Ok(Self::assign(expected)),
         }
     }
 
+    pub(super) fn topic_id(&self) -> Option<Uuid> {
+        self.topic_id
+    }
+
+    fn start_sync(&mut self, dir: &PartitionDir) -> Result<Option<PathBuf>> {
+        let (path, has_final_name) = match self.state {
+            SyncState::Written => return Ok(None),
+            SyncState::Unsynced | SyncState::Syncing { has_final_name: true } => {
+                (dir.path().join(partition_metadata::FILE_NAME), true)
+            }
+            SyncState::Unwritten | SyncState::Syncing { has_final_name: false } => {
+                self.write_temporary(dir)?;
+                (partition_metadata::temporary_path(dir.path()), false)
+            }
+        };
+        self.state = SyncState::Syncing { has_final_name };
+        Ok(Some(path))
+    }
+
+    fn finish_sync(&mut self, dir: &PartitionDir, flush_state: &mut FlushState) -> Result<bool> {
+        if let SyncState::Syncing { has_final_name } = self.state {
+            if !has_final_name {
+                partition_metadata::rename_temporary(dir.env.disk.as_ref(), dir.path())?;
+            }
+            flush_state.record_dir_change();
+            self.state = SyncState::Written;
+        }
+        Ok(self.state == SyncState::Written)
+    }
+
+    /// Returns the path of the file unless it is durable. The caller must sync it, and rename it if the path is temporary.
+    pub(super) fn take_unsynced(&mut self, dir: &PartitionDir) -> Result<Option<PathBuf>> {
+        let path = self.start_sync(dir)?;
+        self.state = SyncState::Written;
+        Ok(path)
+    }
+
+    /// Opens the file for a sync with the records, writing it first if necessary.
+    pub(super) fn open(&mut self, dir: &PartitionDir, flush_state: &mut FlushState) -> Result<FileHandle> {
+        self.write(dir, flush_state)?;
+        let path = dir.path().join(partition_metadata::FILE_NAME);
+        dir.env.disk.open(&path, OpenMode::ReadWrite).disk("open", &path)
+    }
+
     /// Writes the file under its final name if necessary, without syncing it.
-    pub(super) fn write_topic_id(&mut self) -> Result<()> {
+    pub(super) fn write(&mut self, dir: &PartitionDir, flush_state: &mut FlushState) -> Result<()> {
         if matches!(
-            self.topic_id_file,
-            TopicIdFile::Unwritten | TopicIdFile::Syncing { has_final_name: false }
+            self.state,
+            SyncState::Unwritten | SyncState::Syncing { has_final_name: false }
         ) {
-            self.write_temporary_topic_id()?;
-            partition_metadata::rename_temporary(self.dir.env.disk.as_ref(), self.dir.path())?;
-            self.flush_state.record_dir_change();
-            self.topic_id_file = TopicIdFile::Unsynced;
+            self.write_temporary(dir)?;
+            partition_metadata::rename_temporary(dir.env.disk.as_ref(), dir.path())?;
+            flush_state.record_dir_change();
+            self.state = SyncState::Unsynced;
         }
         Ok(())
     }
 
-    pub(super) fn write_temporary_topic_id(&self) -> Result<()> {
+    fn write_temporary(&self, dir: &PartitionDir) -> Result<()> {
         match self.topic_id {
             Some(topic_id) => {
-                let path = partition_metadata::temporary_path(self.dir.path());
+                let path = partition_metadata::temporary_path(dir.path());
                 let content = partition_metadata::content(topic_id);
-                let written = self.dir.overwrite(&path, content.as_bytes());
+                let written = dir.overwrite(&path, content.as_bytes());
                 written.map_err(LogError::into_retriable)
             }
             None => Ok(()),
         }
     }
 
-    /// Returns the file if it must be synced with the records, writing it first if necessary.
-    pub(super) fn topic_id_to_sync(&mut self) -> Result<Option<FileHandle>> {
-        if !self.needs_topic_id_sync() {
-            return Ok(None);
-        }
-        self.write_topic_id()?;
-        let path = self.dir.path().join(partition_metadata::FILE_NAME);
-        let file = self.dir.env.disk.open(&path, OpenMode::ReadWrite).disk("open", &path)?;
-        Ok(Some(file))
-    }
-
     /// Records that the file was synced under its final name.
-    pub(super) fn mark_topic_id_synced(&mut self) {
-        if self.topic_id_file == TopicIdFile::Unsynced {
-            self.topic_id_file = TopicIdFile::Written;
+    pub(super) fn mark_synced(&mut self) {
+        if self.state == SyncState::Unsynced {
+            self.state = SyncState::Written;
         }
     }
 }
