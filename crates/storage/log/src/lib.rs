@@ -60,9 +60,10 @@ pub use open_files::OpenFiles;
 pub use partition_dir::LogEnv;
 pub use partition_log::{
     ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, CompactionGaps, DueFiles,
-    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogView, MissingTopicId,
-    OpenState, PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation, ReconciliationStep,
-    RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, TimeLookup, Writeback,
+    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogSegments, LogView,
+    MissingTopicId, OpenState, PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation,
+    ReconciliationStep, RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals,
+    TimeLookup, Writeback,
 };
 pub use producer_state::VerificationGuard;
 pub use region::{FileRegion, SegmentExtent};

@@ -7,8 +7,10 @@ use klamm_io::{Clock, Disk, FileHandle, OpenMode, Random};
 
 use crate::error::{DiskContext, Result};
 use crate::file_name::{FileName, FileState};
+use crate::log_config::LogConfig;
 use crate::open_files::OpenFiles;
 use crate::removal::RemovalCounts;
+use crate::segment::SegmentOptions;
 use crate::tail_cache::TailCache;
 
 /// The external dependencies of a log.
@@ -78,6 +80,11 @@ impl PartitionDir {
         self.env
             .files
             .retry_if_out_of_descriptors(|| self.env.disk.sync_dir(&self.path).disk("sync", &self.path))
+    }
+
+    /// Returns the options for a segment that is created or opened now.
+    pub(crate) fn segment_options(&self, config: &LogConfig) -> SegmentOptions {
+        SegmentOptions::new(config, self.env.random.next_u64(), self.env.clock.wall())
     }
 
     pub(crate) fn path(&self) -> &Path {

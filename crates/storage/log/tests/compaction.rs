@@ -332,7 +332,7 @@ fn transactions_are_tracked_across_segments() {
     }
     fixture.end_transaction(1, true);
     fixture.put(&["e=1"]);
-    assert!(fixture.log.segments_count() > 8, "{}", fixture.log.segments_count());
+    assert!(fixture.log.segments().count() > 8, "{}", fixture.log.segments().count());
     fixture.clean();
     assert_eq!(
         fixture.records(),

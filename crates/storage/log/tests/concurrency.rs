@@ -177,7 +177,7 @@ fn a_follower_splits_a_large_fetch_into_segments() {
     let (mut follower, _) = log_with_batches(0);
     let info = follower.append_as_follower(&fetched, LeaderEpoch(0)).unwrap();
     assert_eq!((info.first_offset, info.last_offset), (Offset(0), Offset(17)));
-    assert_eq!(follower.segments_count(), leader_log.segments_count());
+    assert_eq!(follower.segments().count(), leader_log.segments().count());
     assert_eq!(
         offsets(&follower.read(Offset(9), 1000, FetchIsolation::LogEnd, true).unwrap()),
         [8, 10]
@@ -290,7 +290,7 @@ fn the_first_read_of_a_sealed_segment_loads_its_indexes() {
     };
     let (mut log, disk, clock) = new_log(Path::new(DIR), NOW, config);
     (0..9).for_each(|at| append(&mut log, at));
-    assert!(!log.needs_index_load(Offset(5)));
+    assert!(!log.segments().needs_index_load(Offset(5)));
     log.close().unwrap();
     let state = OpenState {
         recovery_point: log.recovery_point(),
@@ -298,7 +298,7 @@ fn the_first_read_of_a_sealed_segment_loads_its_indexes() {
         ..OpenState::default()
     };
     let log = PartitionLog::open(env(&disk, &clock), Path::new(DIR), Arc::default(), state).unwrap();
-    assert!(log.needs_index_load(Offset(5)));
+    assert!(log.segments().needs_index_load(Offset(5)));
     log.read(Offset(5), 1000, FetchIsolation::LogEnd, true).unwrap();
-    assert!(!log.needs_index_load(Offset(5)));
+    assert!(!log.segments().needs_index_load(Offset(5)));
 }

@@ -406,7 +406,7 @@ fn recovery_after_corruption_does_not_truncate_at_a_compaction_gap() {
         builder.push(NOW, None, Some(&[7; 400]));
         log.append_as_follower(&builder.build(), LeaderEpoch(0)).unwrap();
     }
-    assert_eq!(log.segments_count(), 2);
+    assert_eq!(log.segments().count(), 2);
     log.close().unwrap();
     let state = OpenState {
         recovery_point: log.recovery_point(),

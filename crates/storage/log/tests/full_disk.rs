@@ -365,7 +365,7 @@ fn a_roll_without_descriptors_leaves_no_segment() {
     let mut small = marker.batch(ProducerId(1), ProducerEpoch(0), NOW).unwrap();
     log.append_as_leader(&mut small, leader(AppendOrigin::Coordinator))
         .unwrap();
-    assert_eq!((log.segments_count(), log.log_end_offset()), (1, Offset(4)));
+    assert_eq!((log.segments().count(), log.log_end_offset()), (1, Offset(4)));
     disk.restart();
     assert_eq!(open(&disk, &clock).log_end_offset(), Offset(4));
 }
@@ -450,7 +450,7 @@ fn retention_deletes_segments_on_a_full_disk() {
             .unwrap();
     }
     log.set_high_watermark(log.log_end_offset());
-    let sealed = log.segments_count() - 1;
+    let sealed = log.segments().count() - 1;
     assert!(sealed > 1);
     let space = disk.space(Path::new("/logs")).unwrap();
     disk.set_capacity(Some(space.total - space.usable));
@@ -540,7 +540,7 @@ fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
             let batch = replicated(log.log_end_offset());
             log.append_as_follower(&batch, LeaderEpoch(0)).unwrap();
         }
-        let (before, segments) = (read_everything(&log), log.segments_count());
+        let (before, segments) = (read_everything(&log), log.segments().count());
         for file in [".log", ".index", ".timeindex"] {
             disk.inject(Fault {
                 path_contains: file.to_owned(),
@@ -549,7 +549,7 @@ fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
             let rejected = log.truncate_fully_and_start_at(offset, CheckpointedStart(offset));
             assert!(matches!(rejected, Err(LogError::OutOfSpace { .. })), "{rejected:?}");
             assert_eq!((disk.faults(), log.health().failure_reason()), (0, None));
-            assert!(read_everything(&log) == before && log.segments_count() == segments);
+            assert!(read_everything(&log) == before && log.segments().count() == segments);
         }
         log.truncate_fully_and_start_at(offset, CheckpointedStart(offset))
             .unwrap();

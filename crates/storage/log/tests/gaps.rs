@@ -75,7 +75,7 @@ fn recovery_never_truncates_at_a_gap() {
         };
         let log = open(&disk_with(&WITH_GAPS), state).unwrap();
         assert_eq!(
-            (log.log_end_offset(), log.segments_count(), log.suspect_offset()),
+            (log.log_end_offset(), log.segments().count(), log.suspect_offset()),
             (Offset(21), 3, suspect.map(Offset)),
             "recovery point {recovery_point}, cleaned to {cleaned_to:?}"
         );

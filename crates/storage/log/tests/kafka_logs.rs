@@ -11,7 +11,7 @@ use klamm_io::sim::SimClock;
 use klamm_io::{OsRandom, RealDisk};
 use klamm_log::{
     ActiveProducer, DirKind, FetchIsolation, LogConfig, LogDir, LogEnv, OffsetCheckpoint, OpenState, PartitionLog,
-    ScrubStep,
+    Scrub, ScrubStep,
 };
 use klamm_records::{Batches, DecompressionLimits};
 use klamm_types::{Offset, Timestamp, TopicPartition};
@@ -107,7 +107,7 @@ fn scrubbing_finds_no_corruption() {
         for (partition, mut log) in open_all(&dir, name == "clean", fixture_clock()) {
             log.roll().unwrap();
             let mut from = Offset::ZERO;
-            while let Some(mut scrub) = log.start_scrub(from) {
+            while let Some(mut scrub) = Scrub::start(&log, from) {
                 let found = scrub.advance(u64::MAX).unwrap();
                 assert_eq!(found, ScrubStep::Intact, "{name} {partition} {}", scrub.base_offset());
                 checked += usize::from(scrub.size_bytes() > 0);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use klamm_io::Disk;
 use klamm_io::sim::Fault;
-use klamm_log::{CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, ScrubStep};
+use klamm_log::{CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Scrub, ScrubStep};
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset};
 
@@ -112,7 +112,7 @@ fn assert_compacted_and_intact(log: &PartitionLog) {
     let expected: Vec<i64> = (0..32).filter(|offset| ![13, 29].contains(offset)).collect();
     assert_eq!(offsets(log), expected);
     for base in [0, 10, 20].map(Offset) {
-        let mut scrub = log.start_scrub(base).unwrap();
+        let mut scrub = Scrub::start(log, base).unwrap();
         assert_eq!(scrub.base_offset(), base);
         assert_eq!(scrub.advance(u64::MAX).unwrap(), ScrubStep::Intact);
     }
@@ -172,6 +172,6 @@ fn a_copy_can_start_inside_a_wrapper() {
     let bytes = wrapper(1, 10..20);
     assert!(fixture.log.ends_inside_first_batch(&bytes, Offset(15)));
     fixture.log.append_across_log_start(&bytes, LeaderEpoch(0)).unwrap();
-    assert_eq!(fixture.log.active_base_offset(), Offset(10));
+    assert_eq!(fixture.log.segments().active_base_offset(), Offset(10));
     assert_eq!(fixture.log.log_start_offset(), Offset(15));
 }

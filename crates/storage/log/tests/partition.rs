@@ -267,7 +267,7 @@ fn after_a_kill_only_the_unflushed_end_is_read() {
             checkpoint = fixture.log.recovery_point();
         }
     }
-    assert!(fixture.log.segments_count() > 30);
+    assert!(fixture.log.segments().count() > 30);
     let end = fixture.log.log_end_offset();
     fixture.disk.restart();
     let mut read = Vec::new();
@@ -299,7 +299,7 @@ fn a_roll_does_not_sync_if_background_flushes_keep_up() {
         }
         assert!(!fixture.log.needs_flush());
     }
-    assert!(fixture.log.segments_count() > 8);
+    assert!(fixture.log.segments().count() > 8);
 }
 
 #[test]
@@ -314,7 +314,7 @@ fn recovery_keeps_records_after_compaction_gaps() {
             fixture.log.append_as_follower(&batch, LeaderEpoch(0)).unwrap();
             fixture.clock.advance(Duration::from_secs(3600));
         }
-        assert!(fixture.log.segments_count() > 3);
+        assert!(fixture.log.segments().count() > 3);
         let everything = read_everything(&fixture.log);
         if is_power_lost {
             fixture.disk.make_durable();
@@ -340,7 +340,7 @@ fn synced_records_after_a_compaction_gap_survive_a_power_loss() {
             let batch = replicated_batch(Offset(base_offset), NOW);
             fixture.log.append_as_follower(&batch, LeaderEpoch(0)).unwrap();
         }
-        assert_eq!(fixture.log.segments_count(), 3);
+        assert_eq!(fixture.log.segments().count(), 3);
         if recovery_point > Offset::ZERO {
             fixture.disk.make_durable();
         }
@@ -407,7 +407,7 @@ fn a_power_loss_leaves_a_prefix_of_batches_that_are_synced_together() {
     let mut fault_free = Fixture::new(config.clone());
     let before = fault_free.disk.changes();
     assert!(write(&mut fault_free).iter().all(Result::is_ok));
-    assert_eq!(fault_free.log.segments_count(), 3);
+    assert_eq!(fault_free.log.segments().count(), 3);
     let everything = read_everything(&fault_free.log);
     for seed in 0..20 {
         for changes in 0..fault_free.disk.changes() - before {
@@ -515,7 +515,7 @@ fn reads_respect_the_isolation_and_size_limits() {
     let mut fixture = Fixture::small();
     fixture.fill(9);
     let log = &mut fixture.log;
-    assert!(log.segments_count() > 3);
+    assert!(log.segments().count() > 3);
     log.set_high_watermark(Offset(10));
     for (from, upper, expected) in [
         (0, FetchIsolation::LogEnd, Some(0)),
@@ -799,7 +799,7 @@ fn segments_roll_by_age_of_their_records() {
     });
     for (at, expected) in [(0, 1), (900, 1), (1_000, 1), (1_001, 2), (1_500, 2), (2_002, 3)] {
         fixture.append(&mut batch(-1, -1, -1, NOW.plus_ms(at), false)).unwrap();
-        assert_eq!(fixture.log.segments_count(), expected, "at {at}");
+        assert_eq!(fixture.log.segments().count(), expected, "at {at}");
     }
 }
 

@@ -27,7 +27,7 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
             builder.push(NOW, None, Some(&[7; 150]));
             let mut batch = builder.build();
             let checked = log.batch_validator().check(&mut batch, AppendOrigin::Client).unwrap();
-            let (may_sync, base) = (log.append_may_sync([&checked]), log.active_base_offset());
+            let (may_sync, base) = (log.append_may_sync([&checked]), log.segments().active_base_offset());
             if may_sync {
                 let plan = log.start_roll_flush().unwrap();
                 log.finish_flush(&plan, plan.run()).unwrap();
@@ -37,9 +37,9 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
             log.append_as_leader(&mut batch, leader(AppendOrigin::Client)).unwrap();
             assert_eq!(disk.faults(), 2, "the append synced");
             disk.clear_faults();
-            let has_rolled = log.active_base_offset() > base;
+            let has_rolled = log.segments().active_base_offset() > base;
             assert!(has_rolled || !may_sync, "only a roll needs a sync");
-            if has_rolled && log.recovery_point() >= log.active_base_offset() {
+            if has_rolled && log.recovery_point() >= log.segments().active_base_offset() {
                 for extension in ["log", "index", "timeindex"] {
                     assert!(
                         disk.is_synced(&dir.join(format!("{:020}.{extension}", base.0)))
@@ -51,6 +51,6 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
                 log.flush().unwrap();
             }
         }
-        assert_eq!(log.segments_count(), 10);
+        assert_eq!(log.segments().count(), 10);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::simulated::{leader, new_log};
 use klamm_io::sim::{SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, OpenMode, Random};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, ScrubStep};
+use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -47,7 +47,7 @@ impl Replica {
         };
         let (mut log, disk, _) = new_log(Path::new(DIR), NOW, config);
         let mut number = 0;
-        while log.segments_count() < 6 {
+        while log.segments().count() < 6 {
             // Use out-of-order timestamps, as producers with unsynchronized clocks do.
             let mut records = batch(number, NOW.0 + number * 7 % 50 * 1000);
             log.append_as_leader(&mut records, leader(AppendOrigin::Client))
@@ -61,7 +61,7 @@ impl Replica {
     /// Scrubs every sealed segment and returns the results by base offset.
     fn scrub(&self) -> Vec<(Offset, ScrubStep)> {
         let (mut found, mut from) = (Vec::new(), Offset::ZERO);
-        while let Some(mut scrub) = self.log.start_scrub(from) {
+        while let Some(mut scrub) = Scrub::start(&self.log, from) {
             let result = loop {
                 match scrub.advance(3000).unwrap() {
                     ScrubStep::Progress(_) => {}
@@ -84,7 +84,7 @@ impl Replica {
                 .ok()?
                 .region?;
             if let Some(corruption) = region.find_corruption().unwrap() {
-                assert!(self.log.mark_corrupt(&corruption));
+                assert!(self.log.segments().mark_corrupt(&corruption));
                 return None;
             }
             let records = region.read(Path::new(DIR)).unwrap();
@@ -123,7 +123,7 @@ impl Replica {
                 ScrubStep::Progress(_) | ScrubStep::Intact => {}
                 ScrubStep::CorruptDerivedFile => self.log.repair_indexes(segment).unwrap(),
                 ScrubStep::CorruptBatch(corruption) => {
-                    self.log.mark_corrupt(&corruption);
+                    self.log.segments().mark_corrupt(&corruption);
                     let mut repair = Repair::start(&self.log, segment, None).unwrap().unwrap();
                     loop {
                         let found = other
@@ -219,7 +219,7 @@ fn injected_corruption_is_detected_and_repaired() {
 #[test]
 fn records_before_a_corrupt_batch_are_served() {
     let replica = Replica::new();
-    let Some(scrub) = replica.log.start_scrub(Offset(1)) else {
+    let Some(scrub) = Scrub::start(&replica.log, Offset(1)) else {
         panic!()
     };
     let (segment, end) = (scrub.base_offset(), scrub.end());
@@ -233,8 +233,8 @@ fn records_before_a_corrupt_batch_are_served() {
     );
     for (_, result) in replica.scrub() {
         if let ScrubStep::CorruptBatch(corruption) = result {
-            assert!(replica.log.mark_corrupt(&corruption));
-            assert!(!replica.log.mark_corrupt(&corruption));
+            assert!(replica.log.segments().mark_corrupt(&corruption));
+            assert!(!replica.log.segments().mark_corrupt(&corruption));
         }
     }
     let read = |from| replica.log.read(from, 1 << 20, FetchIsolation::HighWatermark, true);
@@ -334,7 +334,10 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
             replica.log.close().unwrap();
         }
         let extension = if round % 3 == 0 { "snapshot" } else { "txnindex" };
-        let (before, sealed) = (files(&replica.disk, extension), replica.log.active_base_offset());
+        let (before, sealed) = (
+            files(&replica.disk, extension),
+            replica.log.segments().active_base_offset(),
+        );
         let is_sealed = |path: &Path| path.file_stem().unwrap().to_str().unwrap().parse::<i64>().unwrap() < sealed.0;
         let candidates: Vec<_> = before.iter().filter(|(path, _)| is_sealed(path)).collect();
         let (path, bytes) = candidates[random.below(candidates.len() as u64) as usize];
@@ -380,8 +383,8 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
 #[test]
 fn a_segment_swap_invalidates_a_scrub() {
     let (mut replica, other) = (Replica::new(), Replica::new());
-    let scrub = replica.log.start_scrub(Offset::ZERO).unwrap();
-    assert!(replica.log.has_scrubbed_segment(&scrub));
+    let scrub = Scrub::start(&replica.log, Offset::ZERO).unwrap();
+    assert!(scrub.is_current(&replica.log));
     let mut repair = Repair::start(&replica.log, scrub.base_offset(), None).unwrap().unwrap();
     loop {
         let found = other
@@ -393,5 +396,5 @@ fn a_segment_swap_invalidates_a_scrub() {
         }
     }
     assert!(replica.log.replace_segments(repair.finish().unwrap()).unwrap());
-    assert!(!replica.log.has_scrubbed_segment(&scrub));
+    assert!(!scrub.is_current(&replica.log));
 }

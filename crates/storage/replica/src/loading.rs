@@ -115,7 +115,7 @@ impl LoadProgress {
         Some(match opened {
             OpenOutcome::Found(log, started) => format!(
                 "Completed load of {name} with {} segments, local-log-start-offset {} and log-end-offset {} in {}ms {of}",
-                log.segments_count(),
+                log.segments().count(),
                 log.log_start_offset(),
                 log.log_end_offset(),
                 now.since(*started).as_millis()

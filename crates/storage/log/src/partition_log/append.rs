@@ -257,18 +257,19 @@ impl PartitionLog {
     ) -> Result<()> {
         self.create_deferred_files()?;
         self.assign_epochs(&prepared);
-        if self.active.size() == 0 || !self.active.can_index(&self.dir, staged.batches.len() + 1)? {
+        let active = &self.segments.active;
+        if active.size() == 0 || !active.can_index(&self.dir, staged.batches.len() + 1)? {
             // Write the staged batches first, because the decision to roll depends on the state of the segment after those
             // batches.
             self.write_staged(staged)?;
         }
         let now = self.dir.env.clock.wall();
-        let is_first = self.active.size() == 0 && staged.batches.is_empty();
+        let is_first = self.segments.active.size() == 0 && staged.batches.is_empty();
         // Roll when the leader epoch decreases, so that a recovery starting at the new segment sees no epoch
         // regression.
         let has_epoch_regressed = self.epochs.take_regression() && !is_first;
         let must_roll = has_epoch_regressed
-            || self.active.should_roll(
+            || self.segments.active.should_roll(
                 &self.dir,
                 &self.config,
                 staged.bytes + prepared.bytes.len(),
@@ -287,7 +288,9 @@ impl PartitionLog {
             rolled?;
         }
         let aborted = changes.completed.iter().filter(|completed| completed.is_aborted);
-        self.active.preallocate_aborted_txns(&self.dir, aborted.count())?;
+        self.segments
+            .active
+            .preallocate_aborted_txns(&self.dir, aborted.count())?;
         if staged.batches.is_empty() {
             staged.written_end = self.log_end_offset;
         }
@@ -345,7 +348,7 @@ impl PartitionLog {
             .iter()
             .flat_map(PreparedAppend::batches)
             .map(|(header, _)| header);
-        let written = self.active.append(&self.dir, &buffers, headers, now);
+        let written = self.segments.active.append(&self.dir, &buffers, headers, now);
         if written.is_err() {
             // Move the log end offset back, so that the log keeps serving the written records but never serves the
             // unwritten records.
@@ -371,14 +374,14 @@ impl PartitionLog {
         self.create_dir()?;
         self.topic_id_file.write(&self.dir, &mut self.flush_state)?;
         self.epochs.write_if_truncated(&self.dir)?;
-        if self.active.is_deferred() {
-            let created = ActiveSegment::create_first(&self.dir, self.segment_options());
-            self.active = created.map_err(LogError::into_retriable)?.into();
+        if self.segments.active.is_deferred() {
+            let created = ActiveSegment::create_first(&self.dir, self.dir.segment_options(&self.config));
+            self.segments.active = created.map_err(LogError::into_retriable)?.into();
             self.flush_state.record_dir_change();
         }
         // Open the file before changing any state, so that running out of file descriptors cannot leave an append half
         // done.
-        self.active.file(&self.dir).map(drop)
+        self.segments.active.file(&self.dir).map(drop)
     }
 
     /// Ends a transaction whose marker is in the active segment.
@@ -390,7 +393,7 @@ impl PartitionLog {
                 last_offset: completed.last_offset,
                 last_stable_offset: self.producers.last_stable_offset(completed),
             };
-            self.active.append_aborted_txn(&self.dir, entry)?;
+            self.segments.active.append_aborted_txn(&self.dir, entry)?;
         }
         self.producers.complete_txn(completed);
         Ok(())

@@ -9,7 +9,6 @@ use super::pending_deletions::rename_segment;
 use crate::cleaning::{CleanedSegment, CleaningRound, RoundScope, cleaned_segment};
 use crate::error::Result;
 use crate::file_name::{FileName, FileState};
-use crate::scrubbing::Corruption;
 use crate::segment::Segment;
 
 /// The range of a log that can be compacted now.
@@ -40,9 +39,10 @@ impl CleanableRange {
 impl PartitionLog {
     /// Returns whether the topic is compacted and the log has sealed segments that no round has covered yet.
     pub fn has_uncleaned_segments(&self) -> bool {
-        let is_cleaned =
-            |to: Offset| (self.active.base_offset().max(self.log_start_offset)..=self.log_end_offset).contains(&to);
-        self.config.is_compact && !self.sealed.is_empty() && !self.cleaned_to.is_some_and(is_cleaned)
+        let is_cleaned = |to: Offset| {
+            (self.segments.active_base_offset().max(self.log_start_offset)..=self.log_end_offset).contains(&to)
+        };
+        self.config.is_compact && !self.segments.sealed().is_empty() && !self.cleaned_to.is_some_and(is_cleaned)
     }
 
     /// Returns the cleanable range, or `None` if the log cannot be compacted now. May read indexes to
@@ -59,14 +59,11 @@ impl PartitionLog {
             .cleaned_to
             .filter(|to| (self.log_start_offset..=self.log_end_offset).contains(to));
         let first_dirty = expected.unwrap_or(self.log_start_offset);
-        let dirty_from = self.segment_of(first_dirty).unwrap_or(0).min(self.sealed.len());
-        let limit = self
-            .segment_of(self.last_stable_offset())
-            .unwrap_or(0)
-            .min(self.sealed.len());
+        let dirty_from = self.segments.first_index_from(first_dirty);
+        let limit = self.segments.first_index_from(self.last_stable_offset());
         let now = self.dir.env.clock.wall();
         let (mut end, mut is_overdue) = (dirty_from, false);
-        while let Some(segment) = self.sealed.get(end).filter(|_| end < limit) {
+        while let Some(segment) = self.segments.sealed().get(end).filter(|_| end < limit) {
             let is_recent = |time: Timestamp, lag_ms: i64| time.0 > now.0.saturating_sub(lag_ms);
             if self.config.min_compaction_lag_ms > 0
                 && is_recent(segment.largest_timestamp(&self.dir)?, self.config.min_compaction_lag_ms)
@@ -82,9 +79,9 @@ impl PartitionLog {
         let bytes = |segments: &[Arc<Segment>]| segments.iter().map(|segment| u64::from(segment.size())).sum();
         Ok(Some(CleanableRange {
             first_dirty,
-            end: self.segment(end).map_or(self.log_end_offset, Segment::base_offset),
-            clean_bytes: bytes(self.sealed.get(..dirty_from).unwrap_or_default()),
-            dirty_bytes: bytes(self.sealed.get(dirty_from..end).unwrap_or_default()),
+            end: self.segments.base_offset(end).unwrap_or(self.log_end_offset),
+            clean_bytes: bytes(self.segments.sealed().get(..dirty_from).unwrap_or_default()),
+            dirty_bytes: bytes(self.segments.sealed().get(dirty_from..end).unwrap_or_default()),
             is_overdue,
         }))
     }
@@ -93,9 +90,9 @@ impl PartitionLog {
     /// of a newer record that a power failure could lose. `map_bytes` limits the size of the offset map.
     pub fn start_cleaning(&self, cleanable: &CleanableRange, map_bytes: usize) -> Result<CleaningRound> {
         self.health.check()?;
-        let count = self.segment_of(cleanable.end.min(self.recovery_point())).unwrap_or(0);
-        let end = self.segment(count).map_or(self.log_end_offset, Segment::base_offset);
-        let segments = self.sealed.get(..count).unwrap_or_default().to_vec();
+        let count = self.segments.first_index_from(cleanable.end.min(self.recovery_point()));
+        let end = self.segments.base_offset(count).unwrap_or(self.log_end_offset);
+        let segments = self.segments.sealed().get(..count).unwrap_or_default().to_vec();
         let first = segments.first().map_or(end, |first| first.base_offset());
         let producers = self.producers.iter().map(|(id, state)| {
             let last_data = state.batches().last().map(|batch| batch.last_offset);
@@ -111,7 +108,7 @@ impl PartitionLog {
             aborted: self.collect_aborted_txns(first, end)?,
             producers: producers.collect(),
             now: self.dir.env.clock.wall(),
-            truncations: self.truncations,
+            truncations: self.segments.truncations(),
         };
         let secret = (self.dir.env.random.next_u64(), self.dir.env.random.next_u64());
         Ok(CleaningRound::new(scope, map_bytes, secret))
@@ -131,23 +128,19 @@ impl PartitionLog {
 
     fn swap_segments(&mut self, cleaned: &CleanedSegment) -> Result<bool> {
         let base_offset = cleaned.base_offset();
-        let first = self
-            .sealed
-            .partition_point(|segment| segment.base_offset() < base_offset);
-        let current = self
-            .sealed
-            .get(first..first + cleaned.replaced.len())
-            .unwrap_or_default();
+        let sealed = self.segments.sealed();
+        let first = sealed.partition_point(|segment| segment.base_offset() < base_offset);
+        let current = sealed.get(first..first + cleaned.replaced.len()).unwrap_or_default();
         let are_unchanged = current.len() == cleaned.replaced.len()
             && current
                 .iter()
                 .zip(&cleaned.replaced)
                 .all(|(current, expected)| Arc::ptr_eq(current, expected));
-        if !are_unchanged || cleaned.truncations != self.truncations {
+        if !are_unchanged || cleaned.truncations != self.segments.truncations() {
             cleaned_segment::remove(&self.dir, base_offset)?;
             return Ok(false);
         }
-        let segment = Segment::open(base_offset, cleaned.files, self.segment_options())?;
+        let segment = Segment::open(base_offset, cleaned.files, self.dir.segment_options(&self.config))?;
         let files = cleaned_segment::FILES.map(|kind| FileName::live(base_offset, kind));
         let [log, indexes @ ..] = &files;
         // A power failure may persist any subset of the renames between two syncs, and startup relies on the file
@@ -188,47 +181,27 @@ impl PartitionLog {
             self.dir.change_state(name.in_state(FileState::Swap), FileState::Live)?;
         }
         self.flush_state.record_dir_change();
-        let range = first..first + cleaned.replaced.len();
-        Arc::make_mut(&mut self.sealed).splice(range, [Arc::new(segment)]);
-        self.segment_swaps += 1;
-        self.invalidate_upper_position();
+        self.segments.swap(first..first + cleaned.replaced.len(), segment);
         self.deletions.schedule_removal(&self.dir, deleted, &self.config);
-        self.write_transaction_checksums()?;
+        self.segments.write_transaction_checksums(&self.dir)?;
         Ok(true)
-    }
-
-    /// Hides corrupt data from readers. Returns `false` if the corruption was already known or the segment no longer
-    /// exists.
-    pub fn mark_corrupt(&self, corruption: &Corruption) -> bool {
-        let segment = self.segment_at(corruption.segment);
-        segment.is_some_and(|(_, segment)| segment.mark_corrupt(corruption.position))
-    }
-
-    /// Returns whether the segment has a corrupt batch that is hidden from readers.
-    pub fn is_segment_corrupt(&self, base_offset: Offset) -> bool {
-        let segment = self.segment_at(base_offset);
-        segment.is_some_and(|(_, segment)| segment.intact_end() < u32::MAX)
     }
 
     /// Returns the end offset of a sealed segment.
     pub fn segment_end_offset(&self, base_offset: Offset) -> Option<Offset> {
-        let (index, _) = self.segment_at(base_offset)?;
-        Some(self.sealed_end_offset(index))
+        let (index, _) = self.segments.find(base_offset)?;
+        Some(self.segments.base_offset(index + 1).unwrap_or(self.log_end_offset))
     }
 
     /// Repairs the derived files of a sealed segment: its indexes, and the producer snapshots at its start and end.
     pub fn repair_indexes(&mut self, base_offset: Offset) -> Result<()> {
-        let Some((index, segment)) = self.segment_at(base_offset) else {
+        let Some((index, segment)) = self.segments.find(base_offset) else {
             return Ok(());
         };
-        let reopened = segment.without_indexes(&self.dir, self.segment_options())?;
-        let end = self.sealed_end_offset(index);
+        let reopened = segment.without_indexes(&self.dir, self.dir.segment_options(&self.config))?;
+        let end = self.segments.base_offset(index + 1).unwrap_or(self.log_end_offset);
         self.snapshots.repair(&self.dir, &[base_offset, end], &self.producers)?;
-        if let Some(slot) = Arc::make_mut(&mut self.sealed).get_mut(index) {
-            *slot = Arc::new(reopened);
-        }
-        self.segment_swaps += 1;
-        self.invalidate_upper_position();
+        self.segments.swap(index..index + 1, reopened);
         Ok(())
     }
 
@@ -244,14 +217,8 @@ impl PartitionLog {
 
     /// Records that a cleaning round finished at `cleaned_to`.
     pub fn finish_cleaning(&mut self, cleaning: &CleaningRound, cleaned_to: Offset) {
-        if cleaning.truncations() == self.truncations {
+        if cleaning.truncations() == self.segments.truncations() {
             self.cleaned_to = Some(cleaned_to);
         }
-    }
-
-    /// Returns the number of segment swaps so far. A search of sealed segments must restart if this number changes during
-    /// the search.
-    pub fn segment_swaps(&self) -> u64 {
-        self.segment_swaps
     }
 }

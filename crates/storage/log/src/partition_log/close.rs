@@ -105,7 +105,7 @@ impl PartitionLog {
         let up_to = self.log_end_offset;
         // Invalidate any flush in progress. Closing writes the leader epoch checkpoint itself, so the flush may skip that
         // write and must not advance the recovery point.
-        self.truncations += 1;
+        self.segments.record_truncation();
         let mut plan = ClosePlan {
             disk: self.dir.env.disk.clone(),
             files: Vec::new(),
@@ -118,15 +118,15 @@ impl PartitionLog {
         }
         self.deletions.complete_renames(&self.dir)?;
         self.snapshots.write(&self.dir, &self.producers)?;
-        self.write_transaction_checksums()?;
-        let was_open = self.active.seal(&self.dir).map_err(LogError::into_retriable)?;
+        self.segments.write_transaction_checksums(&self.dir)?;
+        let was_open = self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
         let first_dirty = if up_to > self.recovery_point() {
-            self.segment_of(self.recovery_point()).unwrap_or(0)
+            self.segments.first_index_from(self.recovery_point())
         } else {
-            self.sealed.len() + usize::from(!was_open)
+            self.segments.sealed().len() + usize::from(!was_open)
         };
-        if !self.active.is_deferred() {
-            for segment in self.segments_from(first_dirty) {
+        if !self.segments.active.is_deferred() {
+            for segment in self.segments.iter_from(first_dirty) {
                 plan.files.extend(segment.paths(&self.dir));
             }
         }
@@ -134,7 +134,7 @@ impl PartitionLog {
         // Persist the latest leader epoch even if it has no records, because the epoch distinguishes this log from a stale
         // copy. Startup drops that epoch from the cache but leaves it in the file.
         let is_last_epoch_empty = self.epochs.latest().is_some_and(|latest| latest.start_offset == up_to);
-        let end = up_to + i64::from(is_last_epoch_empty && !self.active.is_deferred());
+        let end = up_to + i64::from(is_last_epoch_empty && !self.segments.active.is_deferred());
         if self.epochs.is_dirty_below(end) {
             let temporary = self
                 .epochs

@@ -2,8 +2,6 @@
 //!
 //! Retention holds the log lock only to select segments. [`super::pending_deletions`] renames and removes their files.
 
-use std::sync::Arc;
-
 use klamm_io::Monotonic;
 use klamm_types::{Offset, Uuid};
 
@@ -91,20 +89,15 @@ impl PartitionLog {
         self.health.fail_on_disk_error(outcome)
     }
 
-    /// Returns the number of sealed segments that are entirely below `offset`.
-    fn count_before(&self, offset: Offset) -> usize {
-        let ends = self.segments_from(1).map(Segment::base_offset);
-        ends.take_while(|end| *end <= offset).count()
-    }
-
     /// Applies the local retention of a tiered log. A segment must be uploaded, and also flushed: the flush makes its leader
     /// epochs durable, which cannot be rebuilt from the records once these are deleted.
     fn delete_uploaded_segments(&mut self) -> Result<usize> {
         let uploaded_end = self.uploaded_end.min(self.verified_recovery_point());
         let deleted = self.delete_first_segments(SegmentReason::LocalRetention { uploaded_end })?;
         // Only a sealed segment is uploaded. As in Kafka, the roll waits for the upload of the earlier segments.
-        let must_roll =
-            self.sealed.is_empty() && self.active.size() > 0 && self.count_over_size()? + self.count_over_age()? > 0;
+        let must_roll = self.segments.sealed().is_empty()
+            && self.segments.active.size() > 0
+            && self.count_over_size()? + self.count_over_age()? > 0;
         if must_roll && self.high_watermark == self.log_end_offset {
             match self.roll() {
                 Err(LogError::OutOfSpace { .. }) => {}
@@ -124,7 +117,7 @@ impl PartitionLog {
             return Ok(0);
         }
         let mut count = 0;
-        for segment in self.segments() {
+        for segment in self.segments.iter() {
             let size = u64::from(segment.size());
             if size > excess {
                 break;
@@ -143,7 +136,7 @@ impl PartitionLog {
         }
         let now = self.dir.env.clock.wall();
         let mut count = 0;
-        for segment in self.segments() {
+        for segment in self.segments.iter() {
             let mut largest = segment.largest_timestamp(&self.dir)?;
             if now < largest && local.is_some() {
                 // The records stay in remote storage, so their timestamps need not keep them on the disk (KAFKA-20609).
@@ -166,18 +159,18 @@ impl PartitionLog {
 
     fn delete_first_segments(&mut self, reason: SegmentReason) -> Result<usize> {
         let count = match reason {
-            SegmentReason::BelowLogStart(start) => self.count_before(start),
+            SegmentReason::BelowLogStart(start) => self.segments.count_before(start),
             SegmentReason::RetentionBytes(_) => self.count_over_size()?,
             SegmentReason::RetentionMs(_) => self.count_over_age()?,
             SegmentReason::LocalRetention { uploaded_end } => {
                 let expired = self.count_over_size()?.max(self.count_over_age()?);
-                expired.min(self.count_before(uploaded_end))
+                expired.min(self.segments.count_before(uploaded_end))
             }
         };
         let is_deletable = |index: &usize| {
-            let next = self.segment(index + 1);
+            let next = self.segments.get(index + 1);
             let end = next.map_or(self.log_end_offset, Segment::base_offset);
-            self.high_watermark >= end && !(next.is_none() && self.active.size() == 0)
+            self.high_watermark >= end && !(next.is_none() && self.segments.active.size() == 0)
         };
         let count = (0..count).take_while(is_deletable).count();
         if count == 0 {
@@ -197,20 +190,20 @@ impl PartitionLog {
 
     /// Removes up to `count` of the oldest segments and returns how many were removed.
     fn remove_first_segments(&mut self, mut count: usize) -> Result<usize> {
-        if count > self.sealed.len() {
+        if count > self.segments.sealed().len() {
             match self.roll_to(self.log_end_offset) {
                 // There is no disk space for the roll. Delete only the sealed segments for now, which frees space.
-                Err(LogError::OutOfSpace { .. }) if !self.sealed.is_empty() => count = self.sealed.len(),
+                Err(LogError::OutOfSpace { .. }) if !self.segments.sealed().is_empty() => {
+                    count = self.segments.sealed().len()
+                }
                 rolled => rolled?,
             }
         }
-        let start = self.segment(count).map_or(self.log_end_offset, Segment::base_offset);
+        let start = self.segments.base_offset(count).unwrap_or(self.log_end_offset);
         if self.config.copying().is_none() {
             self.increment_log_start_offset(start, LogStartReason::Retention)?;
         }
-        let removed = Arc::make_mut(&mut self.sealed).drain(..count);
-        let removed: Vec<Offset> = removed.map(|sealed| sealed.base_offset()).collect();
-        self.invalidate_upper_position();
+        let removed = self.segments.remove_first(count);
         for base_offset in &removed {
             self.snapshots.untrack(*base_offset);
         }

@@ -25,7 +25,6 @@ use crate::error::{DiskContext, LogError, Result};
 use crate::index_file::IndexEntry;
 use crate::leader_epochs::EpochsWrite;
 use crate::partition_dir::PartitionDir;
-use crate::segment::Segment;
 use crate::time_index::TimestampOffset;
 
 /// The syncs that make a log durable up to an offset. They can be slow, so they run without the log lock.
@@ -124,14 +123,15 @@ impl PartitionLog {
 
     pub(super) fn roll_to(&mut self, first_offset: Offset) -> Result<()> {
         let base_offset = first_offset.max(self.log_end_offset);
-        if self.active.base_offset() == base_offset && self.active.size() == 0 {
+        if self.segments.active_base_offset() == base_offset && self.segments.active.size() == 0 {
             return Ok(());
         }
-        self.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        if self.recovery_point() >= base_offset && self.active.synced_size != Some(self.active.size()) {
+        self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
+        if self.recovery_point() >= base_offset && self.segments.active.synced_size != Some(self.segments.active.size())
+        {
             // The recovery point already covers this segment, so recovery will start at the new segment and will not
             // rebuild this segment's indexes. Sync this segment's files now.
-            for file in self.active.handles(&self.dir)? {
+            for file in self.segments.active.handles(&self.dir)? {
                 file.sync_data().disk("sync a file in", self.dir.path())?;
             }
             // The directory may need a sync, because index files that were missing during recovery may have been created
@@ -139,7 +139,7 @@ impl PartitionLog {
             self.flush_state.record_dir_change();
         }
         self.flush_state.sync_dir(&self.dir)?;
-        let mut next = match ActiveSegment::create(&self.dir, base_offset, self.segment_options()) {
+        let mut next = match ActiveSegment::create(&self.dir, base_offset, self.dir.segment_options(&self.config)) {
             Err(error) if error.is_shortage() => {
                 // Remove the partially created files. The current segment may grow far past this offset, and a startup that
                 // found the files would end the log here.
@@ -150,16 +150,14 @@ impl PartitionLog {
             created => created?,
         };
         next.inherited_dirty_bytes = self.dirty_bytes();
-        let sealed = std::mem::replace(&mut *self.active, next).into_sealed();
-        Arc::make_mut(&mut self.sealed).push(Arc::new(sealed));
+        self.segments.push(next);
         self.flush_state.record_dir_change();
-        self.invalidate_upper_position();
         // A follower may roll to an offset beyond its log end offset when the leader's offsets have a gap. The gap counts
         // as replicated even if the following append fails.
         self.log_end_offset = base_offset;
         // The new segment's files and the snapshot are synced with the next flush.
         self.producers.set_end_offset(base_offset);
-        self.write_transaction_checksums()?;
+        self.segments.write_transaction_checksums(&self.dir)?;
         self.snapshots.write(&self.dir, &self.producers)
     }
 
@@ -176,7 +174,7 @@ impl PartitionLog {
         if count == 0 {
             return false;
         }
-        let (config, is_empty) = (&self.config, self.active.size() == 0);
+        let (config, is_empty) = (&self.config, self.segments.active.size() == 0);
         // If the batches do not fit into one new segment, a roll may find the directory unsynced after an earlier roll.
         let fit_one_segment = count == 1
             || (bytes as u64 <= u64::from(config.segment_bytes)
@@ -195,8 +193,9 @@ impl PartitionLog {
         }
         // An error counts as a roll, and the append then reports it.
         let now = self.dir.env.clock.wall();
-        let should_roll = self.active.should_roll(&self.dir, config, bytes, end - 1, newest, now);
-        should_roll.unwrap_or(true) || !self.active.can_index(&self.dir, count).unwrap_or(false)
+        let active = &self.segments.active;
+        let should_roll = active.should_roll(&self.dir, config, bytes, end - 1, newest, now);
+        should_roll.unwrap_or(true) || !active.can_index(&self.dir, count).unwrap_or(false)
     }
 
     /// Returns the syncs that a roll needs. After them, the log rolls without a sync unless it has changed in between.
@@ -208,15 +207,16 @@ impl PartitionLog {
 
     fn plan_roll_flush(&mut self) -> Result<FlushPlan> {
         let end = self.log_end_offset;
-        if self.active.size() == 0 || !self.flush_state.roll_syncs_segment(end, end, &self.config) {
+        if self.segments.active.size() == 0 || !self.flush_state.roll_syncs_segment(end, end, &self.config) {
             return self.plan_flush(0..0, self.recovery_point());
         }
         // Sealing may create index files. The segment still accepts appends afterwards.
-        self.active.seal(&self.dir).map_err(LogError::into_retriable)?;
+        self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
         self.flush_state.record_dir_change();
-        let mut plan = self.plan_flush(self.first_unflushed()..self.sealed.len(), self.log_end_offset)?;
-        plan.files.extend(self.active.handles(&self.dir)?);
-        plan.sealed_size = Some(self.active.size());
+        let unflushed = self.segments.first_index_from(self.recovery_point())..self.segments.sealed().len();
+        let mut plan = self.plan_flush(unflushed, end)?;
+        plan.files.extend(self.segments.active.handles(&self.dir)?);
+        plan.sealed_size = Some(self.segments.active.size());
         Ok(plan)
     }
 
@@ -230,7 +230,8 @@ impl PartitionLog {
     /// Returns the syncs that make all current records durable.
     pub fn start_flush(&mut self) -> Result<FlushPlan> {
         self.health.check()?;
-        let result = self.plan_flush(self.first_unflushed()..self.sealed.len() + 1, self.log_end_offset);
+        let unflushed = self.segments.first_index_from(self.recovery_point())..self.segments.count();
+        let result = self.plan_flush(unflushed, self.log_end_offset);
         self.health.fail_on_disk_error(result)
     }
 
@@ -238,10 +239,10 @@ impl PartitionLog {
     /// crash recovery. This check is cheap enough to call after every append.
     pub fn needs_flush(&self) -> bool {
         let next_roll_would_sync = || {
-            let is_half_full = self.active.size() > self.config.segment_bytes / 2;
+            let is_half_full = self.segments.active.size() > self.config.segment_bytes / 2;
             is_half_full && !self.flush_state.is_dir_synced()
         };
-        self.recovery_point() < self.active.base_offset() || next_roll_would_sync()
+        self.recovery_point() < self.segments.active_base_offset() || next_roll_would_sync()
     }
 
     /// Returns the syncs for the oldest unflushed sealed segments. Repeat until it returns `None`.
@@ -249,16 +250,11 @@ impl PartitionLog {
         if self.health.is_failed() || !self.needs_flush() {
             return Ok(None);
         }
-        let first = self.first_unflushed();
-        let end = self.sealed.len().min(first + FLUSH_SEGMENTS_MAX);
-        let up_to = self.segment(end).map_or(self.recovery_point(), Segment::base_offset);
+        let first = self.segments.first_index_from(self.recovery_point());
+        let end = self.segments.sealed().len().min(first + FLUSH_SEGMENTS_MAX);
+        let up_to = self.segments.base_offset(end).unwrap_or(self.recovery_point());
         let result = self.plan_flush(first..end, up_to);
         self.health.fail_on_disk_error(result).map(Some)
-    }
-
-    /// Returns the index of the segment that contains the recovery point.
-    fn first_unflushed(&self) -> usize {
-        self.segment_of(self.recovery_point()).unwrap_or(0)
     }
 
     fn plan_flush(&mut self, segments: Range<usize>, up_to: Offset) -> Result<FlushPlan> {
@@ -266,9 +262,9 @@ impl PartitionLog {
         let mut epochs = None;
         if up_to > self.recovery_point() {
             for index in segments {
-                match self.sealed.get(index) {
+                match self.segments.sealed().get(index) {
                     Some(sealed) => files.extend(sealed.handles(&self.dir)?),
-                    None => files.extend(self.active.handle(&self.dir)?),
+                    None => files.extend(self.segments.active.handle(&self.dir)?),
                 }
             }
             if self.epochs.is_dirty_below(up_to) {
@@ -286,9 +282,9 @@ impl PartitionLog {
             epochs,
             dirs: self.flush_state.unsynced_dirs(&self.dir),
             up_to,
-            active: self.active.base_offset(),
+            active: self.segments.active_base_offset(),
             sealed_size: None,
-            truncations: self.truncations,
+            truncations: self.segments.truncations(),
             start: self.flush_state.start_flush(self.dir.env.clock.monotonic()),
             snapshots,
             has_topic_id,
@@ -305,35 +301,24 @@ impl PartitionLog {
         if let Some(epochs) = &plan.epochs {
             self.epochs.finish_write(epochs);
         }
-        if plan.truncations == self.truncations {
+        if plan.truncations == self.segments.truncations() {
             if let Some(snapshots) = self.snapshots.allocated_mut() {
                 snapshots.finish_sync(&plan.snapshots);
             }
-            if plan.sealed_size.is_some() && plan.active == self.active.base_offset() {
-                self.active.synced_size = plan.sealed_size;
+            if plan.sealed_size.is_some() && plan.active == self.segments.active_base_offset() {
+                self.segments.active.synced_size = plan.sealed_size;
             }
             // If the log has rolled at `plan.up_to` since the flush started, the indexes of the newly sealed segment are
             // still unsynced, so the recovery point must stay inside that segment. A power failure could zero the indexes,
             // which would make retention consider the segment expired.
-            let is_rolled = plan.active < plan.up_to && self.segment_at(plan.up_to).is_some();
+            let is_rolled = plan.active < plan.up_to && self.segments.find(plan.up_to).is_some();
             let up_to = plan.up_to - i64::from(is_rolled);
             self.flush_state.advance_recovery_point(up_to);
-            self.discount_flushed_bytes();
+            let recovery_point = self.recovery_point();
+            self.segments
+                .discount_flushed_bytes(recovery_point, self.log_end_offset);
         }
         self.assert_invariants("after a flush")
-    }
-
-    /// Removes the data below the recovery point from [`Self::dirty_bytes`].
-    fn discount_flushed_bytes(&mut self) {
-        let unflushed = self.sealed.iter().skip(self.first_unflushed());
-        let sealed_bytes: u64 = unflushed.map(|segment| u64::from(segment.size())).sum();
-        let is_complete = self.recovery_point() >= self.log_end_offset;
-        if let Some(active) = self.active.allocated_mut() {
-            active.inherited_dirty_bytes = active.inherited_dirty_bytes.min(sealed_bytes);
-            if is_complete {
-                active.take_dirty_range(u32::MAX);
-            }
-        }
     }
 
     /// Records the outcome of [`Writeback::wait`]. An error fails the log, like a failed sync.
@@ -356,10 +341,10 @@ impl PartitionLog {
     pub fn dirty_bytes(&self) -> u64 {
         if self.recovery_point() >= self.log_end_offset || self.health.is_failed() {
             0
-        } else if self.recovery_point() < self.active.base_offset() {
-            self.active.inherited_dirty_bytes + u64::from(self.active.dirty_bytes())
+        } else if self.recovery_point() < self.segments.active_base_offset() {
+            self.segments.active.inherited_dirty_bytes + u64::from(self.segments.active.dirty_bytes())
         } else {
-            self.active.dirty_bytes().into()
+            self.segments.active.dirty_bytes().into()
         }
     }
 
@@ -368,8 +353,8 @@ impl PartitionLog {
         if self.dirty_bytes() == 0 {
             return Ok(None);
         }
-        let (range, dir) = (self.active.take_dirty_range(bytes_max), self.dir.clone());
-        let file = self.active.file(&self.dir)?;
+        let (range, dir) = (self.segments.active.take_dirty_range(bytes_max), self.dir.clone());
+        let file = self.segments.active.file(&self.dir)?;
         Ok((!range.is_empty()).then_some(Writeback { file, range, dir }))
     }
 

@@ -45,27 +45,26 @@ impl PartitionLog {
     /// if `timestamp` is `None` (KIP-734). Records below the log start offset are ignored. The slow part, reading records,
     /// runs without the log lock.
     pub fn start_time_lookup(&self, timestamp: Option<Timestamp>) -> Result<TimeLookup> {
-        let active = match self.active.size() {
+        let segment = &self.segments.active;
+        let active = match segment.size() {
             0 => None,
             size => {
-                let max = self.active.max_timestamp(&self.dir)?;
+                let max = segment.max_timestamp(&self.dir)?;
                 let position = match timestamp {
-                    Some(timestamp) => self
-                        .active
-                        .position_by_time(&self.dir, timestamp, self.log_start_offset)?,
-                    None => self.active.indexes(&self.dir)?.offsets.lookup(&self.dir, max.offset)?,
+                    Some(timestamp) => segment.position_by_time(&self.dir, timestamp, self.log_start_offset)?,
+                    None => segment.indexes(&self.dir)?.offsets.lookup(&self.dir, max.offset)?,
                 };
                 let start_position = match timestamp {
-                    None if self.log_start_offset > self.active.base_offset() => {
-                        let indexes = self.active.indexes(&self.dir)?;
+                    None if self.log_start_offset > segment.base_offset() => {
+                        let indexes = segment.indexes(&self.dir)?;
                         indexes.offsets.lookup(&self.dir, self.log_start_offset)?
                     }
                     _ => 0,
                 };
                 Some(OpenSegment {
-                    file: self.active.file(&self.dir)?,
-                    path: self.active.path(&self.dir),
-                    base_offset: self.active.base_offset(),
+                    file: segment.file(&self.dir)?,
+                    path: segment.path(&self.dir),
+                    base_offset: segment.base_offset(),
                     size,
                     position,
                     start_position,
@@ -76,7 +75,7 @@ impl PartitionLog {
         };
         Ok(TimeLookup {
             dir: self.dir.clone(),
-            sealed: self.sealed.clone(),
+            sealed: self.segments.sealed().clone(),
             active,
             log_start_offset: self.log_start_offset,
             timestamp,

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use klamm_io::DirEntry;
 use klamm_types::{Offset, TopicPartition, Uuid};
@@ -18,7 +18,7 @@ use super::compaction_gaps::{self, CompactionGaps};
 use super::flush_state::FlushState;
 use super::producer_snapshots::ProducerSnapshots;
 use super::topic_id::TopicIdFile;
-use super::{LogHealth, PartitionLog, misnamed_segments};
+use super::{LogHealth, LogSegments, PartitionLog, misnamed_segments};
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirName, FileKind, FileName, FileState};
@@ -28,7 +28,7 @@ use crate::log_config::LogConfig;
 use crate::partition_dir::{LogEnv, PartitionDir};
 use crate::removal::TruncationReason;
 use crate::segment::{ListedFiles, Segment};
-use crate::transaction_checksums::{self, TransactionChecksums};
+use crate::transaction_checksums;
 use crate::{partition_metadata, producer_snapshot};
 
 /// A partition's state according to the checkpoints of its log directory.
@@ -128,8 +128,7 @@ impl PartitionLog {
             topic_partition,
             topic_id_file: TopicIdFile::default(),
             config,
-            sealed: NO_SEGMENTS.clone(),
-            active: LazyBox::default(),
+            segments: LogSegments::new(),
             log_start_offset: state.log_start_offset,
             log_end_offset: state.log_start_offset,
             high_watermark: Offset::ZERO,
@@ -139,12 +138,8 @@ impl PartitionLog {
             unloaded_batches_end: Offset::UNKNOWN,
             suspect_ranges: LazyBox::default(),
             snapshots: LazyBox::default(),
-            truncations: 0,
-            segment_swaps: 0,
             cleaned_to: state.cleaned_to,
             compaction_gaps: None,
-            transaction_checksums: LazyBox::default(),
-            upper_position: OnceLock::new(),
             health: LogHealth::default(),
             dir,
         };
@@ -214,7 +209,7 @@ impl PartitionLog {
             self.flush()?;
         }
         // Close the file to save a file descriptor, because most partitions stay idle after they are opened.
-        if let Some(active) = self.active.allocated_mut() {
+        if let Some(active) = self.segments.active.allocated_mut() {
             active.close_file();
         }
         self.assert_invariants("load")
@@ -260,11 +255,13 @@ impl PartitionLog {
         }
         for (base_offset, files) in found {
             if files.log.is_some() {
-                let options = self.segment_options();
+                let options = self.dir.segment_options(&self.config);
                 let segment = Segment::open(base_offset, files, options)?;
-                let previous = std::mem::replace(&mut *self.active, ActiveSegment::new(segment, options));
-                if !previous.is_deferred() {
-                    Arc::make_mut(&mut self.sealed).push(Arc::new(previous.into_sealed()));
+                let next = ActiveSegment::new(segment, options);
+                if self.segments.active.is_deferred() {
+                    self.segments.active = next.into();
+                } else {
+                    self.segments.push(next);
                 }
                 continue;
             }
@@ -288,14 +285,14 @@ impl PartitionLog {
         let first_recovered = if is_clean {
             usize::MAX
         } else {
-            self.segment_of(self.recovery_point()).unwrap_or(0)
+            self.segments.first_index_from(self.recovery_point())
         };
         let is_recovered = !is_clean && self.recover(state.recovery_point, progress)?;
         if listing
             .iter()
             .any(|entry| entry.name == transaction_checksums::FILE_NAME)
         {
-            self.transaction_checksums = TransactionChecksums::read(&self.dir)?.into();
+            self.segments.load_transaction_checksums(&self.dir)?;
         }
         self.recover_bad_transaction_indexes(first_recovered)?;
         let end = match self.verified_end(state, is_clean) {
@@ -307,12 +304,12 @@ impl PartitionLog {
                 return self.recover_whole_log(state, listing, progress);
             }
             // Indexes and producer snapshots may refer to the lost records, so the log needs recovery.
-            Ok(end) if is_clean && end < state.recovery_point && !self.active.is_deferred() => {
+            Ok(end) if is_clean && end < state.recovery_point && !self.segments.active.is_deferred() => {
                 return self.recover_whole_log(state, listing, progress);
             }
             end => end?,
         };
-        if self.active.is_deferred() || end < state.log_start_offset {
+        if self.segments.active.is_deferred() || end < state.log_start_offset {
             return self.initialize_empty(state.log_start_offset);
         }
         self.log_end_offset = end;
@@ -335,27 +332,23 @@ impl PartitionLog {
         if !is_recovered {
             self.load_producers(listing)?;
         }
-        self.snapshots.remove_strays(&self.dir, |offset| {
-            let sealed = self
-                .sealed
-                .binary_search_by_key(&offset, |segment| segment.base_offset());
-            sealed.is_ok() || offset == self.active.base_offset()
-        })
+        self.snapshots
+            .remove_strays(&self.dir, |offset| self.segments.find(offset).is_some())
     }
 
     /// Returns the end of the active segment. Records past the recovery point show that the log was written after its clean
     /// shutdown, so a power loss may have torn them.
     fn verified_end(&self, state: &OpenState, is_clean: bool) -> Result<Offset> {
-        let end = self.active.next_offset(&self.dir)?;
-        if is_clean && state.is_recovery_point_known && end > state.recovery_point && self.active.size() > 0 {
-            self.active
-                .for_each_batch(&self.dir, 0..self.active.size(), |_, batch| match batch.verify_crc() {
-                    Err(error) if batch.last_offset() >= state.recovery_point => Err(LogError::Corrupt {
-                        path: self.active.path(&self.dir),
-                        reason: error.to_string(),
-                    }),
-                    _ => Ok(true),
-                })?;
+        let active = &self.segments.active;
+        let end = active.next_offset(&self.dir)?;
+        if is_clean && state.is_recovery_point_known && end > state.recovery_point && active.size() > 0 {
+            active.for_each_batch(&self.dir, 0..active.size(), |_, batch| match batch.verify_crc() {
+                Err(error) if batch.last_offset() >= state.recovery_point => Err(LogError::Corrupt {
+                    path: active.path(&self.dir),
+                    reason: error.to_string(),
+                }),
+                _ => Ok(true),
+            })?;
         }
         Ok(end)
     }
@@ -377,11 +370,12 @@ impl PartitionLog {
 
     /// Resets a log that has no valid records to one empty segment at `offset`.
     fn initialize_empty(&mut self, offset: Offset) -> Result<()> {
-        if self.active.is_deferred() {
+        if self.segments.active.is_deferred() {
             // Defer creating files where possible: many partitions are empty at startup and stay empty.
             if offset > Offset::ZERO {
                 self.flush_state.record_dir_change();
-                self.active = ActiveSegment::create(&self.dir, offset, self.segment_options())?.into();
+                self.segments.active =
+                    ActiveSegment::create(&self.dir, offset, self.dir.segment_options(&self.config))?.into();
                 self.producers.clear(offset);
             }
             self.log_start_offset = offset;
@@ -413,9 +407,6 @@ impl PartitionLog {
         self.rebuild_producers(end)
     }
 }
-
-/// The empty list of sealed segments, which all logs share until their first roll.
-static NO_SEGMENTS: LazyLock<Arc<Vec<Arc<Segment>>>> = LazyLock::new(Arc::default);
 
 fn is_nonempty_log_file(entry: &DirEntry) -> bool {
     let is_log = |name: FileName| name.kind == FileKind::Log && name.state == FileState::Live;

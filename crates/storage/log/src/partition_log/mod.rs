@@ -36,6 +36,7 @@ mod read;
 mod reconciliation;
 mod recovery;
 mod replicated;
+mod segments;
 mod tiering;
 mod topic_id;
 mod truncate;
@@ -64,12 +65,11 @@ use self::pending_deletions::PendingDeletions;
 pub use self::pending_deletions::{DueFiles, RetentionPlan};
 use self::producer_snapshots::ProducerSnapshots;
 pub use self::producers::ActiveProducer;
-use self::read::CachedPosition;
 pub use self::read::{FetchIsolation, ReadInfo, ReadSearch, ReadStart};
 pub use self::reconciliation::{Reconciliation, ReconciliationStep};
+pub use self::segments::LogSegments;
 pub use self::tiering::{LocalTransactions, LogView, RemoteState, SegmentTotals};
 use self::topic_id::TopicIdFile;
-use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::lazy_box::LazyBox;
 use crate::leader_epochs::{EpochEndOffset, LeaderEpochs};
@@ -77,8 +77,6 @@ use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerStates;
 use crate::removal::{LogStartReason, RemovalReason};
-use crate::segment::{Segment, SegmentOptions};
-use crate::transaction_checksums::TransactionChecksums;
 
 #[derive(Debug)]
 pub struct PartitionLog {
@@ -89,11 +87,7 @@ pub struct PartitionLog {
     topic_id_file: TopicIdFile,
     config: Arc<LogConfig>,
     batch_validator: OnceLock<Arc<BatchValidator>>,
-    /// The sealed segments, sorted by base offset. The list is copy-on-write, so readers keep a snapshot while the log
-    /// changes.
-    sealed: Arc<Vec<Arc<Segment>>>,
-    /// The active segment, which starts at or after the end of the last sealed segment.
-    active: LazyBox<ActiveSegment>,
+    segments: LogSegments,
     log_start_offset: Offset,
     log_end_offset: Offset,
     high_watermark: Offset,
@@ -110,17 +104,9 @@ pub struct PartitionLog {
     snapshots: LazyBox<ProducerSnapshots>,
     deletions: LazyBox<PendingDeletions>,
     flush_state: FlushState,
-    /// The number of truncations. A flush that started before a truncation does not cover the records written after it.
-    truncations: u64,
-    /// The number of times that sealed segments were swapped.
-    segment_swaps: u64,
     /// The offset up to which the log is compacted.
     cleaned_to: Option<Offset>,
     compaction_gaps: Option<Box<CompactionGaps>>,
-    /// The transaction index checksums as stored on disk.
-    transaction_checksums: LazyBox<TransactionChecksums>,
-    /// The most recently used upper read limit and its file position, cached to avoid repeating the index lookup.
-    upper_position: OnceLock<Box<CachedPosition>>,
     health: LogHealth,
 }
 
@@ -191,7 +177,7 @@ impl PartitionLog {
 
     /// Returns the first offset that can be read from disk. Earlier offsets of a tiered log are in remote storage.
     pub fn local_start_offset(&self) -> Offset {
-        self.log_start_offset.max(self.first_offset())
+        self.log_start_offset.max(self.segments.first_offset())
     }
 
     /// Returns the offset after the last record that is known to be in remote storage, or -1 if there is none.
@@ -223,11 +209,11 @@ impl PartitionLog {
 
     /// Returns the total size of all segments in bytes.
     pub fn size_bytes(&self) -> u64 {
-        self.segments().map(|segment| u64::from(segment.size())).sum()
+        self.segments.iter().map(|segment| u64::from(segment.size())).sum()
     }
 
-    pub fn segments_count(&self) -> usize {
-        self.sealed.len() + 1
+    pub fn segments(&self) -> &LogSegments {
+        &self.segments
     }
 
     pub fn health(&self) -> &LogHealth {
@@ -240,7 +226,7 @@ impl PartitionLog {
         let (start, end) = (self.log_start_offset, self.log_end_offset);
         if (start..=end).contains(&offset) {
             // Only committed records are uploaded.
-            let offset = offset.max(self.first_offset());
+            let offset = offset.max(self.segments.first_offset());
             self.high_watermark = offset;
             if let Some(producers) = self.producers.allocated_mut() {
                 producers.remove_completed_txns_before(offset);
@@ -285,57 +271,17 @@ impl PartitionLog {
         self.epochs.assign(epoch, start_offset);
     }
 
-    /// All segments, the active one last.
-    fn segments(&self) -> impl DoubleEndedIterator<Item = &Segment> {
-        self.segments_from(0)
-    }
-
-    fn segments_from(&self, index: usize) -> impl DoubleEndedIterator<Item = &Segment> {
-        let sealed = self
-            .sealed
-            .get(index..)
-            .unwrap_or_default()
-            .iter()
-            .map(|sealed| &**sealed);
-        let active = (index <= self.sealed.len()).then(|| &**self.active);
-        sealed.chain(active)
-    }
-
-    fn segment(&self, index: usize) -> Option<&Segment> {
-        self.segments_from(index).next()
-    }
-
-    /// Returns the base offset of the first segment.
-    fn first_offset(&self) -> Offset {
-        self.sealed
-            .first()
-            .map_or(self.active.base_offset(), |first| first.base_offset())
-    }
-
-    /// Returns the index of the segment that contains `offset`, or `None` if the offset is before the first segment.
-    fn segment_of(&self, offset: Offset) -> Option<usize> {
-        if self.active.base_offset() <= offset {
-            return Some(self.sealed.len());
-        }
-        let after = self.sealed.partition_point(|segment| segment.base_offset() <= offset);
-        after.checked_sub(1)
-    }
-
-    fn segment_options(&self) -> SegmentOptions {
-        SegmentOptions::new(&self.config, self.dir.env.random.next_u64(), self.dir.env.clock.wall())
-    }
-
     /// Asserts in constant time that the log's offsets are in order (see [`invariants`]). `step` describes the calling
     /// operation in the error message. A violation fails this log instead of panicking, so that the broker's other
     /// partitions stay online.
     fn assert_invariants(&mut self, step: &str) -> Result<()> {
         let offsets = LogOffsets {
             is_tiered: self.config.tiering.is_some(),
-            first_base: self.first_offset(),
+            first_base: self.segments.first_offset(),
             log_start: self.log_start_offset,
             high_watermark: self.high_watermark,
             recovery_point: self.recovery_point(),
-            active_base: self.active.base_offset(),
+            active_base: self.segments.active_base_offset(),
             log_end: self.log_end_offset,
         };
         let Some(violation) = offsets.violation() else {
@@ -343,37 +289,6 @@ impl PartitionLog {
         };
         self.fail_invariant(format!("{step}: {violation}"));
         self.health.check()
-    }
-
-    pub fn active_base_offset(&self) -> Offset {
-        self.active.base_offset()
-    }
-
-    /// Returns the total size of the sealed segments in bytes.
-    pub fn sealed_bytes(&self) -> u64 {
-        self.sealed.iter().map(|segment| u64::from(segment.size())).sum()
-    }
-
-    pub(crate) fn sealed(&self) -> &[Arc<Segment>] {
-        &self.sealed
-    }
-
-    /// Returns the base offset of the segment that follows the segment at `index`.
-    pub(crate) fn sealed_end_offset(&self, index: usize) -> Offset {
-        self.segment(index + 1)
-            .map_or(self.log_end_offset, Segment::base_offset)
-    }
-
-    /// Returns the number of truncations since the log was opened.
-    pub fn truncations(&self) -> u64 {
-        self.truncations
-    }
-
-    /// Returns the segment with this base offset, and its index.
-    pub(crate) fn segment_at(&self, base_offset: Offset) -> Option<(usize, &Segment)> {
-        let index = self.segment_of(base_offset)?;
-        let segment = self.segment(index)?;
-        (segment.base_offset() == base_offset).then_some((index, segment))
     }
 
     /// Logs and counts a destructive step that is about to start, or rejects it unless `is_justified`.
@@ -390,11 +305,5 @@ impl PartitionLog {
         );
         self.dir.env.removals.record(reason);
         Ok(())
-    }
-
-    fn invalidate_upper_position(&mut self) {
-        if let Some(Ok(cached)) = self.upper_position.get_mut().map(|cached| cached.get_mut()) {
-            *cached = None;
-        }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use klamm_types::{Offset, Timestamp};
 
 use super::PartitionLog;
+use super::segments::UpperPosition;
 use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
 use crate::region::{FileRegion, LayoutVersion, SegmentExtent};
@@ -66,16 +67,6 @@ pub struct ReadSearch {
     /// The active segment's aborted transactions. Set only for `read_committed` reads.
     aborted: Option<Vec<AbortedTxn>>,
 }
-
-/// The exclusive limit of a read.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct UpperPosition {
-    segment_index: usize,
-    position: u32,
-}
-
-/// The position of the offset that last bounded a read.
-pub(super) type CachedPosition = std::sync::Mutex<Option<(Offset, UpperPosition)>>;
 
 impl ReadSearch {
     /// Finds the batches. Returns `None` if compaction removed all requested records from the sealed segments. The
@@ -165,35 +156,38 @@ impl PartitionLog {
         if from >= upper_offset {
             return Ok(ReadStart::Found(ReadInfo::default()));
         }
-        let end = self.upper_position(upper_offset)?;
+        let end = self
+            .segments
+            .upper_position(&self.dir, upper_offset, self.log_end_offset)?;
         let is_committed = upper == FetchIsolation::LastStable;
         let request = ReadRequest {
             from,
             max_bytes,
             min_one_message,
-            layout_version: self.layout_version(),
+            layout_version: self.segments.layout_version(),
             now: self.dir.env.clock.wall(),
         };
-        let aborted = || is_committed.then(|| self.active_aborted_txns(from)).transpose();
-        if first < self.sealed.len() {
+        let active_aborted = || self.segments.active_aborted_txns(&self.dir, from);
+        let aborted = || is_committed.then(|| active_aborted().map(<[_]>::to_vec)).transpose();
+        if first < self.segments.sealed().len() {
             return Ok(ReadStart::Search(ReadSearch {
                 dir: self.dir.clone(),
-                segments: self.sealed.clone(),
+                segments: self.segments.sealed().clone(),
                 first,
                 request,
                 end,
-                next_offset: self.active.base_offset(),
+                next_offset: self.segments.active_base_offset(),
                 aborted: aborted()?,
             }));
         }
         let log_end = self.log_end_offset;
-        let Some(found) = self.active.locate_recent(from) else {
-            if self.active.size() == 0 {
+        let Some(found) = self.segments.active.locate_recent(from) else {
+            if self.segments.active.size() == 0 {
                 return Ok(ReadStart::Found(ReadInfo::default()));
             }
             return Ok(ReadStart::Search(ReadSearch {
                 dir: self.dir.clone(),
-                segments: Arc::new(vec![Arc::new(self.active.snapshot(&self.dir)?)]),
+                segments: Arc::new(vec![Arc::new(self.segments.active.snapshot(&self.dir)?)]),
                 first: 0,
                 request,
                 end: UpperPosition {
@@ -204,75 +198,47 @@ impl PartitionLog {
                 aborted: aborted()?,
             }));
         };
-        let (mut info, region_end) = region_from(&self.dir, &self.active, found, &request, end.position, log_end)?;
+        let (mut info, region_end) =
+            region_from(&self.dir, &self.segments.active, found, &request, end.position, log_end)?;
         if let Some(region) = info
             .region
             .as_mut()
             .filter(|region| region.len <= TAIL_BYTES_MAX as u32)
         {
-            region.tail = Some(self.active.tail(&self.dir));
+            region.tail = Some(self.segments.active.tail(&self.dir));
         }
         // The bound needs an index search, and matters only if a transaction was aborted at or after `from`.
-        if is_committed && self.has_active_aborted_txns(from)? {
-            let upper = offset_bound(&self.dir, &self.active, region_end)?.unwrap_or(self.log_end_offset);
+        if is_committed && !active_aborted()?.is_empty() {
+            let upper = offset_bound(&self.dir, &self.segments.active, region_end)?.unwrap_or(self.log_end_offset);
             info.aborted = self.collect_aborted_txns(from, upper)?;
         }
         Ok(ReadStart::Found(info))
     }
 
-    /// Returns the active segment's aborted transactions that end at or after `from`.
-    fn active_aborted_txns(&self, from: Offset) -> Result<Vec<AbortedTxn>> {
-        let entries = self.active.transactions.entries(&self.dir)?;
-        let first = entries.partition_point(|entry| entry.last_offset < from);
-        Ok(entries.get(first..).unwrap_or_default().to_vec())
-    }
-
-    fn has_active_aborted_txns(&self, from: Offset) -> Result<bool> {
-        let entries = self.active.transactions.entries(&self.dir)?;
-        Ok(entries.last().is_some_and(|entry| entry.last_offset >= from))
-    }
-
-    fn layout_version(&self) -> LayoutVersion {
-        LayoutVersion {
-            truncations: self.truncations,
-            segment_swaps: self.segment_swaps,
-        }
-    }
-
-    /// Returns whether the region is still valid: the log had no truncation or segment swap since the region was
-    /// located.
-    pub fn is_region_valid(&self, region: &FileRegion) -> bool {
-        self.layout_version() == region.layout_version
-    }
-
     /// Returns whether locating this offset may block on the disk. The last sealed segment counts as cached
     /// once its indexes are open, because caught-up consumers read it.
     pub fn is_cold(&self, from: Offset) -> bool {
-        let is_old = self.sealed.last().is_some_and(|last| from < last.base_offset());
-        let is_remote = from < self.first_offset();
+        let sealed = self.segments.sealed();
+        let is_old = sealed.last().is_some_and(|last| from < last.base_offset());
+        let is_remote = from < self.segments.first_offset();
         // A consumer that waits at its upper limit searches nothing.
         let is_visible = from < self.high_watermark && from != self.last_stable_offset();
-        !is_remote && (is_old || self.needs_index_load(from) || (is_visible && self.is_cold_in_active_segment(from)))
+        !is_remote
+            && (is_old || self.segments.needs_index_load(from) || (is_visible && self.is_cold_in_active_segment(from)))
     }
 
     /// Returns whether the offset is in the active segment, and locating it needs pages that are not cached.
     pub fn is_cold_in_active_segment(&self, from: Offset) -> bool {
-        (self.active.base_offset()..self.log_end_offset).contains(&from)
-            && self.active.size() > 0
-            && self.active.locate_recent(from).is_none()
-            && !self.active.is_lookup_cached(&self.dir, from)
-    }
-
-    /// Returns whether the offset is in a sealed segment whose indexes must still be opened or rebuilt.
-    pub fn needs_index_load(&self, from: Offset) -> bool {
-        let sealed = self.segment_of(from).and_then(|index| self.sealed.get(index));
-        sealed.is_some_and(|segment| segment.indexes.get().is_none())
+        (self.segments.active_base_offset()..self.log_end_offset).contains(&from)
+            && self.segments.active.size() > 0
+            && self.segments.active.locate_recent(from).is_none()
+            && !self.segments.active.is_lookup_cached(&self.dir, from)
     }
 
     /// Returns whether later segments have visible records that a single read from `from` does not reach.
     pub fn has_visible_later_segment(&self, from: Offset, upper: FetchIsolation) -> bool {
-        let next = match self.segment_of(from) {
-            Some(index) if from < self.active.base_offset() => self.segment(index + 1),
+        let next = match self.segments.index_of(from) {
+            Some(index) if from < self.segments.active_base_offset() => self.segments.get(index + 1),
             _ => None,
         };
         next.is_some_and(|next| next.base_offset() < self.upper_offset(upper))
@@ -289,8 +255,8 @@ impl PartitionLog {
     /// Returns the aborted transactions that have records in `from..upper`.
     pub fn collect_aborted_txns(&self, from: Offset, upper: Offset) -> Result<Vec<AbortedTxn>> {
         let mut found = Vec::new();
-        if let Some(first) = self.segment_of(from) {
-            for segment in self.segments_from(first) {
+        if let Some(first) = self.segments.index_of(from) {
+            for segment in self.segments.iter_from(first) {
                 if segment.transactions.collect(&self.dir, from, upper, &mut found)? {
                     break;
                 }
@@ -301,49 +267,13 @@ impl PartitionLog {
 
     /// Returns the index of the first segment that may contain the offset, or an error if the offset is outside the log.
     pub(super) fn check_readable(&self, offset: Offset) -> Result<usize> {
-        let segment = self.segment_of(offset);
+        let segment = self.segments.index_of(offset);
         let is_in_range = (self.log_start_offset..=self.log_end_offset).contains(&offset);
         segment.filter(|_| is_in_range).ok_or(LogError::OffsetOutOfRange {
             offset,
             start: self.log_start_offset,
             end: self.log_end_offset,
         })
-    }
-
-    /// Returns the location of the batch that contains the read limit `upper`.
-    fn upper_position(&self, upper: Offset) -> Result<UpperPosition> {
-        let log_end = UpperPosition {
-            segment_index: self.sealed.len(),
-            position: self.active.size(),
-        };
-        if upper >= self.log_end_offset {
-            return Ok(log_end);
-        }
-        if let Some(found) = self.active.locate_recent(upper) {
-            return Ok(UpperPosition {
-                position: found.position,
-                ..log_end
-            });
-        }
-        let cached = self.upper_position.get_or_init(Box::default);
-        let mut cached = cached.lock().unwrap_or_else(|e| e.into_inner());
-        if let Some((_, position)) = cached.filter(|(offset, _)| *offset == upper) {
-            return Ok(position);
-        }
-        let index = self.segment_of(upper).unwrap_or(0);
-        let Some(segment) = self.segment(index) else {
-            return Ok(log_end);
-        };
-        let position = match segment.locate(&self.dir, upper)? {
-            Some(found) => found.position,
-            None => segment.size(),
-        };
-        let position = UpperPosition {
-            segment_index: index,
-            position,
-        };
-        *cached = Some((upper, position));
-        Ok(position)
     }
 }
 

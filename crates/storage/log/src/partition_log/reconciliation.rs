@@ -68,15 +68,16 @@ impl Reconciliation {
         let gaps = CompactionGaps::of(log);
         let end = gaps.map_or(Offset::ZERO, |gaps| gaps.end.min(committed.end));
         let offsets = committed.start.max(log.log_start_offset)..end;
-        if log.active_base_offset() < end {
+        if log.segments.active_base_offset() < end {
             log.roll()?;
         }
-        let segments = log.sealed.iter().filter(|segment| segment.base_offset() < end);
+        let sealed = log.segments.sealed();
+        let segments = sealed.iter().filter(|segment| segment.base_offset() < end);
         Ok(Self {
             dir: log.dir.clone(),
             config: log.config.clone(),
             gaps,
-            truncations: log.truncations,
+            truncations: log.segments.truncations(),
             segments: segments.rev().cloned().collect(),
             offsets,
             position: 0,
@@ -91,7 +92,7 @@ impl Reconciliation {
 
     /// Returns whether the log has neither skipped another gap nor been truncated since the start.
     pub fn is_current(&self, log: &PartitionLog) -> bool {
-        CompactionGaps::of(log) == self.gaps && log.truncations == self.truncations
+        CompactionGaps::of(log) == self.gaps && log.segments.truncations() == self.truncations
     }
 
     pub fn removed_records(&self) -> u64 {
@@ -238,11 +239,11 @@ impl Reconciliation {
             return Ok(None);
         }
         log.roll()?;
-        let aborted = log.collect_aborted_txns(log.first_offset(), log.log_end_offset)?;
+        let aborted = log.collect_aborted_txns(log.segments.first_offset(), log.log_end_offset)?;
         Ok(Some(RemovedBatchReview::new(
             &log.dir,
             files,
-            log.sealed.to_vec(),
+            log.segments.sealed().to_vec(),
             &aborted,
         )))
     }
@@ -291,7 +292,7 @@ fn first_removed_transaction(log: &PartitionLog) -> Result<Option<Offset>> {
     let mut open: Vec<Offset> = open.filter(|first| !remote.contains(first)).collect();
     open.sort_unstable();
     for first in open {
-        let segment = log.segment_of(first).and_then(|index| log.segment(index));
+        let segment = log.segments.index_of(first).and_then(|index| log.segments.get(index));
         let found = segment.map_or(Ok(None), |segment| segment.find(&log.dir, first))?;
         if found.is_none_or(|found| found.header.base_offset() != first) {
             return Ok(Some(first));

@@ -8,7 +8,6 @@
 //! records from that offset on again from a leader.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use klamm_records::Batch;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
@@ -17,7 +16,6 @@ use super::PartitionLog;
 use super::append::AppendOrigin;
 use super::load::RecoveryProgress;
 use super::producer_checks::end_txn_marker;
-use crate::active_segment::ActiveSegment;
 use crate::batch_reader::{BatchReader, ReadError};
 use crate::error::{LogError, Result};
 use crate::index_builder::IndexBuilder;
@@ -27,7 +25,6 @@ use crate::producer_append::ProducerAppend;
 use crate::producer_state::{CompletedTxn, ProducerStates};
 use crate::removal::TruncationReason;
 use crate::segment::Segment;
-use crate::transaction_checksums::TransactionChecksums;
 use crate::transaction_index::AbortedTxn;
 
 /// The result of scanning a segment.
@@ -96,7 +93,7 @@ impl PartitionLog {
     pub(super) fn restore_epochs_from(&mut self, offset: Offset) -> Result<()> {
         let mut starts = Vec::new();
         let mut latest = self.epochs.latest_epoch().unwrap_or(LeaderEpoch::NONE);
-        for segment in self.segments_from(self.segment_of(offset).unwrap_or(0)) {
+        for segment in self.segments.iter_from(self.segments.first_index_from(offset)) {
             let scanned = segment.for_each_batch(&self.dir, 0..segment.size(), |_, batch| {
                 if batch_epoch(batch) > latest {
                     latest = batch_epoch(batch);
@@ -119,16 +116,16 @@ impl PartitionLog {
     /// Recovers the segments from the recovery point on. Returns `true` if the producer state now covers the whole log. All
     /// records before `durable` are known to be synced, even if recovery reads them again.
     pub(super) fn recover(&mut self, durable: Offset, progress: &mut dyn FnMut(RecoveryProgress)) -> Result<bool> {
-        if self.active.is_deferred() {
+        if self.segments.active.is_deferred() {
             return Ok(false);
         }
-        let first = self.segment_of(self.recovery_point()).unwrap_or(0);
-        let segments_total = self.sealed.len() + 1 - first;
-        let start = self.segment(first).map_or(Offset::ZERO, Segment::base_offset);
+        let first = self.segments.first_index_from(self.recovery_point());
+        let segments_total = self.segments.count() - first;
+        let start = self.segments.base_offset(first).unwrap_or(Offset::ZERO);
         self.rebuild_producers(start)?;
         let (mut expected, mut newest_epoch) = (start, LeaderEpoch::NONE);
-        for index in first..=self.sealed.len() {
-            let base_offset = self.segment(index).map_or(expected, Segment::base_offset);
+        for index in first..=self.segments.sealed().len() {
+            let base_offset = self.segments.base_offset(index).unwrap_or(expected);
             if base_offset > expected.max(self.log_start_offset) {
                 self.add_suspect_range(expected..base_offset, durable);
             }
@@ -176,7 +173,7 @@ impl PartitionLog {
     /// fully synced segment only to rebuild another file. Kafka would not read the segment, and truncating it would discard
     /// the valid records after the invalid batch.
     fn check_truncatable(&self, index: usize, durable: Offset) -> Result<()> {
-        match (self.segment(index), self.segment(index + 1)) {
+        match (self.segments.get(index), self.segments.get(index + 1)) {
             (Some(segment), Some(next)) if next.base_offset() <= durable => Err(LogError::Corrupt {
                 path: segment.path(&self.dir),
                 reason: "it has an invalid batch below the recovery point, and the leader epochs or the transaction index \
@@ -190,15 +187,12 @@ impl PartitionLog {
 
     /// Removes the segments from `index` on, and activates the preceding segment.
     fn drop_segments(&mut self, index: usize) -> Result<()> {
-        let removed: Vec<Offset> = self.segments_from(index).map(Segment::base_offset).collect();
+        let removed: Vec<Offset> = self.segments.iter_from(index).map(Segment::base_offset).collect();
         if removed.is_empty() {
             return Ok(());
         }
-        let sealed = Arc::make_mut(&mut self.sealed);
-        sealed.truncate(index);
-        let last = sealed.pop().and_then(Arc::into_inner);
-        let last = last.expect("recovery must hold the only reference to the last recovered segment");
-        self.active = ActiveSegment::new(last, self.segment_options()).into();
+        let options = self.dir.segment_options(&self.config);
+        self.segments.remove_from(index, options);
         self.deletions
             .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)
     }
@@ -211,7 +205,7 @@ impl PartitionLog {
             epochs: &mut self.epochs,
             producers: &mut self.producers,
         };
-        state.scan_segment(segment_mut(&mut self.sealed, &mut self.active, index), newest_epoch)
+        state.scan_segment(self.segments.get_mut(index), newest_epoch)
     }
 
     /// Truncates the torn tail and installs the rebuilt indexes.
@@ -220,8 +214,8 @@ impl PartitionLog {
             let end = read.scan.next_offset;
             self.announce_truncation(end, TruncationReason::InvalidBatch(end))?;
         }
-        let is_active = index == self.sealed.len();
-        let segment = segment_mut(&mut self.sealed, &mut self.active, index);
+        let is_active = index == self.segments.sealed().len();
+        let segment = self.segments.get_mut(index);
         for entry in read.aborted {
             segment.transactions.append(&self.dir, entry)?;
         }
@@ -239,12 +233,13 @@ impl PartitionLog {
     /// Recovers the segments whose transaction index is invalid or fails its checksum, because the list of aborted
     /// transactions must be complete. Skips the segments from `first_recovered` on, whose indexes were just rebuilt.
     pub(super) fn recover_bad_transaction_indexes(&mut self, first_recovered: usize) -> Result<()> {
-        for index in 0..=self.sealed.len() {
-            let segment = self.segment(index);
+        for index in 0..=self.segments.sealed().len() {
+            let segment = self.segments.get(index);
             let checked = segment.map(|segment| {
                 let entries = segment.transactions.entries(&self.dir)?;
                 let is_new = index >= first_recovered;
-                if is_new || self.transaction_checksums.matches(segment.base_offset(), entries) {
+                let checksums = self.segments.transaction_checksums();
+                if is_new || checksums.matches(segment.base_offset(), entries) {
                     Ok(())
                 } else {
                     Err(LogError::Corrupt {
@@ -256,7 +251,7 @@ impl PartitionLog {
             match checked {
                 Some(Err(LogError::Corrupt { path, reason })) => {
                     tracing::warn!(path = %path.display(), reason, "found a corrupt index; recovering its segment");
-                    let start = self.segment(index).map_or(Offset::ZERO, Segment::base_offset);
+                    let start = self.segments.base_offset(index).unwrap_or(Offset::ZERO);
                     let saved_producers = std::mem::take(&mut self.producers);
                     let saved_snapshot_offset = self.snapshots.current_offset();
                     self.rebuild_producers(start)?;
@@ -273,27 +268,7 @@ impl PartitionLog {
                 None => {}
             }
         }
-        self.write_transaction_checksums()
-    }
-
-    /// Persists the checksums of the transaction indexes if they changed. Appends to the active segment need no update,
-    /// because recovery rebuilds its index.
-    pub(super) fn write_transaction_checksums(&mut self) -> Result<()> {
-        let mut checksums = TransactionChecksums::default();
-        for segment in self.segments() {
-            checksums.insert(segment.base_offset(), segment.transactions.entries(&self.dir)?);
-        }
-        if checksums == *self.transaction_checksums {
-            return Ok(());
-        }
-        match checksums.write(&self.dir) {
-            // A full disk is not an error here: without stored checksums, the transaction indexes are used without
-            // verification.
-            Err(error) if error.is_out_of_space() => checksums = TransactionChecksums::default(),
-            written => written?,
-        }
-        self.transaction_checksums = checksums.into();
-        Ok(())
+        self.segments.write_transaction_checksums(&self.dir)
     }
 
     /// Rebuilds the producer state up to `end` from the newest readable snapshot and the batches after it, then takes a
@@ -307,7 +282,7 @@ impl PartitionLog {
     pub(super) fn restore_producers(&mut self, end: Offset) -> Result<()> {
         let now = self.dir.env.clock.wall();
         let had_no_producers = self.producers.is_empty() && self.producers.end_offset() >= end && end > Offset::ZERO;
-        let first = self.first_offset();
+        let first = self.segments.first_offset();
         // Remove snapshots from before the first segment, which can remain after a full truncation. They may list open
         // transactions whose markers are no longer in the log.
         self.snapshots
@@ -346,28 +321,11 @@ impl PartitionLog {
     }
 
     fn load_batches_before(&mut self, end: Offset) -> Result<()> {
-        let start = self.offset_before(end)?;
+        let start = self.segments.offset_before(&self.dir, end, RECENT_BATCHES_BYTES)?;
         let mut before = ProducerStates::new(start);
         self.replay_to(&mut before, start, end)?;
         self.producers.restore_older_batches(&before.take(start));
         Ok(())
-    }
-
-    /// Returns the indexed offset that is about [`RECENT_BATCHES_BYTES`] before `end`.
-    fn offset_before(&self, end: Offset) -> Result<Offset> {
-        let mut remaining = RECENT_BATCHES_BYTES;
-        let segments = self.segments().rev();
-        for segment in segments.skip_while(|segment| segment.base_offset() >= end) {
-            let last = segment.find(&self.dir, end - 1)?;
-            let size = last.map_or(segment.size(), |last| last.position);
-            if let Some(from) = size.checked_sub(remaining) {
-                let offsets = &segment.indexes(&self.dir)?.offsets;
-                let entry = offsets.first_after_position(&self.dir, u64::from(from))?;
-                return Ok(entry.map_or(end, |entry| entry.offset));
-            }
-            remaining -= size;
-        }
-        Ok(self.first_offset())
     }
 
     /// Replays the batches from the end offset of the producer state up to `end`.
@@ -383,8 +341,8 @@ impl PartitionLog {
     }
 
     fn replay_to(&self, producers: &mut ProducerStates, start: Offset, end: Offset) -> Result<()> {
-        let first = self.segment_of(start).unwrap_or(0);
-        for segment in self.segments_from(first) {
+        let first = self.segments.first_index_from(start);
+        for segment in self.segments.iter_from(first) {
             if segment.base_offset() >= end {
                 break;
             }
@@ -475,18 +433,6 @@ impl RecoveryState<'_> {
         if self.epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
             self.epochs.assign(epoch, batch.base_offset());
         }
-    }
-}
-
-/// Returns the segment at `index`. Valid only while the log is being opened.
-fn segment_mut<'a>(
-    sealed: &'a mut Arc<Vec<Arc<Segment>>>,
-    active: &'a mut ActiveSegment,
-    index: usize,
-) -> &'a mut Segment {
-    match Arc::make_mut(sealed).get_mut(index) {
-        Some(sealed) => Arc::get_mut(sealed).expect("a log must have no readers while it is being opened"),
-        None => active.segment_mut(),
     }
 }
 

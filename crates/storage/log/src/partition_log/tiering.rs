@@ -80,23 +80,23 @@ impl LogView {
             config: log.config.clone(),
             log_start_offset,
             local_start_offset,
-            active_base_offset: log.active_base_offset(),
+            active_base_offset: log.segments.active_base_offset(),
             last_stable_offset: log.last_stable_offset(),
             log_end_offset: log.log_end_offset,
             uploadable_end: log.last_stable_offset().min(log.verified_recovery_point()),
             uploaded_end: log.uploaded_end,
             epochs,
             dir: log.dir.clone(),
-            sealed: log.sealed.clone(),
-            active_bytes: log.active.size(),
-            truncations: log.truncations,
+            sealed: log.segments.sealed().clone(),
+            active_bytes: log.segments.active.size(),
+            truncations: log.segments.truncations(),
         }
     }
 
     /// Records in `log` that remote storage has its local records below `end`, which allows local retention to delete them.
     /// Does nothing if the log was truncated after this view was taken.
     pub fn set_uploaded_end(&self, log: &mut PartitionLog, end: Offset) {
-        if log.truncations == self.truncations && log.config.tiering.is_some() {
+        if log.segments.truncations() == self.truncations && log.config.tiering.is_some() {
             log.uploaded_end = end.min(log.log_end_offset);
         }
     }
@@ -105,7 +105,7 @@ impl LogView {
     /// truncated after this view was taken.
     pub fn restore_epochs(&self, log: &mut PartitionLog, earlier: &[EpochEntry]) -> Result<()> {
         log.health.check()?;
-        if log.truncations != self.truncations {
+        if log.segments.truncations() != self.truncations {
             return Ok(());
         }
         log.epochs.prepend(earlier);
@@ -179,8 +179,8 @@ impl LocalTransactions {
         Ok(Self {
             local_start_offset: log.local_start_offset(),
             dir: log.dir.clone(),
-            sealed: log.sealed.clone(),
-            active: log.active.transactions.entries(&log.dir)?.to_vec(),
+            sealed: log.segments.sealed().clone(),
+            active: log.segments.active.transactions.entries(&log.dir)?.to_vec(),
         })
     }
 
@@ -200,7 +200,7 @@ impl RemoteState {
     /// Returns the state at the first segment of `log`, from which a future log in another directory starts. Blocks on disk
     /// I/O.
     pub fn at_first_segment(log: &PartitionLog) -> Result<Self> {
-        let next_offset = log.first_offset();
+        let next_offset = log.segments.first_offset();
         let entries = producer_snapshot::read_if_valid(&log.dir, next_offset)?;
         Ok(Self {
             log_start_offset: log.log_start_offset,
@@ -249,7 +249,7 @@ impl RemoteState {
         let written = log.dir.env.disk.replace(&path, &self.producers);
         written.disk("write", &path).map_err(LogError::into_retriable)?;
         log.snapshots.track(self.next_offset);
-        ActiveSegment::create_temporary(&log.dir, self.next_offset, log.segment_options())
+        ActiveSegment::create_temporary(&log.dir, self.next_offset, log.dir.segment_options(&log.config))
     }
 
     fn replace_segment(&self, log: &mut PartitionLog, next: ActiveSegment) -> Result<()> {
@@ -257,12 +257,12 @@ impl RemoteState {
         log.deletions
             .delete_segments(&log.dir, &empty, &mut log.snapshots, &log.config)?;
         next.rename_to_final(&log.dir)?;
-        *log.active = next;
+        *log.segments.active = next;
         log.flush_state.record_dir_change();
         log.flush_state.sync_dir(&log.dir)?;
         log.flush_state.reset_recovery_point(offset);
         (log.log_end_offset, log.high_watermark, log.uploaded_end) = (offset, offset, offset);
-        log.invalidate_upper_position();
+        log.segments.invalidate_upper_position();
         log.restore_producers(offset)
     }
 }

@@ -1,7 +1,5 @@
 //! Log truncation: removing a tail that diverges from the leader, or restarting the log at another offset.
 
-use std::sync::Arc;
-
 use klamm_types::Offset;
 
 use super::PartitionLog;
@@ -20,7 +18,7 @@ impl PartitionLog {
             return Ok(false);
         }
         self.announce_truncation(offset, reason)?;
-        let result = match self.segment_of(offset) {
+        let result = match self.segments.index_of(offset) {
             Some(index) => self.truncate_segments(index, offset),
             // Restart a tiered log at its start offset. A log that started at `offset` would disown its remote part, and would
             // delete it after becoming the leader.
@@ -45,27 +43,28 @@ impl PartitionLog {
     }
 
     fn truncate_segments(&mut self, index: usize, offset: Offset) -> Result<()> {
-        if index < self.sealed.len() {
+        if index < self.segments.sealed().len() {
             // Complete the pending renames before changing any state, because they can run out of file descriptors. A retry
             // after a partial change would miss the truncated segments, and startup would load their files again.
             self.deletions.complete_renames(&self.dir)?;
         }
-        if let Some(sealed) = self.sealed.get(index) {
+        if let Some(sealed) = self.segments.sealed().get(index) {
             // Readers may still hold a reference to the sealed segment, so the log opens a new `Segment` instance as its
             // active segment.
-            let options = self.segment_options();
+            let options = self.dir.segment_options(&self.config);
             let segment = Segment::open(sealed.base_offset(), sealed.listed_files(), options)?;
             // Delete the newest segment first, so that a crash leaves a log that is too long rather than a log with a gap.
-            let later = self.segments_from(index + 1).rev();
+            let later = self.segments.iter_from(index + 1).rev();
             let removed: Vec<Offset> = later.map(Segment::base_offset).collect();
-            *self.active = ActiveSegment::new(segment, options);
-            Arc::make_mut(&mut self.sealed).truncate(index);
+            self.segments.replace_from(index, ActiveSegment::new(segment, options));
             self.deletions
                 .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)?;
         }
-        self.invalidate_upper_position();
-        self.active.truncate_to(&self.dir, offset, self.dir.env.clock.wall())?;
-        self.truncations += 1;
+        self.segments.invalidate_upper_position();
+        self.segments
+            .active
+            .truncate_to(&self.dir, offset, self.dir.env.clock.wall())?;
+        self.segments.record_truncation();
         self.log_end_offset = offset;
         self.flush_state.truncate_to(offset);
         self.cleaned_to = self.cleaned_to.map(|to| to.min(offset));
@@ -102,19 +101,18 @@ impl PartitionLog {
         self.create_dir()?;
         // Create the new segment first, so that a full disk leaves the log unchanged. Its files keep temporary names until
         // the old segments are deleted, because startup would otherwise load the old and new segments as one log.
-        let next = ActiveSegment::create_temporary(&self.dir, offset, self.segment_options())?;
-        let removed: Vec<Offset> = self.segments().map(Segment::base_offset).collect();
-        self.invalidate_upper_position();
+        let next = ActiveSegment::create_temporary(&self.dir, offset, self.dir.segment_options(&self.config))?;
+        let removed: Vec<Offset> = self.segments.iter().map(Segment::base_offset).collect();
+        self.segments.invalidate_upper_position();
         self.deletions
             .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)?;
         let renamed = next.rename_to_final(&self.dir);
         self.health.fail_on_any_error(renamed)?;
-        *self.active = next;
-        self.sealed = Arc::default();
+        self.segments.replace_from(0, next);
         self.flush_state.record_dir_change();
         self.snapshots.set_current_offset(Offset::ZERO);
         self.producers.clear(offset);
-        self.truncations += 1;
+        self.segments.record_truncation();
         self.cleaned_to = None;
         self.unloaded_batches_end = Offset::UNKNOWN;
         self.suspect_ranges.reset();

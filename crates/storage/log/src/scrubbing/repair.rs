@@ -48,10 +48,10 @@ impl Repair {
         base_offset: Offset,
         transactions: Option<OpenTransactions>,
     ) -> Result<Option<Self>> {
-        let Some((index, _)) = log.segment_at(base_offset) else {
+        let Some((index, _)) = log.segments().find(base_offset) else {
             return Ok(None);
         };
-        let Some(corrupt) = log.sealed().get(index) else {
+        let Some(corrupt) = log.segments().sealed().get(index) else {
             return Ok(None);
         };
         let dir = &log.dir;
@@ -64,10 +64,10 @@ impl Repair {
         Ok(Some(Self {
             dir: dir.clone(),
             corrupt: corrupt.clone(),
-            checker: SequenceChecker::new(base_offset, log.sealed_end_offset(index)),
+            checker: SequenceChecker::new(base_offset, log.segments().sealed_end_offset(index)),
             writer,
             size_bytes: 0,
-            truncations: log.truncations(),
+            truncations: log.segments().truncations(),
             has_gaps: false,
             transactions,
         }))
@@ -77,7 +77,8 @@ impl Repair {
     /// so the caller must checkpoint the cleaner's offset before it swaps one in.
     pub fn prepare_full_copy(log: &mut PartitionLog) -> Vec<Offset> {
         log.set_cleaned_to(Some(Offset::ZERO));
-        log.sealed().iter().map(|segment| segment.base_offset()).collect()
+        let sealed = log.segments().sealed();
+        sealed.iter().map(|segment| segment.base_offset()).collect()
     }
 
     /// Returns whether the complete segment lacks records of the original, although the log is not compacted. The original

@@ -81,14 +81,15 @@ impl<E: IndexEntry> IndexCursor<E> {
     }
 }
 
-impl PartitionLog {
+impl Scrub {
     /// Starts scrubbing the first sealed segment whose base offset is at least `from`.
-    pub fn start_scrub(&self, from: Offset) -> Option<Scrub> {
-        let index = self.sealed().partition_point(|segment| segment.base_offset() < from);
-        let segment = self.sealed().get(index)?.clone();
-        let end = self.sealed_end_offset(index);
-        Some(Scrub {
-            dir: self.dir.clone(),
+    pub fn start(log: &PartitionLog, from: Offset) -> Option<Self> {
+        let sealed = log.segments().sealed();
+        let index = sealed.partition_point(|segment| segment.base_offset() < from);
+        let segment = sealed.get(index)?.clone();
+        let end = log.segments().sealed_end_offset(index);
+        Some(Self {
+            dir: log.dir.clone(),
             position: 0,
             checker: SequenceChecker::new(segment.base_offset(), end),
             segment,
@@ -100,15 +101,14 @@ impl PartitionLog {
 
     /// Returns whether the scrubbed segment is still part of the log. If compaction replaced it, the scrub may have
     /// read the replacement's files.
-    pub fn has_scrubbed_segment(&self, scrub: &Scrub) -> bool {
-        let current = self
-            .segment_at(scrub.base_offset())
-            .and_then(|(index, _)| self.sealed().get(index));
-        current.is_some_and(|sealed| Arc::ptr_eq(sealed, &scrub.segment))
+    pub fn is_current(&self, log: &PartitionLog) -> bool {
+        let current = log
+            .segments()
+            .find(self.base_offset())
+            .and_then(|(index, _)| log.segments().sealed().get(index));
+        current.is_some_and(|sealed| Arc::ptr_eq(sealed, &self.segment))
     }
-}
 
-impl Scrub {
     pub fn base_offset(&self) -> Offset {
         self.segment.base_offset()
     }

@@ -109,7 +109,7 @@ impl SegmentRepairer {
 
     /// Rolls the log if `segment` is active, because only sealed segments can be checked and replaced.
     pub(super) fn seal(&self, partition: &Partition, segment: Offset) {
-        if partition.with_log(|log| segment >= log.active_base_offset()) == Some(true) {
+        if partition.with_log(|log| segment >= log.segments().active_base_offset()) == Some(true) {
             self.failures.run_on_log(partition, PartitionLog::roll);
         }
     }
@@ -334,7 +334,7 @@ impl SegmentRepairer {
 }
 
 fn is_damaged(partition: &Partition, damage: &Corruption) -> bool {
-    partition.with_log(|log| log.is_segment_corrupt(damage.segment)) == Some(true)
+    partition.with_log(|log| log.segments().is_corrupt(damage.segment)) == Some(true)
 }
 
 /// The state of a repair after one fetch response.

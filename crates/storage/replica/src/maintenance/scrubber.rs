@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use klamm_config::keys;
 use klamm_io::{TaskKind, Tasks, time};
-use klamm_log::{Corruption, FileRegion, LogError, PartitionLog, Scrub, ScrubStep};
+use klamm_log::{Corruption, FileRegion, LogError, Scrub, ScrubStep};
 use klamm_types::Offset;
 
 use super::SegmentRepairer;
@@ -81,8 +81,11 @@ impl Scrubber {
             // Start at a random partition. Otherwise a node that restarts often would never scrub the last partitions.
             let first = self.context.io.random.below(partitions.len().max(1) as u64);
             partitions.rotate_left(first as usize);
-            let sealed_bytes =
-                |partition: &Arc<Partition>| partition.inspect_unless_hung(PartitionLog::sealed_bytes).unwrap_or(0);
+            let sealed_bytes = |partition: &Arc<Partition>| {
+                partition
+                    .inspect_unless_hung(|log| log.segments().sealed_bytes())
+                    .unwrap_or(0)
+            };
             let rate = ReadRate {
                 bytes: partitions.iter().map(sealed_bytes).sum(),
                 interval: self.scrub_interval(),
@@ -101,7 +104,7 @@ impl Scrubber {
 
     async fn scrub_partition(self: &Arc<Self>, partition: &Arc<Partition>, rate: &ReadRate) {
         let mut from = Offset::ZERO;
-        while let Some(Some(scrub)) = partition.inspect_unless_hung(|log| log.start_scrub(from)) {
+        while let Some(Some(scrub)) = partition.inspect_unless_hung(|log| Scrub::start(log, from)) {
             from = scrub.end();
             self.scrub(partition, scrub, rate).await;
         }
@@ -124,7 +127,7 @@ impl Scrubber {
             (scrub, result)
         };
         let (scrub, result) = self.context.io.disk_threads.run(step).await;
-        if partition.inspect_unless_hung(|log| log.has_scrubbed_segment(&scrub)) != Some(true) {
+        if partition.inspect_unless_hung(|log| scrub.is_current(log)) != Some(true) {
             return None;
         }
         match result {
@@ -167,7 +170,7 @@ impl Scrubber {
                 continue;
             };
             self.repairer.seal(&partition, segment);
-            let mut scrub = partition.inspect_log(|log| log.start_scrub(segment)).flatten();
+            let mut scrub = partition.inspect_log(|log| Scrub::start(log, segment)).flatten();
             while let Some(next) = scrub {
                 scrub = self.check_chunk(&partition, next).await.map(|(next, _)| next);
             }
@@ -200,7 +203,7 @@ impl Scrubber {
             path: format!("{}, segment {}", partition.name(), damage.segment).into(),
             reason: damage.reason.clone(),
         };
-        match partition.with_log(|log| log.is_region_valid(region)) {
+        match partition.with_log(|log| log.segments().is_region_valid(region)) {
             Some(true) => self.record_damage(partition, damage),
             // The log was truncated or the segment replaced in the meantime, so check the current segment separately.
             _ => self.corrupt_segments.add_suspect(partition, damage.segment),
@@ -210,7 +213,7 @@ impl Scrubber {
 
     fn record_damage(&self, partition: &Partition, damage: Corruption) {
         let key = (partition.topic_id(), partition.name().partition, damage.segment);
-        if partition.with_log(|log| log.mark_corrupt(&damage)) != Some(true) {
+        if partition.with_log(|log| log.segments().mark_corrupt(&damage)) != Some(true) {
             return;
         }
         tracing::error!(

@@ -295,7 +295,7 @@ impl Partition {
             lag: state.lag(),
             log: state.log.as_ref().map(|log| LogStats {
                 size_bytes: log.size_bytes(),
-                segments: log.segments_count(),
+                segments: log.segments().count(),
                 start: log.log_start_offset(),
                 end: log.log_end_offset(),
                 high_watermark: log.high_watermark(),

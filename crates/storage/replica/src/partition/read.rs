@@ -105,7 +105,7 @@ impl Partition {
 
     /// Like [`Self::is_cold`], for a sequential reader: a sealed segment counts as cold only until its first search.
     pub fn is_unsearched(&self, offset: Offset) -> bool {
-        self.inspect_unless_hung(|log| log.needs_index_load(offset) || log.is_cold_in_active_segment(offset))
+        self.inspect_unless_hung(|log| log.segments().needs_index_load(offset) || log.is_cold_in_active_segment(offset))
             == Some(true)
     }
 

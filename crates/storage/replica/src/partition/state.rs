@@ -68,7 +68,9 @@ impl State {
             Work::FileRemoval => log.next_removal().is_some(),
             Work::ProducerExpiry => log.has_producer_state(),
             Work::LogStartCheckpoint => log.log_start_offset() > self.checkpointed_start,
-            Work::Tiering => log.config().tiering.is_some() && log.log_start_offset() < log.active_base_offset(),
+            Work::Tiering => {
+                log.config().tiering.is_some() && log.log_start_offset() < log.segments().active_base_offset()
+            }
             Work::IsrReview => self.role.leader().is_ok_and(|leader| {
                 log.high_watermark() < log.log_end_offset() || !leader.is_settled(log.log_end_offset())
             }),
@@ -105,10 +107,9 @@ impl State {
     /// Returns a version number of the segment files. If the version changes during a search, the search may have
     /// read a mix of old and new files.
     pub(super) fn files_version(&self) -> (u32, Option<(u64, u64)>) {
-        (
-            self.relocations,
-            self.log.as_ref().map(|log| (log.segment_swaps(), log.truncations())),
-        )
+        let segments = self.log.as_ref().map(PartitionLog::segments);
+        let layout = segments.map(|segments| (segments.swaps(), segments.truncations()));
+        (self.relocations, layout)
     }
 
     /// Returns the ISR size needed for acks=all writes and to advance the high watermark: `min.insync.replicas`, capped

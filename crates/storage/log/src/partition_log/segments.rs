@@ -1,0 +1,351 @@
+//! The segments of one log in offset order, and the state that depends on their layout.
+//!
+//! A segment's index is its position in this order, so the index of the active segment is the number of sealed segments.
+//! The caller creates, renames and removes the segments' files.
+
+use std::ops::Range;
+use std::sync::{Arc, LazyLock, OnceLock};
+
+use klamm_types::Offset;
+
+use crate::active_segment::ActiveSegment;
+use crate::error::Result;
+use crate::lazy_box::LazyBox;
+use crate::partition_dir::PartitionDir;
+use crate::region::{FileRegion, LayoutVersion};
+use crate::scrubbing::Corruption;
+use crate::segment::{Segment, SegmentOptions};
+use crate::transaction_checksums::TransactionChecksums;
+use crate::transaction_index::AbortedTxn;
+
+#[derive(Debug)]
+pub struct LogSegments {
+    /// The sealed segments, sorted by base offset. The list is copy-on-write, so readers keep a snapshot while the log
+    /// changes.
+    sealed: Arc<Vec<Arc<Segment>>>,
+    /// The active segment, which starts at or after the end of the last sealed segment.
+    pub(super) active: LazyBox<ActiveSegment>,
+    /// The number of truncations. A flush that started before a truncation does not cover the records written after it.
+    truncations: u64,
+    /// The number of times that sealed segments were swapped.
+    segment_swaps: u64,
+    /// The transaction index checksums as stored on disk.
+    transaction_checksums: LazyBox<TransactionChecksums>,
+    /// The most recently used upper read limit and its file position, cached to avoid repeating the index lookup.
+    upper_position: OnceLock<Box<CachedPosition>>,
+}
+
+/// The exclusive limit of a read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UpperPosition {
+    pub(super) segment_index: usize,
+    pub(super) position: u32,
+}
+
+/// The position of the offset that last bounded a read.
+type CachedPosition = std::sync::Mutex<Option<(Offset, UpperPosition)>>;
+
+impl LogSegments {
+    /// Creates the segments of a log that has no files yet, without allocating.
+    pub(super) fn new() -> Self {
+        Self {
+            sealed: NO_SEGMENTS.clone(),
+            active: LazyBox::default(),
+            truncations: 0,
+            segment_swaps: 0,
+            transaction_checksums: LazyBox::default(),
+            upper_position: OnceLock::new(),
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.sealed.len() + 1
+    }
+
+    /// Returns the total size of the sealed segments in bytes.
+    pub fn sealed_bytes(&self) -> u64 {
+        self.sealed.iter().map(|segment| u64::from(segment.size())).sum()
+    }
+
+    pub fn active_base_offset(&self) -> Offset {
+        self.active.base_offset()
+    }
+
+    /// Returns the number of truncations since the log was opened.
+    pub fn truncations(&self) -> u64 {
+        self.truncations
+    }
+
+    /// Returns the number of segment swaps so far. A search of sealed segments must restart if this number changes during
+    /// the search.
+    pub fn swaps(&self) -> u64 {
+        self.segment_swaps
+    }
+
+    pub(super) fn layout_version(&self) -> LayoutVersion {
+        LayoutVersion {
+            truncations: self.truncations,
+            segment_swaps: self.segment_swaps,
+        }
+    }
+
+    /// Returns whether the region is still valid: the log had no truncation or segment swap since the region was
+    /// located.
+    pub fn is_region_valid(&self, region: &FileRegion) -> bool {
+        self.layout_version() == region.layout_version
+    }
+
+    /// Returns whether the offset is in a sealed segment whose indexes must still be opened or rebuilt.
+    pub fn needs_index_load(&self, from: Offset) -> bool {
+        let sealed = self.index_of(from).and_then(|index| self.sealed.get(index));
+        sealed.is_some_and(|segment| segment.indexes.get().is_none())
+    }
+
+    /// Hides corrupt data from readers. Returns `false` if the corruption was already known or the segment no longer
+    /// exists.
+    pub fn mark_corrupt(&self, corruption: &Corruption) -> bool {
+        let segment = self.find(corruption.segment);
+        segment.is_some_and(|(_, segment)| segment.mark_corrupt(corruption.position))
+    }
+
+    /// Returns whether the segment has a corrupt batch that is hidden from readers.
+    pub fn is_corrupt(&self, base_offset: Offset) -> bool {
+        let segment = self.find(base_offset);
+        segment.is_some_and(|(_, segment)| segment.intact_end() < u32::MAX)
+    }
+
+    /// All segments, the active one last.
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Segment> {
+        self.iter_from(0)
+    }
+
+    pub(super) fn iter_from(&self, index: usize) -> impl DoubleEndedIterator<Item = &Segment> {
+        let sealed = self
+            .sealed
+            .get(index..)
+            .unwrap_or_default()
+            .iter()
+            .map(|sealed| &**sealed);
+        let active = (index <= self.sealed.len()).then(|| &**self.active);
+        sealed.chain(active)
+    }
+
+    pub(super) fn get(&self, index: usize) -> Option<&Segment> {
+        self.iter_from(index).next()
+    }
+
+    pub(super) fn base_offset(&self, index: usize) -> Option<Offset> {
+        self.get(index).map(Segment::base_offset)
+    }
+
+    /// Returns the base offset of the first segment.
+    pub(super) fn first_offset(&self) -> Offset {
+        self.sealed
+            .first()
+            .map_or(self.active.base_offset(), |first| first.base_offset())
+    }
+
+    /// Returns the index of the segment that contains `offset`, or `None` if the offset is before the first segment.
+    pub(super) fn index_of(&self, offset: Offset) -> Option<usize> {
+        if self.active.base_offset() <= offset {
+            return Some(self.sealed.len());
+        }
+        let after = self.sealed.partition_point(|segment| segment.base_offset() <= offset);
+        after.checked_sub(1)
+    }
+
+    /// Returns the segment with this base offset, and its index.
+    pub(crate) fn find(&self, base_offset: Offset) -> Option<(usize, &Segment)> {
+        let index = self.index_of(base_offset)?;
+        let segment = self.get(index)?;
+        (segment.base_offset() == base_offset).then_some((index, segment))
+    }
+
+    /// Returns the index of the first segment that may have records at or after `offset`.
+    pub(super) fn first_index_from(&self, offset: Offset) -> usize {
+        self.index_of(offset).unwrap_or(0)
+    }
+
+    pub(crate) fn sealed(&self) -> &Arc<Vec<Arc<Segment>>> {
+        &self.sealed
+    }
+
+    /// Returns the base offset of the segment that follows the sealed segment at `index`.
+    pub(crate) fn sealed_end_offset(&self, index: usize) -> Offset {
+        self.base_offset(index + 1).unwrap_or(self.active.base_offset())
+    }
+
+    /// Returns the number of sealed segments that are entirely below `offset`.
+    pub(super) fn count_before(&self, offset: Offset) -> usize {
+        let ends = self.iter_from(1).map(Segment::base_offset);
+        ends.take_while(|end| *end <= offset).count()
+    }
+
+    /// Returns the segment at `index`. Valid only while the log is being opened.
+    pub(super) fn get_mut(&mut self, index: usize) -> &mut Segment {
+        match Arc::make_mut(&mut self.sealed).get_mut(index) {
+            Some(sealed) => Arc::get_mut(sealed).expect("a log must have no readers while it is being opened"),
+            None => self.active.segment_mut(),
+        }
+    }
+
+    /// Adds the active segment to the sealed segments, and activates `next`.
+    pub(super) fn push(&mut self, next: ActiveSegment) {
+        let sealed = std::mem::replace(&mut *self.active, next).into_sealed();
+        Arc::make_mut(&mut self.sealed).push(Arc::new(sealed));
+        self.invalidate_upper_position();
+    }
+
+    /// Replaces a range of sealed segments with one segment. The active segment is never replaced.
+    pub(super) fn swap(&mut self, range: Range<usize>, segment: Segment) {
+        if range.end <= self.sealed.len() {
+            Arc::make_mut(&mut self.sealed).splice(range, [Arc::new(segment)]);
+        }
+        self.segment_swaps += 1;
+        self.invalidate_upper_position();
+    }
+
+    /// Removes the oldest `count` sealed segments and returns their base offsets.
+    pub(super) fn remove_first(&mut self, count: usize) -> Vec<Offset> {
+        self.invalidate_upper_position();
+        let removed = Arc::make_mut(&mut self.sealed).drain(..count);
+        removed.map(|sealed| sealed.base_offset()).collect()
+    }
+
+    /// Replaces all segments from `index` on with `active`.
+    pub(super) fn replace_from(&mut self, index: usize, active: ActiveSegment) {
+        *self.active = active;
+        Arc::make_mut(&mut self.sealed).truncate(index);
+        self.invalidate_upper_position();
+    }
+
+    /// Removes the segments from `index` on, and activates the preceding one. Valid only while the log is being opened.
+    pub(super) fn remove_from(&mut self, index: usize, options: SegmentOptions) {
+        let sealed = Arc::make_mut(&mut self.sealed);
+        sealed.truncate(index);
+        let last = sealed.pop().and_then(Arc::into_inner);
+        let last = last.expect("recovery must hold the only reference to the last recovered segment");
+        self.active = ActiveSegment::new(last, options).into();
+    }
+
+    /// Invalidates the flushes, cleaning rounds and file regions that are in use.
+    pub(super) fn record_truncation(&mut self) {
+        self.truncations += 1;
+    }
+
+    /// Removes the data below the recovery point from the count of dirty bytes.
+    pub(super) fn discount_flushed_bytes(&mut self, recovery_point: Offset, log_end_offset: Offset) {
+        let unflushed = self.sealed.iter().skip(self.first_index_from(recovery_point));
+        let sealed_bytes: u64 = unflushed.map(|segment| u64::from(segment.size())).sum();
+        let is_complete = recovery_point >= log_end_offset;
+        if let Some(active) = self.active.allocated_mut() {
+            active.inherited_dirty_bytes = active.inherited_dirty_bytes.min(sealed_bytes);
+            if is_complete {
+                active.take_dirty_range(u32::MAX);
+            }
+        }
+    }
+
+    /// Returns the location of the batch that contains the read limit `upper`.
+    pub(super) fn upper_position(
+        &self,
+        dir: &PartitionDir,
+        upper: Offset,
+        log_end_offset: Offset,
+    ) -> Result<UpperPosition> {
+        let log_end = UpperPosition {
+            segment_index: self.sealed.len(),
+            position: self.active.size(),
+        };
+        if upper >= log_end_offset {
+            return Ok(log_end);
+        }
+        if let Some(found) = self.active.locate_recent(upper) {
+            return Ok(UpperPosition {
+                position: found.position,
+                ..log_end
+            });
+        }
+        let cached = self.upper_position.get_or_init(Box::default);
+        let mut cached = cached.lock().unwrap_or_else(|e| e.into_inner());
+        if let Some((_, position)) = cached.filter(|(offset, _)| *offset == upper) {
+            return Ok(position);
+        }
+        let index = self.first_index_from(upper);
+        let Some(segment) = self.get(index) else {
+            return Ok(log_end);
+        };
+        let position = match segment.locate(dir, upper)? {
+            Some(found) => found.position,
+            None => segment.size(),
+        };
+        let position = UpperPosition {
+            segment_index: index,
+            position,
+        };
+        *cached = Some((upper, position));
+        Ok(position)
+    }
+
+    pub(super) fn invalidate_upper_position(&mut self) {
+        if let Some(Ok(cached)) = self.upper_position.get_mut().map(|cached| cached.get_mut()) {
+            *cached = None;
+        }
+    }
+
+    /// Returns the active segment's aborted transactions that end at or after `from`.
+    pub(super) fn active_aborted_txns(&self, dir: &PartitionDir, from: Offset) -> Result<&[AbortedTxn]> {
+        let entries = self.active.transactions.entries(dir)?;
+        let first = entries.partition_point(|entry| entry.last_offset < from);
+        Ok(entries.get(first..).unwrap_or_default())
+    }
+
+    pub(super) fn transaction_checksums(&self) -> &TransactionChecksums {
+        &self.transaction_checksums
+    }
+
+    pub(super) fn load_transaction_checksums(&mut self, dir: &PartitionDir) -> Result<()> {
+        self.transaction_checksums = TransactionChecksums::read(dir)?.into();
+        Ok(())
+    }
+
+    /// Persists the checksums of the transaction indexes if they changed. Appends to the active segment need no update,
+    /// because recovery rebuilds its index.
+    pub(super) fn write_transaction_checksums(&mut self, dir: &PartitionDir) -> Result<()> {
+        let mut checksums = TransactionChecksums::default();
+        for segment in self.iter() {
+            checksums.insert(segment.base_offset(), segment.transactions.entries(dir)?);
+        }
+        if checksums == *self.transaction_checksums {
+            return Ok(());
+        }
+        match checksums.write(dir) {
+            // A full disk is not an error here: without stored checksums, the transaction indexes are used without
+            // verification.
+            Err(error) if error.is_out_of_space() => checksums = TransactionChecksums::default(),
+            written => written?,
+        }
+        self.transaction_checksums = checksums.into();
+        Ok(())
+    }
+
+    /// Returns the indexed offset that is about `bytes` before `end`.
+    pub(super) fn offset_before(&self, dir: &PartitionDir, end: Offset, bytes: u32) -> Result<Offset> {
+        let mut remaining = bytes;
+        let segments = self.iter().rev();
+        for segment in segments.skip_while(|segment| segment.base_offset() >= end) {
+            let last = segment.find(dir, end - 1)?;
+            let size = last.map_or(segment.size(), |last| last.position);
+            if let Some(from) = size.checked_sub(remaining) {
+                let offsets = &segment.indexes(dir)?.offsets;
+                let entry = offsets.first_after_position(dir, u64::from(from))?;
+                return Ok(entry.map_or(end, |entry| entry.offset));
+            }
+            remaining -= size;
+        }
+        Ok(self.first_offset())
+    }
+}
+
+/// The empty list of sealed segments, which all logs share until their first roll.
+static NO_SEGMENTS: LazyLock<Arc<Vec<Arc<Segment>>>> = LazyLock::new(Arc::default);
