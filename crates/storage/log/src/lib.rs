@@ -65,7 +65,7 @@ pub use partition_log::{
     ReconciliationStep, RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals,
     TimeLookup, Writeback,
 };
-pub use producer_state::VerificationGuard;
+pub use producer_state::{ProducerStates, VerificationGuard};
 pub use region::{FileRegion, SegmentExtent};
 pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason};
 pub use scrubbing::{Corruption, OpenTransactions, Repair, Scrub, ScrubStep};

@@ -73,7 +73,7 @@ pub(crate) struct VerificationState {
 pub(crate) type Producers = HashMap<ProducerId, ProducerState, foldhash::fast::FixedState>;
 
 #[derive(Debug)]
-pub(crate) struct ProducerStates {
+pub struct ProducerStates {
     producers: Producers,
     verifications: HashMap<ProducerId, VerificationState, foldhash::fast::FixedState>,
     last_guard_id: u64,
@@ -254,7 +254,7 @@ impl ProducerStates {
         producers.into_iter()
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.producers.len()
     }
 
@@ -263,7 +263,7 @@ impl ProducerStates {
     }
 
     /// Returns whether there is state that [`Self::remove_expired`] could remove.
-    pub(crate) fn can_expire(&self) -> bool {
+    pub fn can_expire(&self) -> bool {
         !self.producers.is_empty() || !self.verifications.is_empty()
     }
 
@@ -312,7 +312,7 @@ impl ProducerStates {
 
     /// Returns the first offset of the oldest open transaction. The cleaner must not compact records at or after this
     /// offset.
-    pub(crate) fn first_undecided_offset(&self) -> Option<Offset> {
+    pub fn first_undecided_offset(&self) -> Option<Offset> {
         self.ongoing.first().copied()
     }
 

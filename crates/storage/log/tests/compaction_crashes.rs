@@ -219,7 +219,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) {
     for (_, producer, next) in model.sequences.iter().filter(|(at, _, _)| *at <= end) {
         expected.insert(*producer as i64, *next - 1);
     }
-    let producers = log.active_producers().into_iter();
+    let producers = log.producers().describe().into_iter();
     let known: BTreeMap<i64, i32> = producers
         .map(|known| (known.producer_id.0, known.last_sequence.0))
         .collect();

@@ -192,7 +192,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) -> PartitionLog {
     }
     // The batch whose append failed may also have survived intact.
     if seen == end {
-        assert_eq!(log.active_producers(), other.active_producers(), "{context}");
+        assert_eq!(log.producers().describe(), other.producers().describe(), "{context}");
         let aborted = |log: &PartitionLog| log.collect_aborted_txns(start, end).unwrap();
         assert_eq!(aborted(&log), aborted(&other), "{context}");
         let epochs: Vec<_> = other
@@ -442,7 +442,7 @@ fn a_full_truncation_drops_open_transactions() {
     for step in 0.. {
         let disk = disk.fork(step);
         let mut log = open(&disk, state(true)).unwrap();
-        assert_eq!(log.first_undecided_offset(), Some(Offset(0)));
+        assert_eq!(log.producers().first_undecided_offset(), Some(Offset(0)));
         disk.inject(Fault::power_off_after(step));
         let has_completed = log
             .truncate_fully_and_start_at(Offset(10), CheckpointedStart(Offset(10)))
@@ -451,7 +451,7 @@ fn a_full_truncation_drops_open_transactions() {
         disk.clear_faults();
         let log = open(&disk, state(false)).unwrap();
         if log.log_start_offset() == Offset(10) {
-            assert_eq!(log.first_undecided_offset(), None, "killed at step {step}");
+            assert_eq!(log.producers().first_undecided_offset(), None, "killed at step {step}");
         }
         if has_completed {
             assert!(step > 5, "{step} steps");

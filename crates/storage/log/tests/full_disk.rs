@@ -185,7 +185,7 @@ impl LogPair {
     /// Resumes after a truncation, taking the next sequence numbers from the log's producer state.
     fn resume(&mut self) {
         self.elect();
-        let known = self.logs[1].active_producers();
+        let known = self.logs[1].producers().describe();
         for (producer, sequence) in self.sequences.iter_mut().enumerate() {
             let known = known.iter().find(|known| known.producer_id.0 == producer as i64);
             *sequence = known.map_or(0, |known| known.last_sequence.0 + 1);
@@ -197,7 +197,7 @@ impl LogPair {
         assert_eq!(log.health().failure_reason(), None);
         assert_eq!(log.log_end_offset(), reference.log_end_offset());
         assert_eq!(log.epochs().entries(), reference.epochs().entries());
-        assert_eq!(log.active_producers(), reference.active_producers());
+        assert_eq!(log.producers().describe(), reference.producers().describe());
         assert_eq!(log.last_stable_offset(), reference.last_stable_offset());
         assert!(read_everything(log) == read_everything(reference));
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
@@ -394,7 +394,7 @@ fn producer_state_survives_a_shutdown_without_space_for_a_snapshot() {
     let (mut log, disk, clock) = new_log(Path::new(DIR), NOW, config.clone());
     log.append_as_leader(&mut batch(0, 0), leader(AppendOrigin::Client))
         .unwrap();
-    let known = log.active_producers();
+    let known = log.producers().describe();
     disk.inject(Fault {
         path_contains: ".snapshot".to_owned(),
         ..Fault::once(DiskOp::Write, FaultKind::NoSpace)
@@ -407,7 +407,7 @@ fn producer_state_survives_a_shutdown_without_space_for_a_snapshot() {
         ..OpenState::default()
     };
     let log = PartitionLog::open(env(&disk, &clock), Path::new(DIR), Arc::new(config), clean).unwrap();
-    assert_eq!(log.active_producers(), known);
+    assert_eq!(log.producers().describe(), known);
 }
 
 #[test]

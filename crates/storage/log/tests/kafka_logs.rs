@@ -57,7 +57,7 @@ fn recovering_a_clean_directory_changes_nothing() {
         assert_eq!(log.log_end_offset(), other.log_end_offset(), "{partition}");
         assert_eq!(log.log_start_offset(), other.log_start_offset(), "{partition}");
         assert_eq!(log.epochs().entries(), other.epochs().entries(), "{partition}");
-        assert_eq!(log.active_producers(), other.active_producers(), "{partition}");
+        assert_eq!(log.producers().describe(), other.producers().describe(), "{partition}");
         assert_eq!(log.last_stable_offset(), other.last_stable_offset(), "{partition}");
     }
 }
@@ -68,7 +68,7 @@ fn producers_in_a_snapshot_expire_after_a_day() {
     let clock = fixture_clock();
     let producers = |clock: &SimClock| -> Vec<ActiveProducer> {
         let logs = open_all(&dir, true, clock.clone());
-        logs.values().flat_map(PartitionLog::active_producers).collect()
+        logs.values().flat_map(|log| log.producers().describe()).collect()
     };
     assert!(producers(&clock).len() > 1);
     clock.advance(Duration::from_hours(24));

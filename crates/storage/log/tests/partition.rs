@@ -652,7 +652,12 @@ fn truncation_also_truncates_epochs_and_producer_state() {
         assert_eq!(fixture.log.log_end_offset(), Offset(end), "{to}");
         let epochs = (0..3).filter(|epoch| epoch * 6 < end).count();
         assert_eq!(fixture.log.epochs().entries().len(), epochs, "{to}");
-        let sequence = fixture.log.active_producers().first().map_or(-1, |p| p.last_sequence.0);
+        let sequence = fixture
+            .log
+            .producers()
+            .describe()
+            .first()
+            .map_or(-1, |p| p.last_sequence.0);
         assert_eq!(i64::from(sequence) + 1, end - end % 2, "{to}");
         if end % 2 == 0 {
             let mut next = batch(1, 0, end as i32, NOW, false);

@@ -129,7 +129,7 @@ fn an_active_producer_with_old_timestamps_does_not_expire() {
     assert!(fixture.append(&mut old()).unwrap().is_duplicate);
     fixture.clock.advance(Duration::from_secs(24 * 3600));
     fixture.log.remove_expired_producers();
-    assert_eq!(fixture.log.producers_count(), 0);
+    assert_eq!(fixture.log.producers().count(), 0);
 }
 
 #[test]

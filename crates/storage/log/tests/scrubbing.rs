@@ -327,7 +327,7 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
         let mut replica = transactions();
         let end = replica.log.log_end_offset();
         let aborted = |log: &PartitionLog| log.collect_aborted_txns(Offset(0), end).unwrap();
-        let (expected, producers) = (aborted(&replica.log), replica.log.active_producers());
+        let (expected, producers) = (aborted(&replica.log), replica.log.producers().describe());
         assert!(expected.len() >= 4, "{expected:?}");
         let is_open = round % 2 == 0;
         if !is_open {
@@ -369,7 +369,12 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
         let env = simulated::env(&replica.disk, &SimClock::manual(NOW));
         let log = PartitionLog::open(env, Path::new(DIR), Arc::new(config), state).unwrap();
         assert_eq!(aborted(&log), expected, "round {round}: {}", path.display());
-        assert_eq!(log.active_producers(), producers, "round {round}: {}", path.display());
+        assert_eq!(
+            log.producers().describe(),
+            producers,
+            "round {round}: {}",
+            path.display()
+        );
         if extension == "txnindex" {
             assert!(
                 files(&replica.disk, extension) == before,

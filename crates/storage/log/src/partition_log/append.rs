@@ -185,25 +185,12 @@ impl PartitionLog {
         };
         let info = self.stage(prepared, staged)?;
         if batch_ends_verification(&validated.header) && !info.is_duplicate {
-            self.end_verification(&validated.header);
+            self.producers.end_verification(&validated.header);
         }
         Ok(AppendInfo {
             log_append_time: info.log_append_time.or(validated.log_append_time),
             ..info
         })
-    }
-
-    /// Clears a producer's verification state once the transaction's records or marker are in the log. The state is kept if
-    /// a transaction version 2 marker has the same producer epoch as the state, because the state then belongs to the next
-    /// transaction.
-    fn end_verification(&mut self, batch: &BatchHeader) {
-        let id = batch.producer_id();
-        let is_next = self.producers.verification(id).is_some_and(|verification| {
-            verification.supports_epoch_bump && batch.is_control() && batch.producer_epoch() == verification.epoch
-        });
-        if !is_next {
-            self.producers.clear_verification(id);
-        }
     }
 
     /// Checks producer and transaction state, rolls the active segment if necessary, and stages the batches at the end of
@@ -228,9 +215,13 @@ impl PartitionLog {
         if prepared.first_offset < self.log_end_offset || prepared.last_offset < prepared.first_offset {
             return Err(LogError::OffsetsOutOfOrder);
         }
-        let mut checked = self.check_producers(&prepared);
+        let mut checked = self
+            .producers
+            .check_append(&prepared, &self.config, self.log_start_offset);
         if matches!(checked, Err(LogError::OutOfOrderSequence(_))) && self.load_recent_batches()? {
-            checked = self.check_producers(&prepared);
+            checked = self
+                .producers
+                .check_append(&prepared, &self.config, self.log_start_offset);
         }
         let changes = match checked? {
             Ok(changes) => changes,

@@ -30,7 +30,7 @@ impl CompactionGaps {
     /// Returns whether `log` has records that a missed tombstone or marker could refer to.
     pub fn can_affect(log: &PartitionLog) -> bool {
         let is_compacted = log.config.is_compact || log.cleaned_to.is_some();
-        (is_compacted || log.first_undecided_offset().is_some()) && !log.is_empty()
+        (is_compacted || log.producers.first_undecided_offset().is_some()) && !log.is_empty()
     }
 
     /// Returns whether the batches may lack a record at any offset from `next` to their end. The old message formats have

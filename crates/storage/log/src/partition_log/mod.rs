@@ -251,12 +251,6 @@ impl PartitionLog {
         }
     }
 
-    /// Returns the first offset of the oldest open transaction. The cleaner must not compact records at or after this
-    /// offset.
-    pub fn first_undecided_offset(&self) -> Option<Offset> {
-        self.producers.first_undecided_offset()
-    }
-
     pub fn epochs(&self) -> &LeaderEpochs {
         &self.epochs
     }

@@ -2,13 +2,13 @@
 
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchHeader, DecompressionLimits};
-use klamm_types::{ProducerId, Timestamp};
+use klamm_types::{Offset, ProducerId, Timestamp};
 
-use super::PartitionLog;
 use super::append::{AppendInfo, AppendOrigin, PerBatch, PreparedAppend, corrupt};
 use crate::error::{LogError, Result};
+use crate::log_config::LogConfig;
 use crate::producer_append::ProducerAppend;
-use crate::producer_state::{CompletedTxn, VerificationGuard};
+use crate::producer_state::{CompletedTxn, ProducerStates, VerificationGuard};
 
 /// The producer and transaction state changes of an append.
 #[derive(Debug, Default)]
@@ -17,28 +17,30 @@ pub(super) struct ProducerChanges {
     pub(super) completed: Vec<CompletedTxn>,
 }
 
-impl PartitionLog {
+impl ProducerStates {
     /// Returns the producer state changes for the batches. If a client's batch is a duplicate, the inner `Err` contains the
     /// offsets of the original batch.
-    pub(super) fn check_producers(
+    pub(super) fn check_append(
         &self,
         prepared: &PreparedAppend<'_>,
+        config: &LogConfig,
+        log_start_offset: Offset,
     ) -> Result<std::result::Result<ProducerChanges, AppendInfo>> {
         let origin = prepared.origin;
         let mut changes = ProducerChanges::default();
         for (header, bytes) in prepared.batches().filter(|(header, _)| header.has_producer_id()) {
             let header = &header;
             if origin == AppendOrigin::Client
-                && let Some(duplicate) = self.find_duplicate(header)
+                && let Some(duplicate) = self.find_duplicate(header, log_start_offset)
             {
                 return Ok(Err(duplicate));
             }
             if matches!(origin, AppendOrigin::Client | AppendOrigin::Coordinator) {
-                self.check_transaction(header, prepared.verification)?;
+                self.check_transaction(header, prepared.verification, config)?;
             }
             let producer = producer_of(&mut changes.producers, header.producer_id(), || {
                 let id = header.producer_id();
-                ProducerAppend::new(id, self.producers.get(id), self.producers.verification(id), origin)
+                ProducerAppend::new(id, self.get(id), self.verification(id), origin)
             });
             if header.is_control() {
                 if let Some(batch) = Batch::parse(bytes).map_err(corrupt)?
@@ -60,42 +62,60 @@ impl PartitionLog {
         Ok(Ok(changes))
     }
 
-    fn find_duplicate(&self, batch: &BatchHeader) -> Option<AppendInfo> {
-        let state = self.producers.get(batch.producer_id())?;
+    fn find_duplicate(&self, batch: &BatchHeader, log_start_offset: Offset) -> Option<AppendInfo> {
+        let state = self.get(batch.producer_id())?;
         let duplicate = state.find_duplicate(batch.producer_epoch(), batch.base_sequence(), batch.last_sequence())?;
         Some(AppendInfo {
             first_offset: duplicate.first_offset(),
             last_offset: duplicate.last_offset,
             max_timestamp: duplicate.timestamp,
             log_append_time: Some(duplicate.timestamp),
-            log_start_offset: self.log_start_offset,
+            log_start_offset,
             is_duplicate: true,
         })
     }
 
     /// Checks that transactional records belong to a transaction that the coordinator has opened on this partition
     /// (KIP-890). The transaction must either have records here already or have been verified for this request.
-    fn check_transaction(&self, batch: &BatchHeader, guard: Option<VerificationGuard>) -> Result<()> {
+    fn check_transaction(
+        &self,
+        batch: &BatchHeader,
+        guard: Option<VerificationGuard>,
+        config: &LogConfig,
+    ) -> Result<()> {
         let (id, epoch) = (batch.producer_id(), batch.producer_epoch());
-        if !batch.is_transactional() || self.producers.has_ongoing_txn(id, epoch) {
+        if !batch.is_transactional() || self.has_ongoing_txn(id, epoch) {
             return Ok(());
         }
-        if let Some(state) = self.producers.get(id).filter(|state| epoch < state.producer_epoch) {
+        if let Some(state) = self.get(id).filter(|state| epoch < state.producer_epoch) {
             return Err(LogError::InvalidProducerEpoch(format!(
                 "Epoch of producer {id} is {epoch}, which is smaller than the last seen epoch {}",
                 state.producer_epoch
             )));
         }
-        let is_verified = match (self.producers.verification(id), guard) {
+        let is_verified = match (self.verification(id), guard) {
             (Some(verification), Some(guard)) => verification.guard == guard,
             _ => false,
         };
-        if self.config.is_transaction_verification_enabled && !batch.is_control() && !is_verified {
+        if config.is_transaction_verification_enabled && !batch.is_control() && !is_verified {
             return Err(LogError::InvalidTxnState(
                 "Record was not part of an ongoing transaction".to_owned(),
             ));
         }
         Ok(())
+    }
+
+    /// Clears a producer's verification state once the transaction's records or marker are in the log. The state is kept if
+    /// a transaction version 2 marker has the same producer epoch as the state, because the state then belongs to the next
+    /// transaction.
+    pub(super) fn end_verification(&mut self, batch: &BatchHeader) {
+        let id = batch.producer_id();
+        let is_next = self.verification(id).is_some_and(|verification| {
+            verification.supports_epoch_bump && batch.is_control() && batch.producer_epoch() == verification.epoch
+        });
+        if !is_next {
+            self.clear_verification(id);
+        }
     }
 }
 

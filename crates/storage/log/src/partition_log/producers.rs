@@ -1,9 +1,12 @@
-//! The log's producer state API: DescribeProducers, transaction verification (KIP-890) and expiration.
+//! The log's producer state API: DescribeProducers, transaction verification (KIP-890), expiration and rebuilding.
 
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use super::PartitionLog;
-use crate::producer_state::VerificationGuard;
+use super::recovery::replay;
+use super::{LogSegments, PartitionLog};
+use crate::error::Result;
+use crate::partition_dir::PartitionDir;
+use crate::producer_state::{ProducerStates, VerificationGuard};
 
 /// A producer as DescribeProducers reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,26 +22,8 @@ pub struct ActiveProducer {
 }
 
 impl PartitionLog {
-    /// All known producers, by id.
-    pub fn active_producers(&self) -> Vec<ActiveProducer> {
-        let producers = self.producers.iter().map(|(producer_id, state)| ActiveProducer {
-            producer_id,
-            producer_epoch: state.producer_epoch,
-            last_sequence: state.last_sequence(),
-            last_timestamp: state.last_timestamp,
-            coordinator_epoch: state.coordinator_epoch,
-            current_txn_start_offset: state.current_txn_first_offset,
-        });
-        producers.collect()
-    }
-
-    pub fn producers_count(&self) -> usize {
-        self.producers.count()
-    }
-
-    /// Returns whether the log has producer state that can expire.
-    pub fn has_producer_state(&self) -> bool {
-        self.producers.can_expire()
+    pub fn producers(&self) -> &ProducerStates {
+        &self.producers
     }
 
     /// Removes producers that have been inactive for `producer.id.expiration.ms`.
@@ -80,4 +65,94 @@ impl PartitionLog {
             producers.clear_verifications();
         }
     }
+
+    /// Rebuilds the producer state up to `end` from the newest readable snapshot and the batches after it, then takes a
+    /// snapshot.
+    pub(super) fn rebuild_producers(&mut self, end: Offset) -> Result<()> {
+        self.restore_producers(end)?;
+        self.snapshots.write(&self.dir, &self.producers)
+    }
+
+    /// Like [`Self::rebuild_producers`], but does not write a snapshot of the rebuilt state.
+    pub(super) fn restore_producers(&mut self, end: Offset) -> Result<()> {
+        let now = self.dir.env.clock.wall();
+        let had_no_producers = self.producers.is_empty() && self.producers.end_offset() >= end && end > Offset::ZERO;
+        let first = self.segments.first_offset();
+        // Remove snapshots from before the first segment, which can remain after a full truncation. They may list open
+        // transactions whose markers are no longer in the log.
+        self.snapshots
+            .remove_if(&self.dir, |offset| offset > end || offset < first)?;
+        let previous = self.producers.take(first.max(self.log_start_offset).min(end));
+        if let Some((offset, entries)) = self.snapshots.load_newest(&self.dir, end)? {
+            let expiration_ms = self.config.producer_id_expiration_ms;
+            self.producers.load(offset, &entries, &previous, now, expiration_ms);
+        }
+        // Truncation cannot add producers, so skip the replay if there were none.
+        let start = self.producers.end_offset();
+        if !had_no_producers && start < end {
+            self.producers.replay_segments(&self.dir, &self.segments, end)?;
+        }
+        self.producers.set_end_offset(end);
+        // Restore the recent batches that the snapshot omits, because a producer may retry up to five unacknowledged
+        // batches after a leader change.
+        self.producers.restore_older_batches(&previous);
+        // Markers below the high watermark are replicated, even if they were just replayed.
+        self.producers.remove_completed_txns_before(self.high_watermark);
+        Ok(())
+    }
 }
+
+impl ProducerStates {
+    /// All known producers, by id.
+    pub fn describe(&self) -> Vec<ActiveProducer> {
+        let producers = self.iter().map(|(producer_id, state)| ActiveProducer {
+            producer_id,
+            producer_epoch: state.producer_epoch,
+            last_sequence: state.last_sequence(),
+            last_timestamp: state.last_timestamp,
+            coordinator_epoch: state.coordinator_epoch,
+            current_txn_start_offset: state.current_txn_first_offset,
+        });
+        producers.collect()
+    }
+
+    /// Adds the batches shortly before `end` that a snapshot omits.
+    pub(super) fn load_batches_before(
+        &mut self,
+        dir: &PartitionDir,
+        segments: &LogSegments,
+        end: Offset,
+    ) -> Result<()> {
+        let start = segments.offset_before(dir, end, RECENT_BATCHES_BYTES)?;
+        let mut before = Self::new(start);
+        before.replay_segments(dir, segments, end)?;
+        self.restore_older_batches(&before.take(start));
+        Ok(())
+    }
+
+    /// Replays the batches from the end offset of the producer state up to `end`.
+    fn replay_segments(&mut self, dir: &PartitionDir, segments: &LogSegments, end: Offset) -> Result<()> {
+        let start = self.end_offset();
+        let first = segments.first_index_from(start);
+        for segment in segments.iter_from(first) {
+            if segment.base_offset() >= end {
+                break;
+            }
+            let Some(found) = segment.find(dir, start)? else {
+                continue;
+            };
+            segment.for_each_batch(dir, found.position..segment.size(), |_, batch| {
+                let is_before = batch.base_offset() < end;
+                if is_before {
+                    replay(self, batch)?;
+                }
+                Ok(is_before)
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// The number of bytes at the end of the log that are read to find recent producer batches. This is more than producers
+/// have in flight to one partition.
+const RECENT_BATCHES_BYTES: u32 = 8 << 20;

@@ -271,40 +271,6 @@ impl PartitionLog {
         self.segments.write_transaction_checksums(&self.dir)
     }
 
-    /// Rebuilds the producer state up to `end` from the newest readable snapshot and the batches after it, then takes a
-    /// snapshot.
-    pub(super) fn rebuild_producers(&mut self, end: Offset) -> Result<()> {
-        self.restore_producers(end)?;
-        self.snapshots.write(&self.dir, &self.producers)
-    }
-
-    /// Like [`Self::rebuild_producers`], but does not write a snapshot of the rebuilt state.
-    pub(super) fn restore_producers(&mut self, end: Offset) -> Result<()> {
-        let now = self.dir.env.clock.wall();
-        let had_no_producers = self.producers.is_empty() && self.producers.end_offset() >= end && end > Offset::ZERO;
-        let first = self.segments.first_offset();
-        // Remove snapshots from before the first segment, which can remain after a full truncation. They may list open
-        // transactions whose markers are no longer in the log.
-        self.snapshots
-            .remove_if(&self.dir, |offset| offset > end || offset < first)?;
-        let previous = self.producers.take(first.max(self.log_start_offset).min(end));
-        if let Some((offset, entries)) = self.snapshots.load_newest(&self.dir, end)? {
-            let expiration_ms = self.config.producer_id_expiration_ms;
-            self.producers.load(offset, &entries, &previous, now, expiration_ms);
-        }
-        // Truncation cannot add producers, so skip the replay if there were none.
-        if !had_no_producers {
-            self.replay_segments(end)?;
-        }
-        self.producers.set_end_offset(end);
-        // Restore the recent batches that the snapshot omits, because a producer may retry up to five unacknowledged
-        // batches after a leader change.
-        self.producers.restore_older_batches(&previous);
-        // Markers below the high watermark are replicated, even if they were just replayed.
-        self.producers.remove_completed_txns_before(self.high_watermark);
-        Ok(())
-    }
-
     /// Loads the recent producer batches that snapshots omit, by reading the last records that the log had when it was
     /// opened. A snapshot has only each producer's last batch, but a producer may retry up to five batches after a restart.
     /// Such retries are rare, so the batches are loaded on demand. Returns `true` on the first call.
@@ -313,51 +279,11 @@ impl PartitionLog {
         if end == Offset::UNKNOWN {
             return Ok(false);
         }
-        let result = self.load_batches_before(end);
+        let result = self.producers.load_batches_before(&self.dir, &self.segments, end);
         if result.as_ref().is_err_and(LogError::is_shortage) {
             self.unloaded_batches_end = end;
         }
         result.map(|()| true)
-    }
-
-    fn load_batches_before(&mut self, end: Offset) -> Result<()> {
-        let start = self.segments.offset_before(&self.dir, end, RECENT_BATCHES_BYTES)?;
-        let mut before = ProducerStates::new(start);
-        self.replay_to(&mut before, start, end)?;
-        self.producers.restore_older_batches(&before.take(start));
-        Ok(())
-    }
-
-    /// Replays the batches from the end offset of the producer state up to `end`.
-    fn replay_segments(&mut self, end: Offset) -> Result<()> {
-        let start = self.producers.end_offset();
-        if start >= end {
-            return Ok(());
-        }
-        let mut producers = std::mem::replace(&mut *self.producers, ProducerStates::new(start));
-        let replayed = self.replay_to(&mut producers, start, end);
-        *self.producers = producers;
-        replayed
-    }
-
-    fn replay_to(&self, producers: &mut ProducerStates, start: Offset, end: Offset) -> Result<()> {
-        let first = self.segments.first_index_from(start);
-        for segment in self.segments.iter_from(first) {
-            if segment.base_offset() >= end {
-                break;
-            }
-            let Some(found) = segment.find(&self.dir, start)? else {
-                continue;
-            };
-            segment.for_each_batch(&self.dir, found.position..segment.size(), |_, batch| {
-                let is_before = batch.base_offset() < end;
-                if is_before {
-                    replay(producers, batch)?;
-                }
-                Ok(is_before)
-            })?;
-        }
-        Ok(())
     }
 }
 
@@ -503,7 +429,3 @@ pub(super) fn replay(producers: &mut ProducerStates, batch: &Batch<'_>) -> Resul
     producers.set_end_offset(batch.next_offset());
     Ok(aborted)
 }
-
-/// The number of bytes at the end of the log that are read to find recent producer batches. This is more than producers
-/// have in flight to one partition.
-const RECENT_BATCHES_BYTES: u32 = 8 << 20;

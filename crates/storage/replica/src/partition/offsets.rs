@@ -139,7 +139,7 @@ impl Partition {
     /// Returns the partition's active producers (KIP-664). Works on any replica.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
         let state = self.lock_as_replica(LeaderEpoch::NONE)?;
-        Ok(state.log()?.active_producers())
+        Ok(state.log()?.producers().describe())
     }
 }
 

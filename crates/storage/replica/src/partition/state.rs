@@ -66,7 +66,7 @@ impl State {
             Work::TimedFlush => log.has_timed_flush(),
             Work::Compaction => log.has_uncleaned_segments(),
             Work::FileRemoval => log.next_removal().is_some(),
-            Work::ProducerExpiry => log.has_producer_state(),
+            Work::ProducerExpiry => log.producers().can_expire(),
             Work::LogStartCheckpoint => log.log_start_offset() > self.checkpointed_start,
             Work::Tiering => {
                 log.config().tiering.is_some() && log.log_start_offset() < log.segments().active_base_offset()
