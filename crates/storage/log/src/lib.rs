@@ -60,8 +60,8 @@ pub use open_files::OpenFiles;
 pub use partition_dir::LogEnv;
 pub use partition_log::{
     ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, CompactionGaps, DueFiles,
-    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogSegments, LogView,
-    MissingTopicId, OpenState, PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation,
+    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogReader, LogSegments,
+    LogView, MissingTopicId, OpenState, PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation,
     ReconciliationStep, RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals,
     TimeLookup, Writeback,
 };

@@ -338,7 +338,14 @@ fn transactions_are_tracked_across_segments() {
         fixture.records(),
         ["0 a=1", "20 c=committed", "21 d=committed", "23 e=1"]
     );
-    let aborted = |fixture: &Fixture| fixture.log.collect_aborted_txns(Offset(0), Offset(24)).unwrap().len();
+    let aborted = |fixture: &Fixture| {
+        fixture
+            .log
+            .reader()
+            .collect_aborted_txns(Offset(0), Offset(24))
+            .unwrap()
+            .len()
+    };
     assert_eq!(aborted(&fixture), 1);
     let remaining = fixture.records();
     fixture.reopen();

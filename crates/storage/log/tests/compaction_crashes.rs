@@ -265,7 +265,7 @@ fn compare(log: &PartitionLog, model: &Model, context: &str) {
 
 /// Reads like a consumer with `isolation.level=read_committed`, skipping each aborted transaction up to its marker.
 fn read_committed(log: &PartitionLog, upper: Offset, mut visit: impl FnMut(Offset, Record)) {
-    let mut aborted = log.collect_aborted_txns(Offset::ZERO, upper).unwrap();
+    let mut aborted = log.reader().collect_aborted_txns(Offset::ZERO, upper).unwrap();
     aborted.sort_unstable_by_key(|txn| txn.first_offset);
     let (mut aborted, mut is_in_aborted) = (aborted.into_iter().peekable(), false);
     let mut next = log.log_start_offset();

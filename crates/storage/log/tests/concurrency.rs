@@ -67,10 +67,14 @@ fn offsets(info: &ReadInfo) -> Vec<i64> {
 #[test]
 fn a_search_of_sealed_segments_runs_without_the_log() {
     let (mut log, clock) = log_with_batches(9);
-    let search = |log: &PartitionLog, from| match log.start_read(Offset(from), 1000, FetchIsolation::LogEnd, true) {
-        Ok(ReadStart::Search(search)) => search,
-        other => panic!("{from}: {other:?}"),
-    };
+    let search =
+        |log: &PartitionLog, from| match log
+            .reader()
+            .start_read(Offset(from), 1000, FetchIsolation::LogEnd, true)
+        {
+            Ok(ReadStart::Search(search)) => search,
+            other => panic!("{from}: {other:?}"),
+        };
     let early = search(&log, 5);
     let late = search(&log, 9);
     for at in 9..20 {
@@ -87,7 +91,8 @@ fn a_search_of_sealed_segments_runs_without_the_log() {
         "{result:?}"
     );
     assert!(matches!(
-        log.start_read(log.log_start_offset(), 1000, FetchIsolation::LogEnd, true),
+        log.reader()
+            .start_read(log.log_start_offset(), 1000, FetchIsolation::LogEnd, true),
         Ok(ReadStart::Found(_))
     ));
 }
@@ -95,8 +100,8 @@ fn a_search_of_sealed_segments_runs_without_the_log() {
 #[test]
 fn a_timestamp_lookup_is_unaffected_by_appends_and_retention() {
     let (mut log, clock) = log_with_batches(9);
-    let since = log.start_time_lookup(Some(NOW.plus_ms(7))).unwrap();
-    let newest = log.start_time_lookup(None).unwrap();
+    let since = log.reader().start_time_lookup(Some(NOW.plus_ms(7))).unwrap();
+    let newest = log.reader().start_time_lookup(None).unwrap();
     append(&mut log, 30);
     remove_sealed(&mut log, &clock);
     append(&mut log, 31);
@@ -235,7 +240,7 @@ fn a_follower_indexes_the_same_aborted_transactions_as_its_leader() {
     }
     for upper in 0..=log.log_end_offset().0 {
         let [expected, found] =
-            [&log, &follower].map(|log| log.collect_aborted_txns(Offset(0), Offset(upper)).unwrap());
+            [&log, &follower].map(|log| log.reader().collect_aborted_txns(Offset(0), Offset(upper)).unwrap());
         assert_eq!(found, expected, "up to {upper}");
     }
 }
@@ -278,7 +283,7 @@ fn a_late_flush_does_not_affect_a_recreated_log() {
 fn the_last_two_segments_are_not_cold() {
     let (log, _) = log_with_batches(9);
     // The last sealed segment starts at offset 12.
-    let cold: Vec<i64> = (0..18).filter(|at| log.is_cold(Offset(*at))).collect();
+    let cold: Vec<i64> = (0..18).filter(|at| log.reader().is_cold(Offset(*at))).collect();
     assert_eq!(cold, (0..12).collect::<Vec<_>>());
 }
 

@@ -193,7 +193,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) -> PartitionLog {
     // The batch whose append failed may also have survived intact.
     if seen == end {
         assert_eq!(log.producers().describe(), other.producers().describe(), "{context}");
-        let aborted = |log: &PartitionLog| log.collect_aborted_txns(start, end).unwrap();
+        let aborted = |log: &PartitionLog| log.reader().collect_aborted_txns(start, end).unwrap();
         assert_eq!(aborted(&log), aborted(&other), "{context}");
         let epochs: Vec<_> = other
             .epochs()
@@ -472,11 +472,11 @@ fn epochs_deleted_by_retention_do_not_reappear() {
     log.set_high_watermark(log.log_end_offset());
     log.increment_log_start_offset(Offset(6), DeleteRecords).unwrap();
     log.delete_old_segments().unwrap();
-    let (earliest, recovery_point) = (log.earliest_offset(), log.recovery_point());
+    let (earliest, recovery_point) = (log.reader().earliest_offset(), log.recovery_point());
     disk.restart();
     let state = OpenState {
         recovery_point,
         ..OpenState::default()
     };
-    assert_eq!(open(&disk, state).unwrap().earliest_offset(), earliest);
+    assert_eq!(open(&disk, state).unwrap().reader().earliest_offset(), earliest);
 }

@@ -201,7 +201,7 @@ impl LogPair {
         assert_eq!(log.last_stable_offset(), reference.last_stable_offset());
         assert!(read_everything(log) == read_everything(reference));
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        let aborted = |log: &PartitionLog| log.collect_aborted_txns(start, end).unwrap();
+        let aborted = |log: &PartitionLog| log.reader().collect_aborted_txns(start, end).unwrap();
         assert_eq!(aborted(log), aborted(reference));
     }
 }

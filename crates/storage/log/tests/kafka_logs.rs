@@ -33,6 +33,7 @@ fn all_records_are_served_after_a_clean_shutdown() {
     let payments = &logs[&TopicPartition::new("payments-1", 0)];
     assert_eq!(
         payments
+            .reader()
             .collect_aborted_txns(Offset(0), payments.log_end_offset())
             .unwrap()
             .len(),

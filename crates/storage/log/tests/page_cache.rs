@@ -73,12 +73,12 @@ fn an_evicted_active_segment_is_searched_without_the_log() {
     log.set_high_watermark(Offset(600));
     let (from, batch_bytes) = (Offset(300), log.size_bytes() / 600);
     for extension in ["index", "log"] {
-        assert!(!log.is_cold(from));
+        assert!(!log.reader().is_cold(from));
         let file = disk.open(&dir.join(format!("{:020}.{extension}", 0)), OpenMode::Read);
         file.unwrap().dont_need(0..1 << 30);
         disk.count_reads();
-        assert!(log.is_cold(from), "{extension}");
-        let start = log.start_read(from, 1, FetchIsolation::LogEnd, true).unwrap();
+        assert!(log.reader().is_cold(from), "{extension}");
+        let start = log.reader().start_read(from, 1, FetchIsolation::LogEnd, true).unwrap();
         assert!(
             disk.take_reads()
                 .keys()

@@ -326,7 +326,7 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
     for round in 0..120 {
         let mut replica = transactions();
         let end = replica.log.log_end_offset();
-        let aborted = |log: &PartitionLog| log.collect_aborted_txns(Offset(0), end).unwrap();
+        let aborted = |log: &PartitionLog| log.reader().collect_aborted_txns(Offset(0), end).unwrap();
         let (expected, producers) = (aborted(&replica.log), replica.log.producers().describe());
         assert!(expected.len() >= 4, "{expected:?}");
         let is_open = round % 2 == 0;

@@ -105,7 +105,7 @@ impl PartitionLog {
             first_dirty: cleanable.first_dirty.min(end),
             end,
             high_watermark: self.high_watermark,
-            aborted: self.collect_aborted_txns(first, end)?,
+            aborted: self.reader().collect_aborted_txns(first, end)?,
             producers: producers.collect(),
             now: self.dir.env.clock.wall(),
             truncations: self.segments.truncations(),
@@ -185,12 +185,6 @@ impl PartitionLog {
         self.deletions.schedule_removal(&self.dir, deleted, &self.config);
         self.segments.write_transaction_checksums(&self.dir)?;
         Ok(true)
-    }
-
-    /// Returns the end offset of a sealed segment.
-    pub fn segment_end_offset(&self, base_offset: Offset) -> Option<Offset> {
-        let (index, _) = self.segments.find(base_offset)?;
-        Some(self.segments.base_offset(index + 1).unwrap_or(self.log_end_offset))
     }
 
     /// Repairs the derived files of a sealed segment: its indexes, and the producer snapshots at its start and end.

@@ -10,7 +10,7 @@ use klamm_io::FileHandle;
 use klamm_records::{Batch, DecompressionLimits, InvalidRecord, RecordError};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use super::PartitionLog;
+use super::LogReader;
 use crate::batch_reader::BatchReader;
 use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
@@ -26,7 +26,7 @@ pub struct ListedOffset {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-impl PartitionLog {
+impl LogReader<'_> {
     /// Returns the log start offset and its leader epoch.
     pub fn earliest_offset(&self) -> ListedOffset {
         // Records in formats without leader epochs may precede the first known epoch.
@@ -49,21 +49,21 @@ impl PartitionLog {
         let active = match segment.size() {
             0 => None,
             size => {
-                let max = segment.max_timestamp(&self.dir)?;
+                let max = segment.max_timestamp(self.dir)?;
                 let position = match timestamp {
-                    Some(timestamp) => segment.position_by_time(&self.dir, timestamp, self.log_start_offset)?,
-                    None => segment.indexes(&self.dir)?.offsets.lookup(&self.dir, max.offset)?,
+                    Some(timestamp) => segment.position_by_time(self.dir, timestamp, self.log_start_offset)?,
+                    None => segment.indexes(self.dir)?.offsets.lookup(self.dir, max.offset)?,
                 };
                 let start_position = match timestamp {
                     None if self.log_start_offset > segment.base_offset() => {
-                        let indexes = segment.indexes(&self.dir)?;
-                        indexes.offsets.lookup(&self.dir, self.log_start_offset)?
+                        let indexes = segment.indexes(self.dir)?;
+                        indexes.offsets.lookup(self.dir, self.log_start_offset)?
                     }
                     _ => 0,
                 };
                 Some(OpenSegment {
-                    file: segment.file(&self.dir)?,
-                    path: segment.path(&self.dir),
+                    file: segment.file(self.dir)?,
+                    path: segment.path(self.dir),
                     base_offset: segment.base_offset(),
                     size,
                     position,

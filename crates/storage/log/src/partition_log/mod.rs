@@ -65,7 +65,7 @@ use self::pending_deletions::PendingDeletions;
 pub use self::pending_deletions::{DueFiles, RetentionPlan};
 use self::producer_snapshots::ProducerSnapshots;
 pub use self::producers::ActiveProducer;
-pub use self::read::{FetchIsolation, ReadInfo, ReadSearch, ReadStart};
+pub use self::read::{FetchIsolation, LogReader, ReadInfo, ReadSearch, ReadStart};
 pub use self::reconciliation::{Reconciliation, ReconciliationStep};
 pub use self::segments::LogSegments;
 pub use self::tiering::{LocalTransactions, LogView, RemoteState, SegmentTotals};

@@ -4,14 +4,29 @@ use std::sync::Arc;
 
 use klamm_types::{Offset, Timestamp};
 
-use super::PartitionLog;
 use super::segments::UpperPosition;
+use super::{LogSegments, PartitionLog};
 use crate::error::{LogError, Result};
+use crate::leader_epochs::LeaderEpochs;
+use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 use crate::region::{FileRegion, LayoutVersion, SegmentExtent};
 use crate::segment::{BatchLocation, Segment};
 use crate::tail_cache::TAIL_BYTES_MAX;
 use crate::transaction_index::{self, AbortedTxn};
+
+/// The segments of a log, and the offsets that limit fetches and ListOffsets lookups.
+#[derive(Debug)]
+pub struct LogReader<'a> {
+    pub(super) dir: &'a PartitionDir,
+    pub(super) config: &'a LogConfig,
+    pub(super) segments: &'a LogSegments,
+    pub(super) epochs: &'a LeaderEpochs,
+    pub(super) log_start_offset: Offset,
+    last_stable_offset: Offset,
+    high_watermark: Offset,
+    log_end_offset: Offset,
+}
 
 /// The upper limit of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,12 +142,25 @@ impl ReadSearch {
 }
 
 impl PartitionLog {
+    pub fn reader(&self) -> LogReader<'_> {
+        LogReader {
+            dir: &self.dir,
+            config: &self.config,
+            segments: &self.segments,
+            epochs: &self.epochs,
+            log_start_offset: self.log_start_offset,
+            last_stable_offset: self.last_stable_offset(),
+            high_watermark: self.high_watermark,
+            log_end_offset: self.log_end_offset,
+        }
+    }
+
     /// Finds up to `max_bytes` of batches starting at `from`. With `min_one_message`, the first batch is returned
     /// complete even if it is larger.
     pub fn read(&self, from: Offset, max_bytes: u32, upper: FetchIsolation, min_one_message: bool) -> Result<ReadInfo> {
         let mut from = from;
         loop {
-            let search = match self.start_read(from, max_bytes, upper, min_one_message)? {
+            let search = match self.reader().start_read(from, max_bytes, upper, min_one_message)? {
                 ReadStart::Found(info) => return Ok(info),
                 ReadStart::Search(search) => search,
             };
@@ -142,8 +170,10 @@ impl PartitionLog {
             }
         }
     }
+}
 
-    /// Like [`Self::read`], but returns any search of files for the caller to run without the log lock.
+impl LogReader<'_> {
+    /// Like [`PartitionLog::read`], but returns any search of files for the caller to run without the log lock.
     pub fn start_read(
         &self,
         from: Offset,
@@ -158,7 +188,7 @@ impl PartitionLog {
         }
         let end = self
             .segments
-            .upper_position(&self.dir, upper_offset, self.log_end_offset)?;
+            .upper_position(self.dir, upper_offset, self.log_end_offset)?;
         let is_committed = upper == FetchIsolation::LastStable;
         let request = ReadRequest {
             from,
@@ -167,7 +197,7 @@ impl PartitionLog {
             layout_version: self.segments.layout_version(),
             now: self.dir.env.clock.wall(),
         };
-        let active_aborted = || self.segments.active_aborted_txns(&self.dir, from);
+        let active_aborted = || self.segments.active_aborted_txns(self.dir, from);
         let aborted = || is_committed.then(|| active_aborted().map(<[_]>::to_vec)).transpose();
         if first < self.segments.sealed().len() {
             return Ok(ReadStart::Search(ReadSearch {
@@ -187,7 +217,7 @@ impl PartitionLog {
             }
             return Ok(ReadStart::Search(ReadSearch {
                 dir: self.dir.clone(),
-                segments: Arc::new(vec![Arc::new(self.segments.active.snapshot(&self.dir)?)]),
+                segments: Arc::new(vec![Arc::new(self.segments.active.snapshot(self.dir)?)]),
                 first: 0,
                 request,
                 end: UpperPosition {
@@ -199,17 +229,17 @@ impl PartitionLog {
             }));
         };
         let (mut info, region_end) =
-            region_from(&self.dir, &self.segments.active, found, &request, end.position, log_end)?;
+            region_from(self.dir, &self.segments.active, found, &request, end.position, log_end)?;
         if let Some(region) = info
             .region
             .as_mut()
             .filter(|region| region.len <= TAIL_BYTES_MAX as u32)
         {
-            region.tail = Some(self.segments.active.tail(&self.dir));
+            region.tail = Some(self.segments.active.tail(self.dir));
         }
         // The bound needs an index search, and matters only if a transaction was aborted at or after `from`.
         if is_committed && !active_aborted()?.is_empty() {
-            let upper = offset_bound(&self.dir, &self.segments.active, region_end)?.unwrap_or(self.log_end_offset);
+            let upper = offset_bound(self.dir, &self.segments.active, region_end)?.unwrap_or(self.log_end_offset);
             info.aborted = self.collect_aborted_txns(from, upper)?;
         }
         Ok(ReadStart::Found(info))
@@ -222,7 +252,7 @@ impl PartitionLog {
         let is_old = sealed.last().is_some_and(|last| from < last.base_offset());
         let is_remote = from < self.segments.first_offset();
         // A consumer that waits at its upper limit searches nothing.
-        let is_visible = from < self.high_watermark && from != self.last_stable_offset();
+        let is_visible = from < self.high_watermark && from != self.last_stable_offset;
         !is_remote
             && (is_old || self.segments.needs_index_load(from) || (is_visible && self.is_cold_in_active_segment(from)))
     }
@@ -232,7 +262,7 @@ impl PartitionLog {
         (self.segments.active_base_offset()..self.log_end_offset).contains(&from)
             && self.segments.active.size() > 0
             && self.segments.active.locate_recent(from).is_none()
-            && !self.segments.active.is_lookup_cached(&self.dir, from)
+            && !self.segments.active.is_lookup_cached(self.dir, from)
     }
 
     /// Returns whether later segments have visible records that a single read from `from` does not reach.
@@ -248,7 +278,7 @@ impl PartitionLog {
         match upper {
             FetchIsolation::LogEnd => self.log_end_offset,
             FetchIsolation::HighWatermark => self.high_watermark,
-            FetchIsolation::LastStable => self.last_stable_offset(),
+            FetchIsolation::LastStable => self.last_stable_offset,
         }
     }
 
@@ -257,7 +287,7 @@ impl PartitionLog {
         let mut found = Vec::new();
         if let Some(first) = self.segments.index_of(from) {
             for segment in self.segments.iter_from(first) {
-                if segment.transactions.collect(&self.dir, from, upper, &mut found)? {
+                if segment.transactions.collect(self.dir, from, upper, &mut found)? {
                     break;
                 }
             }
@@ -266,7 +296,7 @@ impl PartitionLog {
     }
 
     /// Returns the index of the first segment that may contain the offset, or an error if the offset is outside the log.
-    pub(super) fn check_readable(&self, offset: Offset) -> Result<usize> {
+    fn check_readable(&self, offset: Offset) -> Result<usize> {
         let segment = self.segments.index_of(offset);
         let is_in_range = (self.log_start_offset..=self.log_end_offset).contains(&offset);
         segment.filter(|_| is_in_range).ok_or(LogError::OffsetOutOfRange {
@@ -274,6 +304,12 @@ impl PartitionLog {
             start: self.log_start_offset,
             end: self.log_end_offset,
         })
+    }
+
+    /// Returns the end offset of a sealed segment.
+    pub fn segment_end_offset(&self, base_offset: Offset) -> Option<Offset> {
+        let (index, _) = self.segments.find(base_offset)?;
+        Some(self.segments.base_offset(index + 1).unwrap_or(self.log_end_offset))
     }
 }
 

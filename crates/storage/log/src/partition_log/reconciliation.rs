@@ -239,7 +239,9 @@ impl Reconciliation {
             return Ok(None);
         }
         log.roll()?;
-        let aborted = log.collect_aborted_txns(log.segments.first_offset(), log.log_end_offset)?;
+        let aborted = log
+            .reader()
+            .collect_aborted_txns(log.segments.first_offset(), log.log_end_offset)?;
         Ok(Some(RemovedBatchReview::new(
             &log.dir,
             files,

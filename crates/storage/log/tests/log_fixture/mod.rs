@@ -87,7 +87,7 @@ pub(crate) fn open(disk: &SimDisk, clock: &SimClock, config: &LogConfig, state: 
 
 /// Returns the first record at or after `timestamp`, or the record with the largest timestamp for `None`.
 pub(crate) fn find_by_time(log: &PartitionLog, timestamp: Option<Timestamp>) -> Option<ListedOffset> {
-    log.start_time_lookup(timestamp).unwrap().run().unwrap()
+    log.reader().start_time_lookup(timestamp).unwrap().run().unwrap()
 }
 
 /// Validates and appends batches that arrived together.

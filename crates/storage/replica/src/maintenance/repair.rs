@@ -88,7 +88,7 @@ impl SegmentRepairer {
             };
             let name = partition.name();
             let end = partition
-                .with_log(|log| log.segment_end_offset(damage.segment))
+                .with_log(|log| log.reader().segment_end_offset(damage.segment))
                 .flatten();
             tracing::error!(
                 partition = %name, segment = %damage.segment,

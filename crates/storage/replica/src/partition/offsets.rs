@@ -53,7 +53,7 @@ impl Partition {
         let state = lock()?;
         let log = state.log()?;
         let lookup = match query {
-            OffsetQuery::Earliest => return Ok(Some(log.earliest_offset())),
+            OffsetQuery::Earliest => return Ok(Some(log.reader().earliest_offset())),
             // As in Kafka, a client gets no offset if no visible record waits for its upload.
             OffsetQuery::EarliestPendingUpload if isolation != Isolation::Replica => {
                 let end = state.visible_end(isolation)?;
@@ -70,8 +70,8 @@ impl Partition {
                     leader_epoch: Some(state.role.epoch()),
                 }));
             }
-            OffsetQuery::MaxTimestamp => log.start_time_lookup(None)?,
-            OffsetQuery::At(timestamp) => log.start_time_lookup(Some(timestamp))?,
+            OffsetQuery::MaxTimestamp => log.reader().start_time_lookup(None)?,
+            OffsetQuery::At(timestamp) => log.reader().start_time_lookup(Some(timestamp))?,
         };
         // Search the records without holding the lock.
         let files = state.files_version();

@@ -100,13 +100,14 @@ impl Partition {
     /// Returns whether a read at `offset` searches segments whose indexes and batch headers may have to be
     /// loaded from disk or even rebuilt.
     pub fn is_cold(&self, offset: Offset) -> bool {
-        self.inspect_unless_hung(|log| log.is_cold(offset)) == Some(true)
+        self.inspect_unless_hung(|log| log.reader().is_cold(offset)) == Some(true)
     }
 
     /// Like [`Self::is_cold`], for a sequential reader: a sealed segment counts as cold only until its first search.
     pub fn is_unsearched(&self, offset: Offset) -> bool {
-        self.inspect_unless_hung(|log| log.segments().needs_index_load(offset) || log.is_cold_in_active_segment(offset))
-            == Some(true)
+        self.inspect_unless_hung(|log| {
+            log.segments().needs_index_load(offset) || log.reader().is_cold_in_active_segment(offset)
+        }) == Some(true)
     }
 
     /// Returns how many bytes a consumer could read at `offset`, up to `max_bytes`, or 0 if the read would fail.
@@ -153,9 +154,11 @@ impl Partition {
         if request.offset < log.local_start_offset() {
             return self.read_remote(state, request);
         }
-        let start = log.start_read(request.offset, request.max_bytes, upper, request.min_one_message)?;
+        let start = log
+            .reader()
+            .start_read(request.offset, request.max_bytes, upper, request.min_one_message)?;
         let mut read = Read {
-            has_later_segments: log.has_visible_later_segment(request.offset, upper),
+            has_later_segments: log.reader().has_visible_later_segment(request.offset, upper),
             ..Read::without_records(log, &state)
         };
         let info = match start {

@@ -190,7 +190,7 @@ pub(super) fn boundary_offset(log: &PartitionLog, query: OffsetQuery) -> ListedO
     let (start, local_start, uploaded_end) = (log.log_start_offset(), log.local_start_offset(), log.uploaded_end());
     let has_uploads = uploaded_end > Offset::ZERO;
     let offset = match query {
-        OffsetQuery::EarliestLocal if start == local_start => return log.earliest_offset(),
+        OffsetQuery::EarliestLocal if start == local_start => return log.reader().earliest_offset(),
         OffsetQuery::EarliestLocal => local_start,
         OffsetQuery::LatestTiered if has_uploads => uploaded_end - 1,
         OffsetQuery::EarliestPendingUpload if has_uploads => uploaded_end.max(start),
