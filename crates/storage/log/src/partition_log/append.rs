@@ -79,9 +79,16 @@ pub(super) struct PreparedAppend<'a> {
     pub(super) transaction_version: i16,
 }
 
+/// One append in progress. It borrows the log until [`Self::finish`] has written the staged batches, so that no reader can
+/// see them earlier.
+pub(super) struct Appender<'log, 'a> {
+    pub(super) log: &'log mut PartitionLog,
+    staged: StagedBatches<'a>,
+}
+
 /// Batches that the log's in-memory state already includes, but that are not written to the segment file yet.
 #[derive(Debug, Default)]
-pub(super) struct StagedBatches<'a> {
+struct StagedBatches<'a> {
     batches: PerBatch<PreparedAppend<'a>>,
     bytes: usize,
     /// The log end offset without the staged batches.
@@ -111,9 +118,9 @@ impl PartitionLog {
     /// Checks a batch, assigns its offsets, and appends it. The batch is changed in place.
     pub fn append_as_leader(&mut self, batch: &mut [u8], append: LeaderAppend) -> Result<AppendInfo> {
         let checked = self.batch_validator().check(batch, append.origin)?;
-        let mut staged = StagedBatches::default();
-        let info = self.stage_checked(batch, checked, append, &mut staged)?;
-        self.finish_append(&mut staged)?;
+        let mut appender = Appender::new(self);
+        let info = appender.stage_checked(batch, checked, append)?;
+        appender.finish()?;
         Ok(info)
     }
 
@@ -125,7 +132,8 @@ impl PartitionLog {
         batches: impl IntoIterator<Item = (&'a mut [u8], Result<CheckedBatch>, Option<VerificationGuard>)>,
         append: LeaderAppend,
     ) -> PerBatch<Result<AppendInfo>> {
-        let (mut staged, mut out_of_space) = (StagedBatches::default(), Ok(()));
+        let mut appender = Appender::new(self);
+        let mut out_of_space = Ok(());
         let mut results: PerBatch<Result<AppendInfo>> = batches
             .into_iter()
             .map(|(batch, checked, verification)| {
@@ -133,14 +141,14 @@ impl PartitionLog {
                 // appended ahead of its retry.
                 out_of_space.as_ref().map_err(copy_error)?;
                 let append = LeaderAppend { verification, ..append };
-                let result = self.stage_checked(batch, checked?, append, &mut staged);
+                let result = appender.stage_checked(batch, checked?, append);
                 if let Err(error @ LogError::OutOfSpace { .. }) = &result {
                     out_of_space = Err(copy_error(error));
                 }
                 result
             })
             .collect();
-        let written = self.finish_append(&mut staged).and(out_of_space);
+        let written = appender.finish().and(out_of_space);
         if let Some(failure) = self.health.failure() {
             // The batches may have been spread over several writes. Report all batches as failed, including batches that an
             // earlier write stored successfully.
@@ -154,16 +162,22 @@ impl PartitionLog {
         }
         results
     }
+}
 
-    fn stage_checked<'a>(
+impl<'log, 'a> Appender<'log, 'a> {
+    pub(super) fn new(log: &'log mut PartitionLog) -> Self {
+        let staged = StagedBatches::default();
+        Self { log, staged }
+    }
+
+    fn stage_checked(
         &mut self,
         batch: &'a mut [u8],
         checked: CheckedBatch,
         append: LeaderAppend,
-        staged: &mut StagedBatches<'a>,
     ) -> Result<AppendInfo> {
-        self.health.check()?;
-        let validated = checked.assign(batch, self.log_end_offset, append.leader_epoch);
+        self.log.health.check()?;
+        let validated = checked.assign(batch, self.log.log_end_offset, append.leader_epoch);
         let bytes = match validated.rewritten {
             Some(rewritten) => Cow::Owned(rewritten),
             None => Cow::Borrowed(batch.get(..validated.header.size_bytes()).unwrap_or_default()),
@@ -183,9 +197,9 @@ impl PartitionLog {
             verification: append.verification,
             transaction_version: append.transaction_version,
         };
-        let info = self.stage(prepared, staged)?;
+        let info = self.stage(prepared)?;
         if batch_ends_verification(&validated.header) && !info.is_duplicate {
-            self.producers.end_verification(&validated.header);
+            self.log.producers.end_verification(&validated.header);
         }
         Ok(AppendInfo {
             log_append_time: info.log_append_time.or(validated.log_append_time),
@@ -195,33 +209,26 @@ impl PartitionLog {
 
     /// Checks producer and transaction state, rolls the active segment if necessary, and stages the batches at the end of
     /// the log. The in-memory state is updated as if they were already written. A rejected batch changes nothing.
-    pub(super) fn stage<'a>(
-        &mut self,
-        prepared: PreparedAppend<'a>,
-        staged: &mut StagedBatches<'a>,
-    ) -> Result<AppendInfo> {
-        self.assert_invariants("before an append")?;
+    pub(super) fn stage(&mut self, prepared: PreparedAppend<'a>) -> Result<AppendInfo> {
+        self.log.assert_invariants("before an append")?;
         let bytes = prepared.bytes.len();
         // A follower must accept every batch that its leader accepted, even if the leader had different settings. A batch
         // larger than `segment.bytes` gets its own segment.
-        let is_too_large = bytes as u64 > u64::from(self.config.segment_bytes);
+        let is_too_large = bytes as u64 > u64::from(self.log.config.segment_bytes);
         if is_too_large && prepared.origin != AppendOrigin::Replication {
             return Err(LogError::RecordBatchTooLarge {
                 size: bytes,
-                segment_bytes: self.config.segment_bytes,
+                segment_bytes: self.log.config.segment_bytes,
             });
         }
         // Validate the offsets, because replicated batches come from the network and cannot be trusted.
-        if prepared.first_offset < self.log_end_offset || prepared.last_offset < prepared.first_offset {
+        if prepared.first_offset < self.log.log_end_offset || prepared.last_offset < prepared.first_offset {
             return Err(LogError::OffsetsOutOfOrder);
         }
-        let mut checked = self
-            .producers
-            .check_append(&prepared, &self.config, self.log_start_offset);
+        let check = |log: &PartitionLog| log.producers.check_append(&prepared, &log.config, log.log_start_offset);
+        let mut checked = check(self.log);
         if matches!(checked, Err(LogError::OutOfOrderSequence(_))) && self.load_recent_batches()? {
-            checked = self
-                .producers
-                .check_append(&prepared, &self.config, self.log_start_offset);
+            checked = check(self.log);
         }
         let changes = match checked? {
             Ok(changes) => changes,
@@ -232,38 +239,33 @@ impl PartitionLog {
             last_offset: prepared.last_offset,
             max_timestamp: prepared.max_timestamp,
             log_append_time: None,
-            log_start_offset: self.log_start_offset,
+            log_start_offset: self.log.log_start_offset,
             is_duplicate: false,
         };
-        let result = self.apply_prepared(prepared, &changes, staged);
-        self.health.fail_on_disk_error(result)?;
+        let result = self.apply_prepared(prepared, &changes);
+        self.log.health.fail_on_disk_error(result)?;
         Ok(info)
     }
 
-    fn apply_prepared<'a>(
-        &mut self,
-        prepared: PreparedAppend<'a>,
-        changes: &ProducerChanges,
-        staged: &mut StagedBatches<'a>,
-    ) -> Result<()> {
+    fn apply_prepared(&mut self, prepared: PreparedAppend<'a>, changes: &ProducerChanges) -> Result<()> {
         self.create_deferred_files()?;
         self.assign_epochs(&prepared);
-        let active = &self.segments.active;
-        if active.size() == 0 || !active.can_index(&self.dir, staged.batches.len() + 1)? {
+        let active = &self.log.segments.active;
+        if active.size() == 0 || !active.can_index(&self.log.dir, self.staged.batches.len() + 1)? {
             // Write the staged batches first, because the decision to roll depends on the state of the segment after those
             // batches.
-            self.write_staged(staged)?;
+            self.write_staged()?;
         }
-        let now = self.dir.env.clock.wall();
-        let is_first = self.segments.active.size() == 0 && staged.batches.is_empty();
+        let now = self.log.dir.env.clock.wall();
+        let is_first = self.log.segments.active.size() == 0 && self.staged.batches.is_empty();
         // Roll when the leader epoch decreases, so that a recovery starting at the new segment sees no epoch
         // regression.
-        let has_epoch_regressed = self.epochs.take_regression() && !is_first;
+        let has_epoch_regressed = self.log.epochs.take_regression() && !is_first;
         let must_roll = has_epoch_regressed
-            || self.segments.active.should_roll(
-                &self.dir,
-                &self.config,
-                staged.bytes + prepared.bytes.len(),
+            || self.log.segments.active.should_roll(
+                &self.log.dir,
+                &self.log.config,
+                self.staged.bytes + prepared.bytes.len(),
                 prepared.last_offset,
                 prepared.max_timestamp,
                 now,
@@ -271,134 +273,156 @@ impl PartitionLog {
         if must_roll {
             // Write the staged batches before rolling, and sync them if `flush.messages` requires it. The new segment must
             // not become durable before the end of the current segment.
-            let written = self.write_and_flush(staged);
-            let rolled = written.and_then(|()| self.roll_to(prepared.first_offset));
+            let written = self.write_and_flush();
+            let rolled = written.and_then(|()| self.log.roll_to(prepared.first_offset));
             if rolled.is_err() && has_epoch_regressed {
-                self.epochs.restore_regression();
+                self.log.epochs.restore_regression();
             }
             rolled?;
         }
         let aborted = changes.completed.iter().filter(|completed| completed.is_aborted);
-        self.segments
+        self.log
+            .segments
             .active
-            .preallocate_aborted_txns(&self.dir, aborted.count())?;
-        if staged.batches.is_empty() {
-            staged.written_end = self.log_end_offset;
+            .preallocate_aborted_txns(&self.log.dir, aborted.count())?;
+        if self.staged.batches.is_empty() {
+            self.staged.written_end = self.log.log_end_offset;
         }
-        staged.bytes += prepared.bytes.len();
-        self.log_end_offset = prepared.last_offset + 1;
-        staged.batches.push(prepared);
+        self.staged.bytes += prepared.bytes.len();
+        self.log.log_end_offset = prepared.last_offset + 1;
+        self.staged.batches.push(prepared);
         for producer in &changes.producers {
-            self.producers.update(producer, now);
+            self.log.producers.update(producer, now);
         }
         if !changes.completed.is_empty() {
             // Write the staged batches first, because the transaction index may refer only to written batches.
-            self.write_staged(staged)?;
+            self.write_staged()?;
         }
         for completed in &changes.completed {
             let result = self.complete_txn(completed);
-            self.health.fail_on_any_error(result)?;
+            self.log.health.fail_on_any_error(result)?;
         }
-        self.producers.set_end_offset(self.log_end_offset);
+        self.log.producers.set_end_offset(self.log.log_end_offset);
         Ok(())
     }
 
     /// Finishes an append: writes the staged batches, and syncs if `flush.messages` requires it and group commit is
     /// off.
-    pub(super) fn finish_append(&mut self, staged: &mut StagedBatches<'_>) -> Result<()> {
-        if !self.config.has_group_commit {
-            return self.write_and_flush(staged);
+    pub(super) fn finish(mut self) -> Result<()> {
+        if !self.log.config.has_group_commit {
+            return self.write_and_flush();
         }
-        let result = self.write_staged(staged);
-        self.health.fail_on_disk_error(result)?;
-        self.assert_invariants("after an append")
+        let result = self.write_staged();
+        self.log.health.fail_on_disk_error(result)?;
+        self.log.assert_invariants("after an append")
     }
 
     /// Writes the staged batches, and syncs if `flush.messages` requires it.
-    pub(super) fn write_and_flush(&mut self, staged: &mut StagedBatches<'_>) -> Result<()> {
-        let mut result = self.write_staged(staged);
+    pub(super) fn write_and_flush(&mut self) -> Result<()> {
+        let mut result = self.write_staged();
         if result.is_ok()
             && self
+                .log
                 .flush_state
-                .has_reached_flush_messages(self.log_end_offset, &self.config)
+                .has_reached_flush_messages(self.log.log_end_offset, &self.log.config)
         {
-            result = self.flush();
+            result = self.log.flush();
         }
-        self.health.fail_on_disk_error(result)?;
-        self.assert_invariants("after an append")
+        self.log.health.fail_on_disk_error(result)?;
+        self.log.assert_invariants("after an append")
     }
 
-    fn write_staged(&mut self, staged: &mut StagedBatches<'_>) -> Result<()> {
-        if staged.batches.is_empty() {
+    fn write_staged(&mut self) -> Result<()> {
+        if self.staged.batches.is_empty() {
             return Ok(());
         }
-        let (staged, now) = (mem::take(staged), self.dir.env.clock.wall());
+        let staged = mem::take(&mut self.staged);
+        let now = self.log.dir.env.clock.wall();
         let buffers: PerBatch<&[u8]> = staged.batches.iter().map(|prepared| &*prepared.bytes).collect();
         let headers = staged
             .batches
             .iter()
             .flat_map(PreparedAppend::batches)
             .map(|(header, _)| header);
-        let written = self.segments.active.append(&self.dir, &buffers, headers, now);
+        let written = self.log.segments.active.append(&self.log.dir, &buffers, headers, now);
         if written.is_err() {
             // Move the log end offset back, so that the log keeps serving the written records but never serves the
             // unwritten records.
-            self.log_end_offset = staged.written_end;
+            self.log.log_end_offset = staged.written_end;
         }
         match written.map_err(LogError::into_retriable) {
             Err(error @ LogError::OutOfSpace { .. }) => self.roll_back_unwritten().and(Err(error)),
-            written => self.health.fail_on_any_error(written),
+            written => self.log.health.fail_on_any_error(written),
         }
     }
 
     /// Rolls the leader epoch cache and the producer state back to the log end offset after a write ran out of disk
     /// space.
     fn roll_back_unwritten(&mut self) -> Result<()> {
-        self.epochs.truncate_from_end(self.log_end_offset + 1);
-        let restored = self.restore_producers(self.log_end_offset);
-        self.health.fail_on_any_error(restored)
+        let log = &mut *self.log;
+        log.epochs.truncate_from_end(log.log_end_offset + 1);
+        let restored = log.restore_producers(log.log_end_offset);
+        log.health.fail_on_any_error(restored)
     }
 
     /// Creates the directory and the segment files if their creation was deferred while the partition was empty. Also writes
     /// the leader epoch checkpoint if an earlier truncation failed to write it.
     fn create_deferred_files(&mut self) -> Result<()> {
-        self.create_dir()?;
-        self.topic_id_file.write(&self.dir, &mut self.flush_state)?;
-        self.epochs.write_if_truncated(&self.dir)?;
-        if self.segments.active.is_deferred() {
-            let created = ActiveSegment::create_first(&self.dir, self.dir.segment_options(&self.config));
-            self.segments.active = created.map_err(LogError::into_retriable)?.into();
-            self.flush_state.record_dir_change();
+        let log = &mut *self.log;
+        log.create_dir()?;
+        log.topic_id_file.write(&log.dir, &mut log.flush_state)?;
+        log.epochs.write_if_truncated(&log.dir)?;
+        if log.segments.active.is_deferred() {
+            let created = ActiveSegment::create_first(&log.dir, log.dir.segment_options(&log.config));
+            log.segments.active = created.map_err(LogError::into_retriable)?.into();
+            log.flush_state.record_dir_change();
         }
         // Open the file before changing any state, so that running out of file descriptors cannot leave an append half
         // done.
-        self.segments.active.file(&self.dir).map(drop)
+        log.segments.active.file(&log.dir).map(drop)
     }
 
     /// Ends a transaction whose marker is in the active segment.
-    pub(super) fn complete_txn(&mut self, completed: &CompletedTxn) -> Result<()> {
+    fn complete_txn(&mut self, completed: &CompletedTxn) -> Result<()> {
+        let log = &mut *self.log;
         if completed.is_aborted {
             let entry = AbortedTxn {
                 producer_id: completed.producer_id,
                 first_offset: completed.first_offset,
                 last_offset: completed.last_offset,
-                last_stable_offset: self.producers.last_stable_offset(completed),
+                last_stable_offset: log.producers.last_stable_offset(completed),
             };
-            self.segments.active.append_aborted_txn(&self.dir, entry)?;
+            log.segments.active.append_aborted_txn(&log.dir, entry)?;
         }
-        self.producers.complete_txn(completed);
+        log.producers.complete_txn(completed);
         Ok(())
     }
 
     fn assign_epochs(&mut self, prepared: &PreparedAppend<'_>) {
         for (batch, _) in prepared.batches() {
             match batch.magic() {
-                2 => self.epochs.assign(batch.leader_epoch(), batch.base_offset()),
+                2 => self.log.epochs.assign(batch.leader_epoch(), batch.base_offset()),
                 // Clear the leader epoch cache: older message formats have no leader epochs, and followers must not be
                 // given stale epochs.
-                _ => self.epochs.clear(),
+                _ => self.log.epochs.clear(),
             }
         }
+    }
+
+    /// Loads the recent producer batches that snapshots omit, by reading the last records that the log had when it was
+    /// opened. A snapshot has only each producer's last batch, but a producer may retry up to five batches after a restart.
+    /// Such retries are rare, so the batches are loaded on demand. Returns `true` on the first call.
+    fn load_recent_batches(&mut self) -> Result<bool> {
+        let log = &mut *self.log;
+        let end = std::mem::replace(&mut log.unloaded_batches_end, Offset::UNKNOWN);
+        if end == Offset::UNKNOWN {
+            return Ok(false);
+        }
+        let result = log.producers.load_batches_before(&log.dir, &log.segments, end);
+        if result.as_ref().is_err_and(LogError::is_shortage) {
+            log.unloaded_batches_end = end;
+        }
+        result.map(|()| true)
     }
 }
 

@@ -95,7 +95,7 @@ pub struct PartitionLog {
     uploaded_end: Offset,
     epochs: LeaderEpochs,
     producers: LazyBox<ProducerStates>,
-    /// The log end offset at the time the log was opened. It becomes unknown once [`Self::load_recent_batches`] has loaded
+    /// The log end offset at the time the log was opened. It becomes unknown once an append has loaded
     /// the producer batches that snapshots omit.
     unloaded_batches_end: Offset,
     /// The ranges with possible data loss (see [`Self::suspect_range`]), in offset order. Each recovered segment adds at

@@ -270,21 +270,6 @@ impl PartitionLog {
         }
         self.segments.write_transaction_checksums(&self.dir)
     }
-
-    /// Loads the recent producer batches that snapshots omit, by reading the last records that the log had when it was
-    /// opened. A snapshot has only each producer's last batch, but a producer may retry up to five batches after a restart.
-    /// Such retries are rare, so the batches are loaded on demand. Returns `true` on the first call.
-    pub(super) fn load_recent_batches(&mut self) -> Result<bool> {
-        let end = std::mem::replace(&mut self.unloaded_batches_end, Offset::UNKNOWN);
-        if end == Offset::UNKNOWN {
-            return Ok(false);
-        }
-        let result = self.producers.load_batches_before(&self.dir, &self.segments, end);
-        if result.as_ref().is_err_and(LogError::is_shortage) {
-            self.unloaded_batches_end = end;
-        }
-        result.map(|()| true)
-    }
 }
 
 impl RecoveryState<'_> {

@@ -6,7 +6,7 @@ use klamm_records::{Batch, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::PartitionLog;
-use super::append::{AppendInfo, AppendOrigin, PreparedAppend, StagedBatches, corrupt};
+use super::append::{AppendInfo, AppendOrigin, Appender, PreparedAppend, corrupt};
 use crate::error::{LogError, Result};
 use crate::removal::{LogStartReason, TruncationReason};
 
@@ -16,8 +16,9 @@ impl PartitionLog {
     /// fetch was meant for.
     pub fn append_as_follower(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch) -> Result<AppendInfo> {
         self.health.check()?;
-        let segments = self.prepare_replicated(bytes, leader_epoch, AppendOrigin::Replication)?;
-        self.append_prepared(segments)
+        let appender = Appender::new(self);
+        let segments = appender.prepare_replicated(bytes, leader_epoch, AppendOrigin::Replication)?;
+        appender.append_prepared(segments)
     }
 
     /// Returns whether the log end offset falls inside the first batch in `bytes` and all earlier records are deleted. This
@@ -56,20 +57,24 @@ impl PartitionLog {
                 )));
             }
         }
-        let segments = self.prepare_replicated(bytes, leader_epoch, AppendOrigin::RaftLeader)?;
-        let first_offset = segments.first().map_or(self.log_end_offset, |first| first.first_offset);
+        let next_offset = self.log_end_offset;
+        let appender = Appender::new(self);
+        let segments = appender.prepare_replicated(bytes, leader_epoch, AppendOrigin::RaftLeader)?;
+        let first_offset = segments.first().map_or(next_offset, |first| first.first_offset);
         let len: usize = segments.iter().map(|part| part.bytes.len()).sum();
-        if len != bytes.len() || first_offset != self.log_end_offset {
+        if len != bytes.len() || first_offset != next_offset {
             return Err(LogError::UnexpectedAppendOffset {
                 first_offset,
-                next_offset: self.log_end_offset,
+                next_offset,
             });
         }
-        self.append_prepared(segments)
+        appender.append_prepared(segments)
     }
+}
 
+impl<'a> Appender<'_, 'a> {
     /// Validates batches that have offsets, and splits them into parts that each fit into a segment.
-    fn prepare_replicated<'a>(
+    fn prepare_replicated(
         &self,
         bytes: &'a [u8],
         leader_epoch: LeaderEpoch,
@@ -82,10 +87,12 @@ impl PartitionLog {
                 break;
             }
             batch.verify_crc().map_err(corrupt)?;
-            let next_offset = parts.last().map_or(self.log_end_offset, |part| part.last_offset + 1);
+            let next_offset = parts
+                .last()
+                .map_or(self.log.log_end_offset, |part| part.last_offset + 1);
             check_order(&batch, next_offset, parts.is_empty())?;
             end += batch.size_bytes();
-            let segment_bytes = self.config.segment_bytes as usize;
+            let segment_bytes = self.log.config.segment_bytes as usize;
             let fits = |part: &&mut PreparedAppend<'a>| {
                 let span = batch.last_offset() - part.first_offset;
                 end - start <= segment_bytes && span <= i64::from(i32::MAX)
@@ -115,23 +122,22 @@ impl PartitionLog {
     }
 
     /// Appends all parts in a single operation, with one write for each segment that receives data.
-    fn append_prepared(&mut self, parts: Vec<PreparedAppend<'_>>) -> Result<AppendInfo> {
+    fn append_prepared(mut self, parts: Vec<PreparedAppend<'a>>) -> Result<AppendInfo> {
         let mut total = AppendInfo {
-            first_offset: self.log_end_offset,
-            last_offset: self.log_end_offset - 1,
+            first_offset: self.log.log_end_offset,
+            last_offset: self.log.log_end_offset - 1,
             max_timestamp: Timestamp::NONE,
             log_append_time: None,
-            log_start_offset: self.log_start_offset,
+            log_start_offset: self.log.log_start_offset,
             is_duplicate: false,
         };
-        let mut staged = StagedBatches::default();
         for (index, part) in parts.into_iter().enumerate() {
-            let info = match self.stage(part, &mut staged) {
+            let info = match self.stage(part) {
                 Ok(info) => info,
                 // Even on an error, write the parts that are already staged, because the in-memory state includes them and
                 // a retry continues after them.
                 Err(error) => {
-                    self.write_and_flush(&mut staged)?;
+                    self.write_and_flush()?;
                     return Err(error);
                 }
             };
@@ -141,7 +147,7 @@ impl PartitionLog {
             total.last_offset = info.last_offset;
             total.max_timestamp = total.max_timestamp.max(info.max_timestamp);
         }
-        self.finish_append(&mut staged)?;
+        self.finish()?;
         Ok(total)
     }
 }
