@@ -147,7 +147,13 @@ impl PartitionLog {
             log.flush_state.truncate_to(Offset::ZERO);
             log.topic_id_file = TopicIdFile::assign(state.topic_id);
         } else {
-            log.load(&state, &listing, is_new, progress)?;
+            let mut loader = LogLoader {
+                log: &mut log,
+                state: &state,
+                listing: &listing,
+                progress,
+            };
+            loader.load(is_new)?;
         }
         Ok(log)
     }
@@ -157,25 +163,30 @@ impl PartitionLog {
         assert_eq!(self.topic_partition, *name, "a log cannot be renamed");
         self.topic_partition = name.clone();
     }
+}
 
+/// Loads and recovers a log that has no readers yet. Only these steps may change a sealed segment in place.
+pub(super) struct LogLoader<'a> {
+    pub(super) log: &'a mut PartitionLog,
+    pub(super) state: &'a OpenState,
+    /// The files of the directory before recovery.
+    listing: &'a [DirEntry],
+    pub(super) progress: &'a mut dyn FnMut(RecoveryProgress),
+}
+
+impl LogLoader<'_> {
     /// Loads the contents of the directory, or initializes a new log.
-    fn load(
-        &mut self,
-        state: &OpenState,
-        listing: &[DirEntry],
-        is_new: bool,
-        progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<()> {
-        let has_file = |name: &str| listing.iter().any(|entry| entry.name == name);
+    fn load(&mut self, is_new: bool) -> Result<()> {
+        let state = self.state;
         if !state.is_clean {
             // Treat the directory as unsynced. The previous process may have crashed before syncing it, and the page cache
             // makes unsynced changes look the same as durable changes.
-            self.flush_state.record_dir_change();
+            self.log.flush_state.record_dir_change();
         }
         if is_new || !state.is_clean {
-            self.flush_state.record_parent_change();
+            self.log.flush_state.record_parent_change();
         }
-        let has_records = || listing.iter().any(is_nonempty_log_file);
+        let has_records = || self.listing.iter().any(is_nonempty_log_file);
         // The metadata topic is never recreated.
         let can_be_recreated = state.topic_id != Some(Uuid::METADATA_TOPIC);
         let may_assign = match state.missing_topic_id {
@@ -184,59 +195,62 @@ impl PartitionLog {
             MissingTopicId::Reject => false,
         };
         let is_owner_unknown = can_be_recreated && !may_assign && has_records();
-        let has_topic_id = has_file(partition_metadata::FILE_NAME);
-        self.topic_id_file = TopicIdFile::load(&self.dir, state, has_topic_id, is_owner_unknown)?;
-        self.load_epochs(has_file(leader_epochs::FILE_NAME))?;
-        self.load_segments(listing)?;
-        self.load_log_end(state, listing, progress)?;
+        let has_topic_id = self.has_file(partition_metadata::FILE_NAME);
+        self.log.topic_id_file = TopicIdFile::load(&self.log.dir, state, has_topic_id, is_owner_unknown)?;
+        self.load_epochs(self.has_file(leader_epochs::FILE_NAME))?;
+        self.load_segments()?;
+        self.load_log_end(state.is_clean)?;
         // Ignore the ranges in which recovery suspects data loss in two cases. After a clean shutdown, all data was synced
         // and the replica may still be in the ISR, so the replica must not truncate. In a compacted log without a known
         // recovery point, offset gaps do not indicate a power loss.
-        if state.is_clean || (!state.is_recovery_point_known && self.config.is_compact) {
-            self.suspect_ranges.reset();
+        if state.is_clean || (!state.is_recovery_point_known && self.log.config.is_compact) {
+            self.log.suspect_ranges.reset();
         }
-        if has_file(compaction_gaps::FILE_NAME) {
-            CompactionGaps::restore(self);
+        if self.has_file(compaction_gaps::FILE_NAME) {
+            CompactionGaps::restore(self.log);
         }
-        self.unloaded_batches_end = self.log_end_offset;
-        self.high_watermark = self.local_start_offset();
+        self.log.unloaded_batches_end = self.log.log_end_offset;
+        self.log.high_watermark = self.log.local_start_offset();
         if self
+            .log
             .flush_state
-            .has_reached_flush_messages(self.log_end_offset, &self.config)
+            .has_reached_flush_messages(self.log.log_end_offset, &self.log.config)
         {
             // A crash between a write and its sync leaves unacknowledged, unsynced records. Sync them now, because
             // consumers can read them and a producer that retries them receives an acknowledgement.
-            self.flush()?;
+            self.log.flush()?;
         }
         // Close the file to save a file descriptor, because most partitions stay idle after they are opened.
-        if let Some(active) = self.segments.active.allocated_mut() {
+        if let Some(active) = self.log.segments.active.allocated_mut() {
             active.close_file();
         }
-        self.assert_invariants("load")
+        self.log.assert_invariants("load")
     }
 
     fn load_epochs(&mut self, has_file: bool) -> Result<()> {
-        self.epochs = match LeaderEpochs::read(&self.dir, has_file) {
+        let log = &mut *self.log;
+        log.epochs = match LeaderEpochs::read(&log.dir, has_file) {
             Err(LogError::Corrupt { path, reason }) => {
                 tracing::warn!(path = %path.display(), reason, "the leader epoch checkpoint is corrupt; rebuilding it from the log");
                 // Recover the whole log, because the epochs below the recovery point can only be rebuilt from the records.
-                self.flush_state.reset_recovery_point(Offset::ZERO);
+                log.flush_state.reset_recovery_point(Offset::ZERO);
                 LeaderEpochs::default()
             }
             result => result?,
         };
-        if !has_file && self.config.tiering.is_some() {
+        if !has_file && log.config.tiering.is_some() {
             // Rebuild the epochs from the records, because remote segments are looked up by epoch.
-            self.flush_state.reset_recovery_point(Offset::ZERO);
+            log.flush_state.reset_recovery_point(Offset::ZERO);
         }
         Ok(())
     }
 
     /// Creates segments from the directory listing without opening any file, and removes orphaned indexes.
-    fn load_segments(&mut self, listing: &[DirEntry]) -> Result<()> {
+    fn load_segments(&mut self) -> Result<()> {
+        let log = &mut *self.log;
         let mut found: BTreeMap<Offset, ListedFiles> = BTreeMap::new();
         let mut snapshots = Vec::new();
-        for (name, entry) in listing.iter().filter_map(|e| Some((FileName::parse(&e.name)?, e))) {
+        for (name, entry) in self.listing.iter().filter_map(|e| Some((FileName::parse(&e.name)?, e))) {
             let files = found.entry(name.offset).or_insert(ListedFiles::NONE);
             let len = entry.len;
             match name.kind {
@@ -251,100 +265,96 @@ impl PartitionLog {
             }
         }
         if !snapshots.is_empty() {
-            self.snapshots = ProducerSnapshots::new(snapshots).into();
+            log.snapshots = ProducerSnapshots::new(snapshots).into();
         }
         for (base_offset, files) in found {
             if files.log.is_some() {
-                let options = self.dir.segment_options(&self.config);
+                let options = log.dir.segment_options(&log.config);
                 let segment = Segment::open(base_offset, files, options)?;
                 let next = ActiveSegment::new(segment, options);
-                if self.segments.active.is_deferred() {
-                    self.segments.active = next.into();
+                if log.segments.active.is_deferred() {
+                    log.segments.active = next.into();
                 } else {
-                    self.segments.push(next);
+                    log.segments.push(next);
                 }
                 continue;
             }
             let orphans = [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex];
             let lens = [files.offset_index, files.time_index, files.transaction_index];
             for (kind, _) in orphans.into_iter().zip(lens).filter(|(_, len)| len.is_some()) {
-                self.dir.remove(FileName::live(base_offset, kind))?;
+                log.dir.remove(FileName::live(base_offset, kind))?;
             }
         }
         Ok(())
     }
 
-    fn load_log_end(
-        &mut self,
-        state: &OpenState,
-        listing: &[DirEntry],
-        progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<()> {
+    fn load_log_end(&mut self, is_clean: bool) -> Result<()> {
+        let state = self.state;
         // A corrupt leader epoch checkpoint requires recovery, just as a crash does.
-        let is_clean = state.is_clean && self.recovery_point() == state.recovery_point;
+        let is_clean = is_clean && self.log.recovery_point() == state.recovery_point;
         let first_recovered = if is_clean {
             usize::MAX
         } else {
-            self.segments.first_index_from(self.recovery_point())
+            self.log.segments.first_index_from(self.log.recovery_point())
         };
-        let is_recovered = !is_clean && self.recover(state.recovery_point, progress)?;
-        if listing
-            .iter()
-            .any(|entry| entry.name == transaction_checksums::FILE_NAME)
-        {
-            self.segments.load_transaction_checksums(&self.dir)?;
+        let is_recovered = !is_clean && self.recover()?;
+        if self.has_file(transaction_checksums::FILE_NAME) {
+            self.log.segments.load_transaction_checksums(&self.log.dir)?;
         }
         self.recover_bad_transaction_indexes(first_recovered)?;
-        let end = match self.verified_end(state, is_clean) {
+        let end = match self.verified_end(is_clean) {
             Err(LogError::Corrupt { path, reason }) if is_clean => {
                 tracing::error!(
                     path = %path.display(), reason,
                     "found a corrupt segment after a clean shutdown; recovering the log"
                 );
-                return self.recover_whole_log(state, listing, progress);
+                return self.recover_whole_log();
             }
             // Indexes and producer snapshots may refer to the lost records, so the log needs recovery.
-            Ok(end) if is_clean && end < state.recovery_point && !self.segments.active.is_deferred() => {
-                return self.recover_whole_log(state, listing, progress);
+            Ok(end) if is_clean && end < state.recovery_point && !self.log.segments.active.is_deferred() => {
+                return self.recover_whole_log();
             }
             end => end?,
         };
-        if self.segments.active.is_deferred() || end < state.log_start_offset {
+        if self.log.segments.active.is_deferred() || end < state.log_start_offset {
             return self.initialize_empty(state.log_start_offset);
         }
-        self.log_end_offset = end;
+        self.log.log_end_offset = end;
         if is_clean {
             if state.is_recovery_point_known && end > state.recovery_point {
                 self.restore_epochs_from(state.recovery_point)?;
             }
-            self.flush_state.reset_recovery_point(end);
+            self.log.flush_state.reset_recovery_point(end);
         } else {
-            self.flush_state.truncate_to(end);
+            self.log.flush_state.truncate_to(end);
         }
         // A tiered log starts before its first segment (KAFKA-15351).
-        self.log_start_offset = state.log_start_offset;
-        if self.config.tiering.is_none() {
-            self.log_start_offset = self.local_start_offset();
+        self.log.log_start_offset = state.log_start_offset;
+        if self.log.config.tiering.is_none() {
+            self.log.log_start_offset = self.log.local_start_offset();
         }
-        self.epochs.align_with_log_end(end);
+        self.log.epochs.align_with_log_end(end);
         // The checkpoint may still have epochs whose records retention has deleted.
-        self.epochs.truncate_from_start(self.log_start_offset);
+        self.log.epochs.truncate_from_start(self.log.log_start_offset);
         if !is_recovered {
-            self.load_producers(listing)?;
+            self.load_producers()?;
         }
-        self.snapshots
-            .remove_strays(&self.dir, |offset| self.segments.find(offset).is_some())
+        self.log
+            .snapshots
+            .remove_strays(&self.log.dir, |offset| self.log.segments.find(offset).is_some())
     }
 
     /// Returns the end of the active segment. Records past the recovery point show that the log was written after its clean
     /// shutdown, so a power loss may have torn them.
-    fn verified_end(&self, state: &OpenState, is_clean: bool) -> Result<Offset> {
-        let active = &self.segments.active;
-        let end = active.next_offset(&self.dir)?;
+    fn verified_end(&self, is_clean: bool) -> Result<Offset> {
+        let log = &*self.log;
+        let active = &log.segments.active;
+        let state = self.state;
+        let end = active.next_offset(&log.dir)?;
         if is_clean && state.is_recovery_point_known && end > state.recovery_point && active.size() > 0 {
-            active.for_each_batch(&self.dir, 0..active.size(), |_, batch| match batch.verify_crc() {
+            active.for_each_batch(&log.dir, 0..active.size(), |_, batch| match batch.verify_crc() {
                 Err(error) if batch.last_offset() >= state.recovery_point => Err(LogError::Corrupt {
-                    path: active.path(&self.dir),
+                    path: active.path(&log.dir),
                     reason: error.to_string(),
                 }),
                 _ => Ok(true),
@@ -354,57 +364,54 @@ impl PartitionLog {
     }
 
     /// Recovers the whole log, for a partition that is corrupt despite the clean shutdown marker.
-    fn recover_whole_log(
-        &mut self,
-        state: &OpenState,
-        listing: &[DirEntry],
-        progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<()> {
-        self.flush_state.reset_recovery_point(Offset::ZERO);
-        let state = OpenState {
-            is_clean: false,
-            ..*state
-        };
-        self.load_log_end(&state, listing, progress)
+    fn recover_whole_log(&mut self) -> Result<()> {
+        self.log.flush_state.reset_recovery_point(Offset::ZERO);
+        self.load_log_end(false)
     }
 
     /// Resets a log that has no valid records to one empty segment at `offset`.
     fn initialize_empty(&mut self, offset: Offset) -> Result<()> {
-        if self.segments.active.is_deferred() {
+        let log = &mut *self.log;
+        if log.segments.active.is_deferred() {
             // Defer creating files where possible: many partitions are empty at startup and stay empty.
             if offset > Offset::ZERO {
-                self.flush_state.record_dir_change();
-                self.segments.active =
-                    ActiveSegment::create(&self.dir, offset, self.dir.segment_options(&self.config))?.into();
-                self.producers.clear(offset);
+                log.flush_state.record_dir_change();
+                log.segments.active =
+                    ActiveSegment::create(&log.dir, offset, log.dir.segment_options(&log.config))?.into();
+                log.producers.clear(offset);
             }
-            self.log_start_offset = offset;
-            self.log_end_offset = offset;
-            self.flush_state.truncate_to(offset);
-            if let Some(snapshots) = self.snapshots.allocated_mut() {
-                snapshots.remove_all(&self.dir)?;
+            log.log_start_offset = offset;
+            log.log_end_offset = offset;
+            log.flush_state.truncate_to(offset);
+            if let Some(snapshots) = log.snapshots.allocated_mut() {
+                snapshots.remove_all(&log.dir)?;
             }
-            self.epochs.align_with_log_end(offset);
+            log.epochs.align_with_log_end(offset);
             return Ok(());
         }
         tracing::warn!(
-            dir = %self.dir.path().display(),
+            dir = %log.dir.path().display(),
             "the log end offset is below the log start offset; deleting all segments"
         );
-        self.restart_at(offset, TruncationReason::CheckpointedStart(offset))
+        log.restart_at(offset, TruncationReason::CheckpointedStart(offset))
     }
 
     /// Loads the producer state from the newest snapshot and the batches after it.
-    fn load_producers(&mut self, listing: &[DirEntry]) -> Result<()> {
-        let end = self.log_end_offset;
+    fn load_producers(&mut self) -> Result<()> {
+        let log = &mut *self.log;
+        let end = log.log_end_offset;
         let snapshot = producer_snapshot::name(end).to_string();
         let is_empty = |e: &DirEntry| e.name == snapshot && e.len == producer_snapshot::EMPTY_LEN;
-        if self.snapshots.newest_offset() == Some(end) && listing.iter().any(is_empty) {
-            self.producers.clear(end);
-            self.snapshots.set_current_offset(end);
+        if log.snapshots.newest_offset() == Some(end) && self.listing.iter().any(is_empty) {
+            log.producers.clear(end);
+            log.snapshots.set_current_offset(end);
             return Ok(());
         }
-        self.rebuild_producers(end)
+        log.rebuild_producers(end)
+    }
+
+    fn has_file(&self, name: &str) -> bool {
+        self.listing.iter().any(|entry| entry.name == name)
     }
 }
 

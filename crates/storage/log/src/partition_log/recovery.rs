@@ -14,7 +14,7 @@ use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::PartitionLog;
 use super::append::AppendOrigin;
-use super::load::RecoveryProgress;
+use super::load::{LogLoader, RecoveryProgress};
 use super::producer_checks::end_txn_marker;
 use crate::batch_reader::{BatchReader, ReadError};
 use crate::error::{LogError, Result};
@@ -85,16 +85,19 @@ impl PartitionLog {
         let suspect = self.suspect_offset().unwrap_or(self.recovery_point());
         self.recovery_point().min(suspect)
     }
+}
 
+impl LogLoader<'_> {
     /// Adds the leader epochs of the batches from `offset` on, without changing any segment.
     ///
     /// A log that extends past its recovery point despite a clean-shutdown marker was written after that shutdown, for
     /// example if the marker was restored from a backup. Its checkpoint file may then lack the latest epochs.
     pub(super) fn restore_epochs_from(&mut self, offset: Offset) -> Result<()> {
+        let log = &mut *self.log;
         let mut starts = Vec::new();
-        let mut latest = self.epochs.latest_epoch().unwrap_or(LeaderEpoch::NONE);
-        for segment in self.segments.iter_from(self.segments.first_index_from(offset)) {
-            let scanned = segment.for_each_batch(&self.dir, 0..segment.size(), |_, batch| {
+        let mut latest = log.epochs.latest_epoch().unwrap_or(LeaderEpoch::NONE);
+        for segment in log.segments.iter_from(log.segments.first_index_from(offset)) {
+            let scanned = segment.for_each_batch(&log.dir, 0..segment.size(), |_, batch| {
                 if batch_epoch(batch) > latest {
                     latest = batch_epoch(batch);
                     starts.push((latest, batch.base_offset()));
@@ -108,28 +111,29 @@ impl PartitionLog {
             }
         }
         for (epoch, start) in starts {
-            self.epochs.assign(epoch, start);
+            log.epochs.assign(epoch, start);
         }
-        self.epochs.write_if_dirty(&self.dir)
+        log.epochs.write_if_dirty(&log.dir)
     }
 
     /// Recovers the segments from the recovery point on. Returns `true` if the producer state now covers the whole log. All
-    /// records before `durable` are known to be synced, even if recovery reads them again.
-    pub(super) fn recover(&mut self, durable: Offset, progress: &mut dyn FnMut(RecoveryProgress)) -> Result<bool> {
-        if self.segments.active.is_deferred() {
+    /// records before the checkpointed recovery point are synced, even if recovery reads them again.
+    pub(super) fn recover(&mut self) -> Result<bool> {
+        let durable = self.state.recovery_point;
+        if self.log.segments.active.is_deferred() {
             return Ok(false);
         }
-        let first = self.segments.first_index_from(self.recovery_point());
-        let segments_total = self.segments.count() - first;
-        let start = self.segments.base_offset(first).unwrap_or(Offset::ZERO);
-        self.rebuild_producers(start)?;
+        let first = self.log.segments.first_index_from(self.log.recovery_point());
+        let segments_total = self.log.segments.count() - first;
+        let start = self.log.segments.base_offset(first).unwrap_or(Offset::ZERO);
+        self.log.rebuild_producers(start)?;
         let (mut expected, mut newest_epoch) = (start, LeaderEpoch::NONE);
-        for index in first..=self.segments.sealed().len() {
-            let base_offset = self.segments.base_offset(index).unwrap_or(expected);
-            if base_offset > expected.max(self.log_start_offset) {
+        for index in first..=self.log.segments.sealed().len() {
+            let base_offset = self.log.segments.base_offset(index).unwrap_or(expected);
+            if base_offset > expected.max(self.log.log_start_offset) {
                 self.add_suspect_range(expected..base_offset, durable);
             }
-            progress(RecoveryProgress {
+            (self.progress)(RecoveryProgress {
                 base_offset,
                 segments_done: index - first,
                 segments_total,
@@ -143,7 +147,7 @@ impl PartitionLog {
             if torn_bytes > 0 {
                 self.check_truncatable(index, durable)?;
                 tracing::warn!(
-                    dir = %self.dir.path().display(), torn_bytes, next_offset = %expected,
+                    dir = %self.log.dir.path().display(), torn_bytes, next_offset = %expected,
                     "found an invalid batch; truncating the log"
                 );
                 // Drop the later segments before truncating this segment. If the process crashes in between, the next
@@ -155,17 +159,18 @@ impl PartitionLog {
                 break;
             }
         }
-        let end = self.producers.end_offset();
-        self.snapshots.remove_if(&self.dir, |offset| offset > end)?;
+        let end = self.log.producers.end_offset();
+        self.log.snapshots.remove_if(&self.log.dir, |offset| offset > end)?;
         Ok(true)
     }
 
     fn add_suspect_range(&mut self, range: Range<Offset>, durable: Offset) {
         // Compaction only reads synced records, so the cleaner's offset also proves durability when the recovery point is
         // unknown.
-        if range.start >= durable.max(self.cleaned_to.unwrap_or(durable)) {
-            self.suspect_ranges
-                .push(range.start.max(self.log_start_offset)..range.end);
+        if range.start >= durable.max(self.log.cleaned_to.unwrap_or(durable)) {
+            self.log
+                .suspect_ranges
+                .push(range.start.max(self.log.log_start_offset)..range.end);
         }
     }
 
@@ -173,9 +178,9 @@ impl PartitionLog {
     /// fully synced segment only to rebuild another file. Kafka would not read the segment, and truncating it would discard
     /// the valid records after the invalid batch.
     fn check_truncatable(&self, index: usize, durable: Offset) -> Result<()> {
-        match (self.segments.get(index), self.segments.get(index + 1)) {
+        match (self.log.segments.get(index), self.log.segments.get(index + 1)) {
             (Some(segment), Some(next)) if next.base_offset() <= durable => Err(LogError::Corrupt {
-                path: segment.path(&self.dir),
+                path: segment.path(&self.log.dir),
                 reason: "it has an invalid batch below the recovery point, and the leader epochs or the transaction index \
                          cannot be rebuilt without it. Stop the broker. If another replica is in sync, remove the partition \
                          directory; otherwise restore this segment from a backup or remove it"
@@ -187,45 +192,48 @@ impl PartitionLog {
 
     /// Removes the segments from `index` on, and activates the preceding segment.
     fn drop_segments(&mut self, index: usize) -> Result<()> {
-        let removed: Vec<Offset> = self.segments.iter_from(index).map(Segment::base_offset).collect();
+        let log = &mut *self.log;
+        let removed: Vec<Offset> = log.segments.iter_from(index).map(Segment::base_offset).collect();
         if removed.is_empty() {
             return Ok(());
         }
-        let options = self.dir.segment_options(&self.config);
-        self.segments.remove_from(index, options);
-        self.deletions
-            .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)
+        let options = log.dir.segment_options(&log.config);
+        log.segments.remove_from(index, options);
+        log.deletions
+            .delete_segments(&log.dir, &removed, &mut log.snapshots, &log.config)
     }
 
     /// Reads one segment and updates `newest_epoch`. The producer state must cover the log up to this segment. Call
     /// [`Self::finish_segment`] next.
     fn read_segment(&mut self, index: usize, newest_epoch: &mut LeaderEpoch) -> Result<RecoveredSegment> {
+        let log = &mut *self.log;
         let mut state = RecoveryState {
-            dir: &self.dir,
-            epochs: &mut self.epochs,
-            producers: &mut self.producers,
+            dir: &log.dir,
+            epochs: &mut log.epochs,
+            producers: &mut log.producers,
         };
-        state.scan_segment(self.segments.get_mut(index), newest_epoch)
+        state.scan_segment(log.segments.get_mut(index), newest_epoch)
     }
 
     /// Truncates the torn tail and installs the rebuilt indexes.
     fn finish_segment(&mut self, index: usize, read: RecoveredSegment) -> Result<()> {
+        let log = &mut *self.log;
         if read.torn_bytes > 0 {
             let end = read.scan.next_offset;
-            self.announce_truncation(end, TruncationReason::InvalidBatch(end))?;
+            log.announce_truncation(end, TruncationReason::InvalidBatch(end))?;
         }
-        let is_active = index == self.segments.sealed().len();
-        let segment = self.segments.get_mut(index);
+        let is_active = index == log.segments.sealed().len();
+        let segment = log.segments.get_mut(index);
         for entry in read.aborted {
-            segment.transactions.append(&self.dir, entry)?;
+            segment.transactions.append(&log.dir, entry)?;
         }
         segment.transactions.close_file();
-        segment.apply_recovery(&self.dir, read.scan.valid_bytes, &read.indexes, is_active)?;
-        self.producers.set_end_offset(read.scan.next_offset);
+        segment.apply_recovery(&log.dir, read.scan.valid_bytes, &read.indexes, is_active)?;
+        log.producers.set_end_offset(read.scan.next_offset);
         // The active segment needs no snapshot if there are no producers, because closing the log writes one at the log end
         // offset.
-        if !is_active || !self.producers.is_empty() {
-            self.snapshots.write(&self.dir, &self.producers)?;
+        if !is_active || !log.producers.is_empty() {
+            log.snapshots.write(&log.dir, &log.producers)?;
         }
         Ok(())
     }
@@ -233,17 +241,17 @@ impl PartitionLog {
     /// Recovers the segments whose transaction index is invalid or fails its checksum, because the list of aborted
     /// transactions must be complete. Skips the segments from `first_recovered` on, whose indexes were just rebuilt.
     pub(super) fn recover_bad_transaction_indexes(&mut self, first_recovered: usize) -> Result<()> {
-        for index in 0..=self.segments.sealed().len() {
-            let segment = self.segments.get(index);
+        for index in 0..=self.log.segments.sealed().len() {
+            let segment = self.log.segments.get(index);
             let checked = segment.map(|segment| {
-                let entries = segment.transactions.entries(&self.dir)?;
+                let entries = segment.transactions.entries(&self.log.dir)?;
                 let is_new = index >= first_recovered;
-                let checksums = self.segments.transaction_checksums();
+                let checksums = self.log.segments.transaction_checksums();
                 if is_new || checksums.matches(segment.base_offset(), entries) {
                     Ok(())
                 } else {
                     Err(LogError::Corrupt {
-                        path: segment.path(&self.dir).with_extension("txnindex"),
+                        path: segment.path(&self.log.dir).with_extension("txnindex"),
                         reason: "the transaction index does not match its stored checksum".to_owned(),
                     })
                 }
@@ -251,24 +259,24 @@ impl PartitionLog {
             match checked {
                 Some(Err(LogError::Corrupt { path, reason })) => {
                     tracing::warn!(path = %path.display(), reason, "found a corrupt index; recovering its segment");
-                    let start = self.segments.base_offset(index).unwrap_or(Offset::ZERO);
-                    let saved_producers = std::mem::take(&mut self.producers);
-                    let saved_snapshot_offset = self.snapshots.current_offset();
-                    self.rebuild_producers(start)?;
+                    let start = self.log.segments.base_offset(index).unwrap_or(Offset::ZERO);
+                    let saved_producers = std::mem::take(&mut self.log.producers);
+                    let saved_snapshot_offset = self.log.snapshots.current_offset();
+                    self.log.rebuild_producers(start)?;
                     let mut newest_epoch = LeaderEpoch::NONE;
                     let read = self.read_segment(index, &mut newest_epoch)?;
                     if read.torn_bytes > 0 {
-                        self.check_truncatable(index, self.recovery_point())?;
+                        self.check_truncatable(index, self.log.recovery_point())?;
                     }
                     self.finish_segment(index, read)?;
-                    self.producers = saved_producers;
-                    self.snapshots.set_current_offset(saved_snapshot_offset);
+                    self.log.producers = saved_producers;
+                    self.log.snapshots.set_current_offset(saved_snapshot_offset);
                 }
                 Some(result) => result?,
                 None => {}
             }
         }
-        self.segments.write_transaction_checksums(&self.dir)
+        self.log.segments.write_transaction_checksums(&self.log.dir)
     }
 }
 
