@@ -11,11 +11,11 @@ use crate::log_fixture::find_by_time;
 use crate::simulated::{env, leader};
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
-use klamm_log::LogStartReason::DeleteRecords;
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{
     AppendOrigin, CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog,
 };
+use klamm_log::{CleanableRange, LogStartReason::DeleteRecords};
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -107,7 +107,7 @@ impl Fixture {
 
     fn start(&mut self, map_bytes: usize) -> CleaningRound {
         self.log.flush().unwrap();
-        let cleanable = self.log.cleanable_range().unwrap().unwrap();
+        let cleanable = CleanableRange::of(&self.log).unwrap().unwrap();
         self.log.start_cleaning(&cleanable, map_bytes).unwrap()
     }
 
@@ -581,7 +581,7 @@ fn the_cleanable_range_respects_min_and_max_compaction_lag() {
     fixture.put(&["a=2"]);
     fixture.log.roll().unwrap();
     let cleanable = |fixture: &Fixture| {
-        let found = fixture.log.cleanable_range().unwrap().unwrap();
+        let found = CleanableRange::of(&fixture.log).unwrap().unwrap();
         (found.end, found.dirty_bytes > 0, found.is_overdue)
     };
     assert_eq!(cleanable(&fixture), (Offset(0), false, false));

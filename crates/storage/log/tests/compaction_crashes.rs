@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::simulated::{env, leader};
 use klamm_io::sim::{Fault, SimClock, SimDisk, SimRandom};
 use klamm_io::{Clock, Disk, Random};
-use klamm_log::TruncationReason::SuspectRange;
 use klamm_log::{AppendOrigin, CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Result};
+use klamm_log::{CleanableRange, TruncationReason::SuspectRange};
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -163,7 +163,7 @@ fn clean(log: &mut PartitionLog, model: &mut Model, map_bytes: usize, step_bytes
     log.flush()?;
     // Checkpoint before the round: recovery uses the recovery point to distinguish compaction gaps from lost data.
     model.recovery_point = log.recovery_point();
-    let Some(cleanable) = log.cleanable_range()? else {
+    let Some(cleanable) = CleanableRange::of(log)? else {
         return Ok(());
     };
     let mut cleaning = log.start_cleaning(&cleanable, map_bytes)?;

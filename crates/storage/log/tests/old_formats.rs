@@ -5,7 +5,7 @@ use std::path::Path;
 
 use klamm_io::Disk;
 use klamm_io::sim::Fault;
-use klamm_log::{CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Scrub, ScrubStep};
+use klamm_log::{CleanableRange, CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Scrub, ScrubStep};
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset};
 
@@ -72,7 +72,7 @@ fn compact(fixture: &mut Fixture) {
     log.flush().unwrap();
     log.set_high_watermark(log.log_end_offset());
     let mut round = log
-        .start_cleaning(&log.cleanable_range().unwrap().unwrap(), 1 << 16)
+        .start_cleaning(&CleanableRange::of(log).unwrap().unwrap(), 1 << 16)
         .unwrap();
     loop {
         match round.advance(1 << 20).unwrap() {

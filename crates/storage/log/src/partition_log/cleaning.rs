@@ -27,6 +27,47 @@ pub struct CleanableRange {
 }
 
 impl CleanableRange {
+    /// Returns the cleanable range, or `None` if the log cannot be compacted now. May read indexes to
+    /// check the compaction lag.
+    pub fn of(log: &PartitionLog) -> Result<Option<Self>> {
+        // Compaction cannot reach remote segments, which may have the records that a local tombstone deletes.
+        let has_remote_part = log.log_start_offset < log.local_start_offset();
+        // After a missed marker, an aborted record can look committed and would supersede a committed one.
+        let needs_reconciliation = log.compaction_gaps.is_some();
+        if !log.config.is_compact || has_remote_part || needs_reconciliation || log.health.is_failed() {
+            return Ok(None);
+        }
+        let expected = log
+            .cleaned_to
+            .filter(|to| (log.log_start_offset..=log.log_end_offset).contains(to));
+        let first_dirty = expected.unwrap_or(log.log_start_offset);
+        let dirty_from = log.segments.first_index_from(first_dirty);
+        let limit = log.segments.first_index_from(log.last_stable_offset());
+        let now = log.dir.env.clock.wall();
+        let (mut end, mut is_overdue) = (dirty_from, false);
+        while let Some(segment) = log.segments.sealed().get(end).filter(|_| end < limit) {
+            let is_recent = |time: Timestamp, lag_ms: i64| time.0 > now.0.saturating_sub(lag_ms);
+            if log.config.min_compaction_lag_ms > 0
+                && is_recent(segment.largest_timestamp(&log.dir)?, log.config.min_compaction_lag_ms)
+            {
+                break;
+            }
+            if log.config.max_compaction_lag_ms < i64::MAX && !is_overdue {
+                let first = segment.first_timestamp(&log.dir)?;
+                is_overdue = first.is_some_and(|first| !is_recent(first, log.config.max_compaction_lag_ms));
+            }
+            end += 1;
+        }
+        let bytes = |segments: &[Arc<Segment>]| segments.iter().map(|segment| u64::from(segment.size())).sum();
+        Ok(Some(Self {
+            first_dirty,
+            end: log.segments.base_offset(end).unwrap_or(log.log_end_offset),
+            clean_bytes: bytes(log.segments.sealed().get(..dirty_from).unwrap_or_default()),
+            dirty_bytes: bytes(log.segments.sealed().get(dirty_from..end).unwrap_or_default()),
+            is_overdue,
+        }))
+    }
+
     /// Returns the dirty fraction of the bytes that a round would read.
     pub fn dirty_ratio(&self) -> f64 {
         match self.clean_bytes + self.dirty_bytes {
@@ -43,47 +84,6 @@ impl PartitionLog {
             (self.segments.active_base_offset().max(self.log_start_offset)..=self.log_end_offset).contains(&to)
         };
         self.config.is_compact && !self.segments.sealed().is_empty() && !self.cleaned_to.is_some_and(is_cleaned)
-    }
-
-    /// Returns the cleanable range, or `None` if the log cannot be compacted now. May read indexes to
-    /// check the compaction lag.
-    pub fn cleanable_range(&self) -> Result<Option<CleanableRange>> {
-        // Compaction cannot reach remote segments, which may have the records that a local tombstone deletes.
-        let has_remote_part = self.log_start_offset < self.local_start_offset();
-        // After a missed marker, an aborted record can look committed and would supersede a committed one.
-        let needs_reconciliation = self.compaction_gaps.is_some();
-        if !self.config.is_compact || has_remote_part || needs_reconciliation || self.health.is_failed() {
-            return Ok(None);
-        }
-        let expected = self
-            .cleaned_to
-            .filter(|to| (self.log_start_offset..=self.log_end_offset).contains(to));
-        let first_dirty = expected.unwrap_or(self.log_start_offset);
-        let dirty_from = self.segments.first_index_from(first_dirty);
-        let limit = self.segments.first_index_from(self.last_stable_offset());
-        let now = self.dir.env.clock.wall();
-        let (mut end, mut is_overdue) = (dirty_from, false);
-        while let Some(segment) = self.segments.sealed().get(end).filter(|_| end < limit) {
-            let is_recent = |time: Timestamp, lag_ms: i64| time.0 > now.0.saturating_sub(lag_ms);
-            if self.config.min_compaction_lag_ms > 0
-                && is_recent(segment.largest_timestamp(&self.dir)?, self.config.min_compaction_lag_ms)
-            {
-                break;
-            }
-            if self.config.max_compaction_lag_ms < i64::MAX && !is_overdue {
-                let first = segment.first_timestamp(&self.dir)?;
-                is_overdue = first.is_some_and(|first| !is_recent(first, self.config.max_compaction_lag_ms));
-            }
-            end += 1;
-        }
-        let bytes = |segments: &[Arc<Segment>]| segments.iter().map(|segment| u64::from(segment.size())).sum();
-        Ok(Some(CleanableRange {
-            first_dirty,
-            end: self.segments.base_offset(end).unwrap_or(self.log_end_offset),
-            clean_bytes: bytes(self.segments.sealed().get(..dirty_from).unwrap_or_default()),
-            dirty_bytes: bytes(self.segments.sealed().get(dirty_from..end).unwrap_or_default()),
-            is_overdue,
-        }))
     }
 
     /// Starts a cleaning round. The round covers only flushed records, because compaction must not remove a record in favor

@@ -27,6 +27,65 @@ pub struct ClosePlan {
 }
 
 impl ClosePlan {
+    fn prepare(log: &mut PartitionLog) -> Result<Self> {
+        let up_to = log.log_end_offset;
+        // Invalidate any flush in progress. Closing writes the leader epoch checkpoint itself, so the flush may skip that
+        // write and must not advance the recovery point.
+        log.segments.record_truncation();
+        let mut plan = Self {
+            disk: log.dir.env.disk.clone(),
+            files: Vec::new(),
+            renames: Vec::new(),
+            dirs: Vec::new(),
+            up_to,
+        };
+        if !log.has_dir {
+            return Ok(plan);
+        }
+        log.deletions.complete_renames(&log.dir)?;
+        log.snapshots.write(&log.dir, &log.producers)?;
+        log.segments.write_transaction_checksums(&log.dir)?;
+        let was_open = log.segments.active.seal(&log.dir).map_err(LogError::into_retriable)?;
+        let first_dirty = if up_to > log.recovery_point() {
+            log.segments.first_index_from(log.recovery_point())
+        } else {
+            log.segments.sealed().len() + usize::from(!was_open)
+        };
+        if !log.segments.active.is_deferred() {
+            for segment in log.segments.iter_from(first_dirty) {
+                plan.files.extend(segment.paths(&log.dir));
+            }
+        }
+        plan.files.extend(log.snapshots.take_unsynced(&log.dir));
+        // Persist the latest leader epoch even if it has no records, because the epoch distinguishes this log from a stale
+        // copy. Startup drops that epoch from the cache but leaves it in the file.
+        let is_last_epoch_empty = log.epochs.latest().is_some_and(|latest| latest.start_offset == up_to);
+        let end = up_to + i64::from(is_last_epoch_empty && !log.segments.active.is_deferred());
+        if log.epochs.is_dirty_below(end) {
+            let temporary = log
+                .epochs
+                .write_replacement(&log.dir)
+                .map_err(LogError::into_retriable)?;
+            plan.replace(temporary, log.dir.path().join(leader_epochs::FILE_NAME));
+        }
+        if let Some(unsynced) = log.topic_id_file.take_unsynced(&log.dir)? {
+            let path = log.dir.path().join(partition_metadata::FILE_NAME);
+            if unsynced == path {
+                plan.files.push(path);
+            } else {
+                plan.replace(unsynced, path);
+            }
+        }
+        let is_dir_changed = !log.flush_state.is_dir_synced() || !plan.renames.is_empty();
+        if is_dir_changed || !plan.files.is_empty() {
+            plan.dirs.push(log.dir.path().to_owned());
+        }
+        if !log.flush_state.is_parent_synced() {
+            plan.dirs.push(log.dir.parent());
+        }
+        Ok(plan)
+    }
+
     /// Syncs and renames the files one by one.
     ///
     /// # Errors
@@ -74,6 +133,11 @@ impl ClosePlan {
         }
         Ok(())
     }
+
+    fn replace(&mut self, temporary: PathBuf, path: PathBuf) {
+        self.files.push(temporary.clone());
+        self.renames.push((temporary, path));
+    }
 }
 
 impl PartitionLog {
@@ -88,7 +152,7 @@ impl PartitionLog {
     /// Writes everything that startup after a clean shutdown relies on, and returns the remaining syncs and renames.
     pub fn start_close(&mut self) -> Result<ClosePlan> {
         self.health.check()?;
-        let result = self.plan_close();
+        let result = ClosePlan::prepare(self);
         self.health.fail_on_disk_error(result)
     }
 
@@ -99,72 +163,6 @@ impl PartitionLog {
         self.suspect_ranges.reset();
         self.health.close("the log was closed");
         Ok(())
-    }
-
-    fn plan_close(&mut self) -> Result<ClosePlan> {
-        let up_to = self.log_end_offset;
-        // Invalidate any flush in progress. Closing writes the leader epoch checkpoint itself, so the flush may skip that
-        // write and must not advance the recovery point.
-        self.segments.record_truncation();
-        let mut plan = ClosePlan {
-            disk: self.dir.env.disk.clone(),
-            files: Vec::new(),
-            renames: Vec::new(),
-            dirs: Vec::new(),
-            up_to,
-        };
-        if !self.has_dir {
-            return Ok(plan);
-        }
-        self.deletions.complete_renames(&self.dir)?;
-        self.snapshots.write(&self.dir, &self.producers)?;
-        self.segments.write_transaction_checksums(&self.dir)?;
-        let was_open = self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        let first_dirty = if up_to > self.recovery_point() {
-            self.segments.first_index_from(self.recovery_point())
-        } else {
-            self.segments.sealed().len() + usize::from(!was_open)
-        };
-        if !self.segments.active.is_deferred() {
-            for segment in self.segments.iter_from(first_dirty) {
-                plan.files.extend(segment.paths(&self.dir));
-            }
-        }
-        plan.files.extend(self.snapshots.take_unsynced(&self.dir));
-        // Persist the latest leader epoch even if it has no records, because the epoch distinguishes this log from a stale
-        // copy. Startup drops that epoch from the cache but leaves it in the file.
-        let is_last_epoch_empty = self.epochs.latest().is_some_and(|latest| latest.start_offset == up_to);
-        let end = up_to + i64::from(is_last_epoch_empty && !self.segments.active.is_deferred());
-        if self.epochs.is_dirty_below(end) {
-            let temporary = self
-                .epochs
-                .write_replacement(&self.dir)
-                .map_err(LogError::into_retriable)?;
-            plan.replace(temporary, self.dir.path().join(leader_epochs::FILE_NAME));
-        }
-        if let Some(unsynced) = self.topic_id_file.take_unsynced(&self.dir)? {
-            let path = self.dir.path().join(partition_metadata::FILE_NAME);
-            if unsynced == path {
-                plan.files.push(path);
-            } else {
-                plan.replace(unsynced, path);
-            }
-        }
-        let is_dir_changed = !self.flush_state.is_dir_synced() || !plan.renames.is_empty();
-        if is_dir_changed || !plan.files.is_empty() {
-            plan.dirs.push(self.dir.path().to_owned());
-        }
-        if !self.flush_state.is_parent_synced() {
-            plan.dirs.push(self.dir.parent());
-        }
-        Ok(plan)
-    }
-}
-
-impl ClosePlan {
-    fn replace(&mut self, temporary: PathBuf, path: PathBuf) {
-        self.files.push(temporary.clone());
-        self.renames.push((temporary, path));
     }
 }
 

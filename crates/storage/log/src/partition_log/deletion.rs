@@ -67,16 +67,7 @@ impl PartitionLog {
     pub fn start_retention(&mut self) -> Result<RetentionPlan> {
         self.health.check()?;
         self.assert_invariants("before a deletion")?;
-        let mut deleted = self.delete_first_segments(SegmentReason::BelowLogStart(self.log_start_offset))?;
-        // A compacted topic's remote segments do not expire, so the log start offset must not pass them.
-        let retains_remote_part = self.config.is_compact && self.log_start_offset < self.local_start_offset();
-        // Time and size retention apply only with the `delete` cleanup policy, or to the local copies of remote segments.
-        if self.config.copying().is_some() {
-            deleted += self.delete_uploaded_segments()?;
-        } else if self.config.is_delete && !(retains_remote_part && self.config.tiering.is_some()) {
-            deleted += self.delete_first_segments(SegmentReason::RetentionBytes(self.config.retention_bytes))?;
-            deleted += self.delete_first_segments(SegmentReason::RetentionMs(self.config.retention_ms))?;
-        }
+        let deleted = RetentionPass { log: self, deleted: 0 }.run()?;
         Ok(match self.deletions.allocated() {
             Some(deletions) => deletions.plan_renames(&self.dir, deleted),
             None => RetentionPlan::empty(&self.dir),
@@ -87,128 +78,6 @@ impl PartitionLog {
     pub fn finish_retention(&mut self, outcome: Result<()>) -> Result<()> {
         self.deletions.schedule_renamed(&self.dir, &self.config);
         self.health.fail_on_disk_error(outcome)
-    }
-
-    /// Applies the local retention of a tiered log. A segment must be uploaded, and also flushed: the flush makes its leader
-    /// epochs durable, which cannot be rebuilt from the records once these are deleted.
-    fn delete_uploaded_segments(&mut self) -> Result<usize> {
-        let uploaded_end = self.uploaded_end.min(self.verified_recovery_point());
-        let deleted = self.delete_first_segments(SegmentReason::LocalRetention { uploaded_end })?;
-        // Only a sealed segment is uploaded. As in Kafka, the roll waits for the upload of the earlier segments.
-        let must_roll = self.segments.sealed().is_empty()
-            && self.segments.active.size() > 0
-            && self.count_over_size()? + self.count_over_age()? > 0;
-        if must_roll && self.high_watermark == self.log_end_offset {
-            match self.roll() {
-                Err(LogError::OutOfSpace { .. }) => {}
-                rolled => rolled?,
-            }
-        }
-        Ok(deleted)
-    }
-
-    fn count_over_size(&self) -> Result<usize> {
-        let local = self.config.copying().map(|tiering| tiering.local_retention_bytes);
-        let Ok(retention_bytes) = u64::try_from(local.unwrap_or(self.config.retention_bytes)) else {
-            return Ok(0);
-        };
-        let mut excess = self.size_bytes().saturating_sub(retention_bytes);
-        if self.size_bytes() < retention_bytes {
-            return Ok(0);
-        }
-        let mut count = 0;
-        for segment in self.segments.iter() {
-            let size = u64::from(segment.size());
-            if size > excess {
-                break;
-            }
-            excess -= size;
-            count += 1;
-        }
-        Ok(count)
-    }
-
-    fn count_over_age(&self) -> Result<usize> {
-        let local = self.config.copying().map(|tiering| tiering.local_retention_ms);
-        let retention_ms = local.unwrap_or(self.config.retention_ms);
-        if retention_ms < 0 {
-            return Ok(0);
-        }
-        let now = self.dir.env.clock.wall();
-        let mut count = 0;
-        for segment in self.segments.iter() {
-            let mut largest = segment.largest_timestamp(&self.dir)?;
-            if now < largest && local.is_some() {
-                // The records stay in remote storage, so their timestamps need not keep them on the disk (KAFKA-20609).
-                largest = segment.modified();
-            } else if now < largest {
-                tracing::warn!(
-                    target: "LogFutureTimestampLogger",
-                    "[UnifiedLog partition={}, dir={}] LogSegment(baseOffset={}, size={}, lastModifiedTime={}, \
-                     largestRecordTimestamp={largest}) contains future timestamp(s), making it ineligible to be deleted",
-                    self.topic_partition, self.dir.parent().display(), segment.base_offset(), segment.size(), segment.modified()
-                );
-            }
-            if now.ms_since(largest) <= retention_ms {
-                break;
-            }
-            count += 1;
-        }
-        Ok(count)
-    }
-
-    fn delete_first_segments(&mut self, reason: SegmentReason) -> Result<usize> {
-        let count = match reason {
-            SegmentReason::BelowLogStart(start) => self.segments.count_before(start),
-            SegmentReason::RetentionBytes(_) => self.count_over_size()?,
-            SegmentReason::RetentionMs(_) => self.count_over_age()?,
-            SegmentReason::LocalRetention { uploaded_end } => {
-                let expired = self.count_over_size()?.max(self.count_over_age()?);
-                expired.min(self.segments.count_before(uploaded_end))
-            }
-        };
-        let is_deletable = |index: &usize| {
-            let next = self.segments.get(index + 1);
-            let end = next.map_or(self.log_end_offset, Segment::base_offset);
-            self.high_watermark >= end && !(next.is_none() && self.segments.active.size() == 0)
-        };
-        let count = (0..count).take_while(is_deletable).count();
-        if count == 0 {
-            return Ok(0);
-        }
-        let result = self.remove_first_segments(count);
-        let count = self.health.fail_on_disk_error(result)?;
-        tracing::info!(
-            target: "org.apache.kafka.storage.internals.log.UnifiedLog",
-            "Deleting {count} segments of {} because {reason}; the log start offset is now {}",
-            self.topic_partition, self.log_start_offset
-        );
-        self.dir.env.removals.record(&reason);
-        self.assert_invariants("after a deletion")?;
-        Ok(count)
-    }
-
-    /// Removes up to `count` of the oldest segments and returns how many were removed.
-    fn remove_first_segments(&mut self, mut count: usize) -> Result<usize> {
-        if count > self.segments.sealed().len() {
-            match self.roll_to(self.log_end_offset) {
-                // There is no disk space for the roll. Delete only the sealed segments for now, which frees space.
-                Err(LogError::OutOfSpace { .. }) if !self.segments.sealed().is_empty() => {
-                    count = self.segments.sealed().len()
-                }
-                rolled => rolled?,
-            }
-        }
-        let start = self.segments.base_offset(count).unwrap_or(self.log_end_offset);
-        if self.config.copying().is_none() {
-            self.increment_log_start_offset(start, LogStartReason::Retention)?;
-        }
-        let removed = self.segments.remove_first(count);
-        for base_offset in &removed {
-            self.snapshots.untrack(*base_offset);
-        }
-        self.deletions.queue_renames(removed);
-        Ok(count)
     }
 
     /// Returns whether the log start offset must be checkpointed. The segment file names are not enough, because the topic
@@ -267,5 +136,145 @@ impl PartitionLog {
         }
         let path = self.dir.path();
         self.dir.env.disk.remove_dir_all(path).disk("remove", path)
+    }
+}
+
+/// One application of the retention limits to a log.
+struct RetentionPass<'a> {
+    log: &'a mut PartitionLog,
+    /// The number of segments deleted so far.
+    deleted: usize,
+}
+
+impl RetentionPass<'_> {
+    /// Returns the number of deleted segments.
+    fn run(mut self) -> Result<usize> {
+        self.delete_first_segments(SegmentReason::BelowLogStart(self.log.log_start_offset))?;
+        // A compacted topic's remote segments do not expire, so the log start offset must not pass them.
+        let retains_remote_part =
+            self.log.config.is_compact && self.log.log_start_offset < self.log.local_start_offset();
+        // Time and size retention apply only with the `delete` cleanup policy, or to the local copies of remote segments.
+        if self.log.config.copying().is_some() {
+            self.delete_uploaded_segments()?;
+        } else if self.log.config.is_delete && !(retains_remote_part && self.log.config.tiering.is_some()) {
+            self.delete_first_segments(SegmentReason::RetentionBytes(self.log.config.retention_bytes))?;
+            self.delete_first_segments(SegmentReason::RetentionMs(self.log.config.retention_ms))?;
+        }
+        Ok(self.deleted)
+    }
+
+    /// Applies the local retention of a tiered log. A segment must be uploaded, and also flushed: the flush makes its leader
+    /// epochs durable, which cannot be rebuilt from the records once these are deleted.
+    fn delete_uploaded_segments(&mut self) -> Result<()> {
+        let uploaded_end = self.log.uploaded_end.min(self.log.verified_recovery_point());
+        self.delete_first_segments(SegmentReason::LocalRetention { uploaded_end })?;
+        // Only a sealed segment is uploaded. As in Kafka, the roll waits for the upload of the earlier segments.
+        let must_roll = self.log.segments.sealed().is_empty()
+            && self.log.segments.active.size() > 0
+            && self.count_over_size() + self.count_over_age()? > 0;
+        if must_roll && self.log.high_watermark == self.log.log_end_offset {
+            match self.log.roll() {
+                Err(LogError::OutOfSpace { .. }) => {}
+                rolled => rolled?,
+            }
+        }
+        Ok(())
+    }
+
+    fn count_over_size(&self) -> usize {
+        let log = &*self.log;
+        let local = log.config.copying().map(|tiering| tiering.local_retention_bytes);
+        let limit = u64::try_from(local.unwrap_or(log.config.retention_bytes)).ok();
+        let mut excess = limit.and_then(|limit| log.size_bytes().checked_sub(limit));
+        let expired = log.segments.iter().take_while(|segment| {
+            excess = excess.and_then(|bytes| bytes.checked_sub(u64::from(segment.size())));
+            excess.is_some()
+        });
+        expired.count()
+    }
+
+    fn count_over_age(&self) -> Result<usize> {
+        let log = &*self.log;
+        let local = log.config.copying().map(|tiering| tiering.local_retention_ms);
+        let retention_ms = local.unwrap_or(log.config.retention_ms);
+        if retention_ms < 0 {
+            return Ok(0);
+        }
+        let now = log.dir.env.clock.wall();
+        let mut count = 0;
+        for segment in log.segments.iter() {
+            let mut largest = segment.largest_timestamp(&log.dir)?;
+            if now < largest && local.is_some() {
+                // The records stay in remote storage, so their timestamps need not keep them on the disk (KAFKA-20609).
+                largest = segment.modified();
+            } else if now < largest {
+                tracing::warn!(
+                    target: "LogFutureTimestampLogger",
+                    "[UnifiedLog partition={}, dir={}] LogSegment(baseOffset={}, size={}, lastModifiedTime={}, \
+                     largestRecordTimestamp={largest}) contains future timestamp(s), making it ineligible to be deleted",
+                    log.topic_partition, log.dir.parent().display(), segment.base_offset(), segment.size(), segment.modified()
+                );
+            }
+            if now.ms_since(largest) <= retention_ms {
+                break;
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    fn delete_first_segments(&mut self, reason: SegmentReason) -> Result<()> {
+        let count = match reason {
+            SegmentReason::BelowLogStart(start) => self.log.segments.count_before(start),
+            SegmentReason::RetentionBytes(_) => self.count_over_size(),
+            SegmentReason::RetentionMs(_) => self.count_over_age()?,
+            SegmentReason::LocalRetention { uploaded_end } => {
+                let expired = self.count_over_size().max(self.count_over_age()?);
+                expired.min(self.log.segments.count_before(uploaded_end))
+            }
+        };
+        let is_deletable = |index: &usize| {
+            let next = self.log.segments.get(index + 1);
+            let end = next.map_or(self.log.log_end_offset, Segment::base_offset);
+            self.log.high_watermark >= end && !(next.is_none() && self.log.segments.active.size() == 0)
+        };
+        let count = (0..count).take_while(is_deletable).count();
+        if count == 0 {
+            return Ok(());
+        }
+        let result = self.remove_first_segments(count);
+        let count = self.log.health.fail_on_disk_error(result)?;
+        tracing::info!(
+            target: "org.apache.kafka.storage.internals.log.UnifiedLog",
+            "Deleting {count} segments of {} because {reason}; the log start offset is now {}",
+            self.log.topic_partition, self.log.log_start_offset
+        );
+        self.log.dir.env.removals.record(&reason);
+        self.deleted += count;
+        self.log.assert_invariants("after a deletion")
+    }
+
+    /// Removes up to `count` of the oldest segments and returns how many were removed.
+    fn remove_first_segments(&mut self, mut count: usize) -> Result<usize> {
+        let log = &mut *self.log;
+        if count > log.segments.sealed().len() {
+            match log.roll_to(log.log_end_offset) {
+                // There is no disk space for the roll. Delete only the sealed segments for now, which frees space.
+                Err(LogError::OutOfSpace { .. }) if !log.segments.sealed().is_empty() => {
+                    count = log.segments.sealed().len()
+                }
+                rolled => rolled?,
+            }
+        }
+        let start = log.segments.base_offset(count).unwrap_or(log.log_end_offset);
+        if log.config.copying().is_none() {
+            log.increment_log_start_offset(start, LogStartReason::Retention)?;
+        }
+        let removed = log.segments.remove_first(count);
+        for base_offset in &removed {
+            log.snapshots.untrack(*base_offset);
+        }
+        log.deletions.queue_renames(removed);
+        Ok(count)
     }
 }

@@ -52,6 +52,55 @@ pub struct FlushPlan {
 }
 
 impl FlushPlan {
+    fn prepare(log: &mut PartitionLog, segments: Range<usize>, up_to: Offset) -> Result<Self> {
+        let mut files = Vec::new();
+        let mut epochs = None;
+        if up_to > log.recovery_point() {
+            for index in segments {
+                match log.segments.sealed().get(index) {
+                    Some(sealed) => files.extend(sealed.handles(&log.dir)?),
+                    None => files.extend(log.segments.active.handle(&log.dir)?),
+                }
+            }
+            if log.epochs.is_dirty_below(up_to) {
+                epochs = log.epochs.start_write(&log.dir);
+            }
+        }
+        let has_topic_id = log.needs_topic_id_sync();
+        if has_topic_id {
+            files.push(log.topic_id_file.open(&log.dir, &mut log.flush_state)?);
+        }
+        let snapshots = log.snapshots.start_sync(&log.dir, &mut files)?;
+        Ok(Self {
+            disk: log.dir.env.disk.clone(),
+            files,
+            epochs,
+            dirs: log.flush_state.unsynced_dirs(&log.dir),
+            up_to,
+            active: log.segments.active_base_offset(),
+            sealed_size: None,
+            truncations: log.segments.truncations(),
+            start: log.flush_state.start_flush(log.dir.env.clock.monotonic()),
+            snapshots,
+            has_topic_id,
+        })
+    }
+
+    fn prepare_roll(log: &mut PartitionLog) -> Result<Self> {
+        let end = log.log_end_offset;
+        if log.segments.active.size() == 0 || !log.flush_state.roll_syncs_segment(end, end, &log.config) {
+            return Self::prepare(log, 0..0, log.recovery_point());
+        }
+        // Sealing may create index files. The segment still accepts appends afterwards.
+        log.segments.active.seal(&log.dir).map_err(LogError::into_retriable)?;
+        log.flush_state.record_dir_change();
+        let unflushed = log.segments.first_index_from(log.recovery_point())..log.segments.sealed().len();
+        let mut plan = Self::prepare(log, unflushed, end)?;
+        plan.files.extend(log.segments.active.handles(&log.dir)?);
+        plan.sealed_size = Some(log.segments.active.size());
+        Ok(plan)
+    }
+
     /// Performs the syncs.
     ///
     /// # Errors
@@ -88,6 +137,16 @@ pub struct Writeback {
 }
 
 impl Writeback {
+    /// Returns the oldest dirty range of the active segment, of at most `bytes_max`, or `None` if the range would be too small.
+    pub fn take(log: &mut PartitionLog, bytes_max: u32) -> Result<Option<Self>> {
+        if log.dirty_bytes() == 0 {
+            return Ok(None);
+        }
+        let (range, dir) = (log.segments.active.take_dirty_range(bytes_max), log.dir.clone());
+        let file = log.segments.active.file(&log.dir)?;
+        Ok((!range.is_empty()).then_some(Self { file, range, dir }))
+    }
+
     pub fn size_bytes(&self) -> u64 {
         self.range.end - self.range.start
     }
@@ -201,23 +260,8 @@ impl PartitionLog {
     /// Returns the syncs that a roll needs. After them, the log rolls without a sync unless it has changed in between.
     pub fn start_roll_flush(&mut self) -> Result<FlushPlan> {
         self.health.check()?;
-        let result = self.plan_roll_flush();
+        let result = FlushPlan::prepare_roll(self);
         self.health.fail_on_disk_error(result)
-    }
-
-    fn plan_roll_flush(&mut self) -> Result<FlushPlan> {
-        let end = self.log_end_offset;
-        if self.segments.active.size() == 0 || !self.flush_state.roll_syncs_segment(end, end, &self.config) {
-            return self.plan_flush(0..0, self.recovery_point());
-        }
-        // Sealing may create index files. The segment still accepts appends afterwards.
-        self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        self.flush_state.record_dir_change();
-        let unflushed = self.segments.first_index_from(self.recovery_point())..self.segments.sealed().len();
-        let mut plan = self.plan_flush(unflushed, end)?;
-        plan.files.extend(self.segments.active.handles(&self.dir)?);
-        plan.sealed_size = Some(self.segments.active.size());
-        Ok(plan)
     }
 
     /// Makes all records durable.
@@ -231,7 +275,7 @@ impl PartitionLog {
     pub fn start_flush(&mut self) -> Result<FlushPlan> {
         self.health.check()?;
         let unflushed = self.segments.first_index_from(self.recovery_point())..self.segments.count();
-        let result = self.plan_flush(unflushed, self.log_end_offset);
+        let result = FlushPlan::prepare(self, unflushed, self.log_end_offset);
         self.health.fail_on_disk_error(result)
     }
 
@@ -253,42 +297,8 @@ impl PartitionLog {
         let first = self.segments.first_index_from(self.recovery_point());
         let end = self.segments.sealed().len().min(first + FLUSH_SEGMENTS_MAX);
         let up_to = self.segments.base_offset(end).unwrap_or(self.recovery_point());
-        let result = self.plan_flush(first..end, up_to);
+        let result = FlushPlan::prepare(self, first..end, up_to);
         self.health.fail_on_disk_error(result).map(Some)
-    }
-
-    fn plan_flush(&mut self, segments: Range<usize>, up_to: Offset) -> Result<FlushPlan> {
-        let mut files = Vec::new();
-        let mut epochs = None;
-        if up_to > self.recovery_point() {
-            for index in segments {
-                match self.segments.sealed().get(index) {
-                    Some(sealed) => files.extend(sealed.handles(&self.dir)?),
-                    None => files.extend(self.segments.active.handle(&self.dir)?),
-                }
-            }
-            if self.epochs.is_dirty_below(up_to) {
-                epochs = self.epochs.start_write(&self.dir);
-            }
-        }
-        let has_topic_id = self.needs_topic_id_sync();
-        if has_topic_id {
-            files.push(self.topic_id_file.open(&self.dir, &mut self.flush_state)?);
-        }
-        let snapshots = self.snapshots.start_sync(&self.dir, &mut files)?;
-        Ok(FlushPlan {
-            disk: self.dir.env.disk.clone(),
-            files,
-            epochs,
-            dirs: self.flush_state.unsynced_dirs(&self.dir),
-            up_to,
-            active: self.segments.active_base_offset(),
-            sealed_size: None,
-            truncations: self.segments.truncations(),
-            start: self.flush_state.start_flush(self.dir.env.clock.monotonic()),
-            snapshots,
-            has_topic_id,
-        })
     }
 
     /// Records the outcome of a flush. Other flushes may have started and finished in the meantime.
@@ -346,16 +356,6 @@ impl PartitionLog {
         } else {
             self.segments.active.dirty_bytes().into()
         }
-    }
-
-    /// Returns the oldest dirty range of the active segment, of at most `bytes_max`, or `None` if the range would be too small.
-    pub fn take_writeback(&mut self, bytes_max: u32) -> Result<Option<Writeback>> {
-        if self.dirty_bytes() == 0 {
-            return Ok(None);
-        }
-        let (range, dir) = (self.segments.active.take_dirty_range(bytes_max), self.dir.clone());
-        let file = self.segments.active.file(&self.dir)?;
-        Ok((!range.is_empty()).then_some(Writeback { file, range, dir }))
     }
 
     /// Returns whether there are unsynced records that `flush.ms` will require to be flushed.

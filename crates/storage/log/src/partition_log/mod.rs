@@ -7,8 +7,10 @@
 //! The log owns the files in its directory. Its owner serializes access; `read` and the lookups take `&self`. After an
 //! I/O error on a write, the log fails and rejects all changes until it is reopened.
 //!
-//! Three parts own their state and never see the log: [`FlushState`] (the recovery point and unsynced directories),
-//! [`ProducerSnapshots`] (the snapshot files) and [`PendingDeletions`] (the files of deleted segments).
+//! These parts own their state and never see the log: [`LogSegments`], [`LeaderEpochs`], [`ProducerStates`], [`LogHealth`],
+//! [`TopicIdFile`], [`FlushState`] (the recovery point and unsynced directories), [`ProducerSnapshots`] (the snapshot files)
+//! and [`PendingDeletions`] (the files of deleted segments). [`LogReader`], [`append::Appender`] and [`load::LogLoader`]
+//! borrow the log for one operation.
 //!
 //! A broker can have a million logs, so the large parts are allocated on first use ([`LazyBox`]).
 

@@ -140,7 +140,7 @@ impl WritebackPacer {
     }
 
     fn start_step(&self, partition: &Partition) -> Option<Writeback> {
-        match partition.with_log(|log| log.take_writeback(STEP_BYTES))? {
+        match partition.with_log(|log| Writeback::take(log, STEP_BYTES))? {
             Ok(writeback) => writeback.inspect(Writeback::start),
             // The kernel writes a range that was skipped for lack of a file descriptor.
             Err(error) => {
