@@ -157,7 +157,7 @@ impl LeaderPartition {
         let waiting = Arc::default();
         Self {
             metrics,
-            _log_subscription: log.park_queue(&waiting, Events::OF_CONSUMER),
+            _log_subscription: log.wait_queue().park_queue(&waiting, Events::OF_CONSUMER),
             key,
             log,
             stage: Mutex::new(Stage::Loading),

@@ -194,7 +194,7 @@ impl SharePartitions {
         let key = key(group, partition.topic_id, partition.partition);
         let loaded = self.0.partitions.get(&key)?;
         let guards = [
-            loaded.log.subscribe(ready, slot, Interest::OF_CONSUMER),
+            loaded.log.wait_queue().subscribe(ready, slot, Interest::OF_CONSUMER),
             loaded.idle_sessions.subscribe(ready, slot, Interest::OF_CONSUMER),
         ];
         (loaded.log.is_leader() && !loaded.has_available()).then_some(IdleSubscription { _guards: guards })

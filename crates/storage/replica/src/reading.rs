@@ -139,7 +139,7 @@ impl MultiRead {
                 Isolation::Replica => Events::OF_FOLLOWER,
                 Isolation::ReadUncommitted | Isolation::ReadCommitted => Events::OF_CONSUMER,
             };
-            slot.partition.park_at(&wake, number, events)
+            slot.partition.wait_queue().park(&wake, number, events)
         };
         self.parked = self.slots.iter().enumerate().map(park).collect();
         self.wake = Some(wake.clone());

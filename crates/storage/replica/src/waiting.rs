@@ -273,7 +273,7 @@ impl WaitQueue {
     }
 
     /// Parks a queue. Each of `events` wakes one of its requests, and a role change wakes all of them.
-    pub(crate) fn park_queue(self: &Arc<Self>, queue: &Arc<Self>, events: Events) -> ParkGuard {
+    pub fn park_queue(self: &Arc<Self>, queue: &Arc<Self>, events: Events) -> ParkGuard {
         ParkGuard::new(self.clone(), Waiter::Queue(queue.clone()), 0, events)
     }
 

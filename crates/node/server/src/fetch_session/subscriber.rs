@@ -62,7 +62,8 @@ impl Subscriber {
 
     /// Subscribes to the partition's next change. The caller must read the partition afterwards.
     pub(crate) fn subscribe(&self, slot: Slot, partition: &Arc<Partition>) -> Subscription {
-        Subscription::new(slot, partition, partition.subscribe(&self.ready, slot, self.interest))
+        let parked = partition.wait_queue().subscribe(&self.ready, slot, self.interest);
+        Subscription::new(slot, partition, parked)
     }
 
     /// Waits for an event that may complete the request. Cancellation-safe.

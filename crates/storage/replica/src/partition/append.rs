@@ -152,7 +152,7 @@ impl Partition {
         (id, epoch, sequence): (ProducerId, ProducerEpoch, Sequence),
         raises_epochs: bool,
     ) -> Result<Option<VerificationGuard>, PartitionError> {
-        let mut state = self.lock_for_request(LeaderEpoch::NONE)?;
+        let mut state = self.state.lock_for_request(LeaderEpoch::NONE)?;
         Ok(state.log_mut()?.start_verification(id, sequence, epoch, raises_epochs))
     }
 
@@ -204,7 +204,7 @@ impl Partition {
 
     /// Locks the state if the role, the ISR and the disk allow an append.
     fn lock_to_append(&self, append: Append) -> Result<StateGuard<'_>, PartitionError> {
-        let state = self.lock_for_request(LeaderEpoch::NONE)?;
+        let state = self.state.lock_for_request(LeaderEpoch::NONE)?;
         state.check_in_sync(append)?;
         check_not_stalled(&state.disk)?;
         Ok(state)

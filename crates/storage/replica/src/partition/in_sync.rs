@@ -61,7 +61,7 @@ impl Partition {
         rules: &SyncRules<'_>,
         clock: Option<&FetchClock>,
     ) -> Result<(Option<IsrChange>, Option<IdleFetch>), PartitionError> {
-        let mut state = self.lock_for_request(request.leader_epoch)?;
+        let mut state = self.state.lock_for_request(request.leader_epoch)?;
         let log = state.log()?;
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         let logs_agree = matches!(read::diverging(log, request), Ok(None));
@@ -203,7 +203,7 @@ impl Partition {
 
     /// Returns the lowest log start offset among the replicas on active brokers.
     pub(crate) fn low_watermark(&self, active: &ActiveBrokers) -> Result<Offset, PartitionError> {
-        let state = self.lock_for_request(LeaderEpoch::NONE)?;
+        let state = self.state.lock_for_request(LeaderEpoch::NONE)?;
         let start = state.log()?.log_start_offset();
         let leader = state.role.leader()?;
         Ok(leader.low_watermark(start, |node| active.contains_key(&node)))

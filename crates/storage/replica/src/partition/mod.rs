@@ -33,7 +33,7 @@ use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition, U
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk_guard::{DiskGuard, Writer};
-use crate::waiting::{Event, Events, Interest, LazyWaitQueue, ParkGuard, ReadyQueue, WaitQueue, Wake};
+use crate::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
 pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
 pub use error::PartitionError;
@@ -169,22 +169,13 @@ impl Partition {
 
     /// Parks a request until one of `events` occurs. The caller must check its condition again after parking.
     pub fn park(&self, wake: &Wake, events: Events) -> ParkGuard {
-        self.park_at(wake, 0, events)
+        self.wait_queue().park(wake, 0, events)
     }
 
-    /// Like [`Self::park`], but an event also marks `slot` as ready in the request's [`Wake`].
-    pub fn park_at(&self, wake: &Wake, slot: usize, events: Events) -> ParkGuard {
-        self.waiting.get().park(wake, slot, events)
-    }
-
-    /// Parks a queue of requests that compete for the same records. Each event wakes one of them.
-    pub fn park_queue(&self, queue: &Arc<WaitQueue>, events: Events) -> ParkGuard {
-        self.waiting.get().park_queue(queue, events)
-    }
-
-    /// Subscribes a fetch session to the next change of this partition. The caller must read it after subscribing.
-    pub fn subscribe(&self, ready: &ReadyQueue, slot: u32, interest: Interest) -> ParkGuard {
-        self.waiting.get().subscribe(ready, slot, interest)
+    /// Returns the requests and fetch sessions that wait for this partition. The caller must check the partition again after
+    /// parking or subscribing.
+    pub fn wait_queue(&self) -> &Arc<WaitQueue> {
+        self.waiting.get()
     }
 
     /// Assumes the role that `registration` specifies. A new leader starts its epoch in the log. An offline partition
@@ -553,21 +544,6 @@ impl Partition {
     /// Returns the number of parked requests.
     pub fn waiting_count(&self) -> usize {
         self.waiting.count()
-    }
-
-    /// Locks the state if this broker is the leader in the requested epoch.
-    fn lock_as_leader(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        self.state.lock().require_role(ReadFrom::Leader, requested)
-    }
-
-    /// Like [`Self::lock_as_leader`], but fails while the disk hangs, because other partitions need the calling thread.
-    fn lock_for_request(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        self.state.lock_unless_hung()?.require_role(ReadFrom::Leader, requested)
-    }
-
-    /// Locks the state if this broker is a leader or follower in the requested epoch.
-    fn lock_as_replica(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        self.state.lock().require_role(ReadFrom::AnyReplica, requested)
     }
 }
 

@@ -47,8 +47,8 @@ impl Partition {
         current_epoch: LeaderEpoch,
     ) -> Result<Option<ListedOffset>, PartitionError> {
         let lock = || match from {
-            ReadFrom::Leader => self.lock_as_leader(current_epoch),
-            ReadFrom::AnyReplica => self.lock_as_replica(current_epoch),
+            ReadFrom::Leader => self.state.lock_as_leader(current_epoch),
+            ReadFrom::AnyReplica => self.state.lock_as_replica(current_epoch),
         };
         let state = lock()?;
         let log = state.log()?;
@@ -98,7 +98,7 @@ impl Partition {
         epoch: LeaderEpoch,
         current_epoch: LeaderEpoch,
     ) -> Result<Option<EpochEndOffset>, PartitionError> {
-        let state = self.lock_as_leader(current_epoch)?;
+        let state = self.state.lock_as_leader(current_epoch)?;
         Ok(state.log()?.end_offset_for_epoch(epoch))
     }
 
@@ -115,7 +115,7 @@ impl Partition {
     /// Advances the log start offset to `before`, or to the high watermark for `None`. Returns the new start offset
     /// (KIP-107).
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
-        let mut state = self.lock_as_leader(LeaderEpoch::NONE)?;
+        let mut state = self.state.lock_as_leader(LeaderEpoch::NONE)?;
         if !state.config.allows_delete_records {
             return Err(PartitionError::DeletionNotAllowed);
         }
@@ -138,7 +138,7 @@ impl Partition {
 
     /// Returns the partition's active producers (KIP-664). Works on any replica.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
-        let state = self.lock_as_replica(LeaderEpoch::NONE)?;
+        let state = self.state.lock_as_replica(LeaderEpoch::NONE)?;
         Ok(state.log()?.producers().describe())
     }
 }

@@ -70,7 +70,7 @@ impl Partition {
     /// Returns the partition's offsets without records, for a throttled follower. Divergence is still reported, or the
     /// follower would treat records that it must truncate as committed.
     pub fn read_offsets(&self, request: &ReadRequest) -> Result<Read, PartitionError> {
-        let state = self.lock_for_request(request.leader_epoch)?;
+        let state = self.state.lock_for_request(request.leader_epoch)?;
         let log = state.log()?;
         let diverging = diverging(log, request)?;
         if diverging.is_none() {
@@ -88,7 +88,7 @@ impl Partition {
         if near.is_empty() {
             return None;
         }
-        let state = self.lock_to_read(request).ok()?;
+        let state = self.state.lock_to_read(request).ok()?;
         let replica = state.role.leader().ok()?.replica_to_read(request.offset, near)?;
         let log = state.log().ok()?;
         Some(Read {
@@ -134,7 +134,7 @@ impl Partition {
 
     /// Like [`Self::read`], but fails instead of waiting for a hung disk.
     pub(crate) fn read_unless_hung(&self, request: ReadRequest) -> Result<Read, PartitionError> {
-        self.read_locked(self.lock_to_read(&request)?, request)
+        self.read_locked(self.state.lock_to_read(&request)?, request)
     }
 
     fn read_locked(&self, state: StateGuard<'_>, request: ReadRequest) -> Result<Read, PartitionError> {
@@ -252,13 +252,6 @@ impl Partition {
         let state = self.state.lock();
         let log = state.log.as_ref();
         log.is_some_and(|log| matches!(diverging(log, request), Ok(None)))
-    }
-
-    /// Locks the state if this replica may serve the request in its leader epoch, and the disk does not hang.
-    fn lock_to_read(&self, request: &ReadRequest) -> Result<StateGuard<'_>, PartitionError> {
-        self.state
-            .lock_unless_hung()?
-            .require_role(request.from, request.leader_epoch)
     }
 }
 

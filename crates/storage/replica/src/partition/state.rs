@@ -10,7 +10,7 @@ use klamm_types::{LeaderEpoch, Offset, PartitionEpoch, Uuid};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::work_queues::{Count, Tracking, Work};
-use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
+use super::{Leader, PartitionConfig, PartitionError, ReadFrom, ReadRequest, Role};
 use crate::disk_guard::DiskGuard;
 
 #[derive(Debug)]
@@ -188,6 +188,27 @@ impl StateLock {
             state: self.state.lock(),
             may_have_changed: false,
         }
+    }
+
+    /// Locks the state if this broker is the leader in the requested epoch.
+    pub(super) fn lock_as_leader(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock().require_role(ReadFrom::Leader, requested)
+    }
+
+    /// Like [`Self::lock_as_leader`], but fails while the disk hangs, because other partitions need the calling thread.
+    pub(super) fn lock_for_request(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock_unless_hung()?.require_role(ReadFrom::Leader, requested)
+    }
+
+    /// Locks the state if this broker is a leader or follower in the requested epoch.
+    pub(super) fn lock_as_replica(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock().require_role(ReadFrom::AnyReplica, requested)
+    }
+
+    /// Locks the state if this replica may serve the request in its leader epoch, and the disk does not hang.
+    pub(super) fn lock_to_read(&self, request: &ReadRequest) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock_unless_hung()?
+            .require_role(request.from, request.leader_epoch)
     }
 
     /// Returns whether the partition must stay in the queue for `work`. If not, the caller must remove it from that queue.

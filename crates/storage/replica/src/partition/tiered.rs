@@ -58,7 +58,7 @@ impl TieredReplica {
 
     /// Returns whether the replica has been the leader ever since `view` was taken. Its log was then not truncated.
     pub fn still_leads(&self, view: &ReplicaView) -> bool {
-        self.0.lock_as_leader(view.leader_epoch).is_ok()
+        self.0.state.lock_as_leader(view.leader_epoch).is_ok()
     }
 
     /// Records that remote storage has the local records below `end`, so that local retention may delete them.
@@ -74,7 +74,7 @@ impl TieredReplica {
 
     /// Advances the log start offset if the replica still leads in the epoch of `view`.
     pub fn advance_log_start(&self, view: &ReplicaView, offset: Offset) -> Result<(), PartitionError> {
-        let mut state = self.0.lock_as_leader(view.leader_epoch)?;
+        let mut state = self.0.state.lock_as_leader(view.leader_epoch)?;
         let log = state.log_mut()?;
         log.increment_log_start_offset(offset.min(log.high_watermark()), LogStartReason::RemoteRetention)?;
         drop(state);
@@ -84,7 +84,7 @@ impl TieredReplica {
 
     /// Makes a leader that has never had a record continue a log that was restored to remote storage. Blocks on disk I/O.
     pub fn adopt(&self, view: &ReplicaView, restored: &RemoteState) -> Result<(), PartitionError> {
-        let mut state = self.0.lock_as_leader(view.leader_epoch)?;
+        let mut state = self.0.state.lock_as_leader(view.leader_epoch)?;
         let log = state.log_mut()?;
         if log.log_end_offset() == Offset::ZERO {
             let installed = restored.install(log);

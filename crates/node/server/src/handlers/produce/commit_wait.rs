@@ -21,7 +21,7 @@ pub(super) async fn wait_for_commits(mut appends: Vec<&mut PartitionAppend>, tim
     });
     let park = |(slot, append): (usize, &&mut PartitionAppend)| {
         let partition = append.partition.as_ref();
-        partition.map(|partition| partition.park_at(&wake, slot, Events::OF_COMMIT))
+        partition.map(|partition| partition.wait_queue().park(&wake, slot, Events::OF_COMMIT))
     };
     let mut parked: Vec<_> = appends.iter().enumerate().map(park).collect();
     let all = async {
