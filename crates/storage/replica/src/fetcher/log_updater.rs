@@ -64,13 +64,14 @@ impl LogUpdater<'_> {
         match partition.append_fetched(&fetched, &*self.fetchers.context.io.clock) {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
-                self.on_disk(partition, move |partition| partition.mark_gap(position.leader_epoch))
+                let epoch = position.leader_epoch;
+                self.on_disk(partition, move |partition| partition.follower_log(epoch).mark_gap())
                     .await
             }
             Ok(FollowerStep::AppendAroundStart) => {
                 let records = fetched.records.to_vec();
-                let append =
-                    move |partition: &Partition| partition.append_around_start(position.leader_epoch, &records);
+                let epoch = position.leader_epoch;
+                let append = move |partition: &Partition| partition.follower_log(epoch).append_around_start(&records);
                 self.on_disk(partition, append).await
             }
             Ok(FollowerStep::Truncate(offset, reason)) => {
@@ -81,8 +82,8 @@ impl LogUpdater<'_> {
                         partition.name(), diverging_epoch.epoch, diverging_epoch.end_offset
                     );
                 }
-                let truncate =
-                    move |partition: &Partition| partition.truncate_as_follower(position.leader_epoch, offset, reason);
+                let epoch = position.leader_epoch;
+                let truncate = move |partition: &Partition| partition.follower_log(epoch).truncate(offset, reason);
                 self.on_disk(partition, truncate).await
             }
             Err(error) => self.handle_error(partition, &error),
@@ -101,8 +102,8 @@ impl LogUpdater<'_> {
                 partition.name(), position.offset
             );
             let reason = TruncationReason::LeaderEnd(leader_end);
-            let truncate =
-                move |partition: &Partition| partition.truncate_as_follower(position.leader_epoch, leader_end, reason);
+            let epoch = position.leader_epoch;
+            let truncate = move |partition: &Partition| partition.follower_log(epoch).truncate(leader_end, reason);
             return self.on_disk(partition, truncate).await;
         }
         let Some(leader_start) = self.leader(partition, position).log_start().await else {
@@ -118,8 +119,8 @@ impl LogUpdater<'_> {
              {leader_start} because the local replica's end offset is smaller than the current leader's start offsets.",
             partition.name(), position.offset
         );
-        let truncate_fully =
-            move |partition: &Partition| partition.truncate_fully_as_follower(position.leader_epoch, leader_start);
+        let epoch = position.leader_epoch;
+        let truncate_fully = move |partition: &Partition| partition.follower_log(epoch).truncate_fully(leader_start);
         self.on_disk(partition, truncate_fully).await
     }
 
@@ -143,7 +144,8 @@ impl LogUpdater<'_> {
         else {
             return Outcome::Pause;
         };
-        let restart = move |partition: &Partition| partition.restart_after_remote(position.leader_epoch, &state);
+        let epoch = position.leader_epoch;
+        let restart = move |partition: &Partition| partition.follower_log(epoch).restart_after_remote(&state);
         self.on_disk(partition, restart).await
     }
 

@@ -207,27 +207,34 @@ impl Partition {
         Ok(FollowerStep::Append)
     }
 
-    /// Truncates the log to `offset` if this replica is still a follower in `epoch`. Returns `true` if the log checkpoints
-    /// must be written, as the next two methods also do.
-    pub(crate) fn truncate_as_follower(
-        &self,
-        epoch: LeaderEpoch,
-        offset: Offset,
-        reason: TruncationReason,
-    ) -> Result<bool, PartitionError> {
-        self.change_as_follower(epoch, |state| {
+    pub(crate) fn follower_log(&self, epoch: LeaderEpoch) -> FollowerLog<'_> {
+        FollowerLog { partition: self, epoch }
+    }
+}
+
+/// Changes a follower's log, fenced by a leader epoch. A change does nothing unless the replica is still a follower in that
+/// epoch, and returns `true` if the log checkpoints must be written.
+pub(crate) struct FollowerLog<'a> {
+    partition: &'a Partition,
+    epoch: LeaderEpoch,
+}
+
+impl FollowerLog<'_> {
+    /// Truncates the log to `offset`.
+    pub(crate) fn truncate(&self, offset: Offset, reason: TruncationReason) -> Result<bool, PartitionError> {
+        self.change(|state| {
             let log = state.log_mut()?;
             let (high_watermark, end) = (log.high_watermark(), log.log_end_offset());
             if reason == TruncationReason::SuspectRange {
                 tracing::warn!(
                     target: "kafka.cluster.Partition",
                     "Truncating {} from offset {end} to {offset}, where an unclean shutdown may have left a gap. The records \
-                     are fetched again from the leader", self.name
+                     are fetched again from the leader", self.partition.name
                 );
             } else if offset < high_watermark {
                 tracing::warn!(
                     target: "kafka.cluster.Partition",
-                    "Truncating {} to offset {offset} below high watermark {high_watermark}", self.name
+                    "Truncating {} to offset {offset} below high watermark {high_watermark}", self.partition.name
                 );
             }
             log.truncate_to(offset, reason)?;
@@ -235,10 +242,10 @@ impl Partition {
         })
     }
 
-    /// Replaces the log's contents with `records` if this replica is still a follower in `epoch`. Used when the log end
-    /// offset falls inside the first fetched batch and the leader has deleted all records that this log holds.
-    pub(crate) fn append_around_start(&self, epoch: LeaderEpoch, records: &[u8]) -> Result<bool, PartitionError> {
-        self.change_as_follower(epoch, |state| {
+    /// Replaces the log's contents with `records`. Used when the log end offset falls inside the first fetched batch
+    /// and the leader has deleted all records that this log holds.
+    pub(crate) fn append_around_start(&self, records: &[u8]) -> Result<bool, PartitionError> {
+        self.change(|state| {
             let State {
                 log,
                 role,
@@ -246,7 +253,7 @@ impl Partition {
                 ..
             } = state;
             let log = log.as_mut().ok_or(PartitionError::Offline)?;
-            log.append_across_log_start(records, epoch)?;
+            log.append_across_log_start(records, self.epoch)?;
             // The checkpointed start offset belonged to the old log.
             *checkpointed_start = Offset::ZERO;
             // Apply the high watermark from the same fetch response now, because a leader does not send an unchanged high
@@ -258,14 +265,9 @@ impl Partition {
         })
     }
 
-    /// Truncates the log fully and restarts it at the leader's log start offset, if this replica is still a follower in
-    /// `epoch`.
-    pub(crate) fn truncate_fully_as_follower(
-        &self,
-        epoch: LeaderEpoch,
-        offset: Offset,
-    ) -> Result<bool, PartitionError> {
-        self.change_as_follower(epoch, |state| {
+    /// Truncates the log fully and restarts it at the leader's log start offset.
+    pub(crate) fn truncate_fully(&self, offset: Offset) -> Result<bool, PartitionError> {
+        self.change(|state| {
             state
                 .log_mut()?
                 .truncate_fully_and_start_at(offset, TruncationReason::LeaderStart(offset))?;
@@ -274,37 +276,29 @@ impl Partition {
         })
     }
 
-    /// Restarts the log after the records that are in remote storage, if this replica is still a follower in `epoch`. Always
-    /// returns `true`, because the checkpointed offsets belong to the old log.
-    pub(crate) fn restart_after_remote(
-        &self,
-        epoch: LeaderEpoch,
-        remote: &RemoteState,
-    ) -> Result<bool, PartitionError> {
-        self.change_as_follower(epoch, |state| {
+    /// Restarts the log after the records that are in remote storage. Always returns `true`, because
+    /// the checkpointed offsets belong to the old log.
+    pub(crate) fn restart_after_remote(&self, remote: &RemoteState) -> Result<bool, PartitionError> {
+        self.change(|state| {
             state.checkpointed_start = Offset::ZERO;
             Ok(remote.install(state.log_mut()?)?)
         })?;
         Ok(true)
     }
 
-    /// Marks the log as needing a reconciliation, if this replica is still a follower in `epoch`.
-    pub(crate) fn mark_gap(&self, epoch: LeaderEpoch) -> Result<bool, PartitionError> {
-        self.change_as_follower(epoch, |state| Ok(CompactionGaps::mark(state.log_mut()?)?))
+    /// Marks the log as needing a reconciliation.
+    pub(crate) fn mark_gap(&self) -> Result<bool, PartitionError> {
+        self.change(|state| Ok(CompactionGaps::mark(state.log_mut()?)?))
     }
 
     /// Applies `change` and returns `true` if it lowered the recovery point or the log start offset. The lower offsets must
     /// be checkpointed before the next append, or crash recovery would treat new records below the old offsets as durable
     /// or as deleted.
-    fn change_as_follower(
-        &self,
-        epoch: LeaderEpoch,
-        change: impl FnOnce(&mut State) -> Result<(), PartitionError>,
-    ) -> Result<bool, PartitionError> {
-        let mut state = self.state.lock();
+    fn change(&self, change: impl FnOnce(&mut State) -> Result<(), PartitionError>) -> Result<bool, PartitionError> {
+        let mut state = self.partition.state.lock();
         match &mut state.role {
             // The limit may rest on a divergence that the change removes.
-            Role::Follower(follower) if follower.epoch() == epoch => follower.set_fetch_limit(Offset::ZERO),
+            Role::Follower(follower) if follower.epoch() == self.epoch => follower.set_fetch_limit(Offset::ZERO),
             _ => return Ok(false),
         }
         let before = state.log_mut()?;
@@ -316,9 +310,10 @@ impl Partition {
         let needs_checkpoint = state.checkpointed_start < start;
         drop(state);
         if needs_checkpoint {
-            self.flush_queue.request_log_start_checkpoint();
+            self.partition.flush_queue.request_log_start_checkpoint();
         }
-        self.waiting
+        self.partition
+            .waiting
             .wake(Events::of(&[Event::End, Event::HighWatermark, Event::Start]));
         Ok(durable < durable_before || start < start_before)
     }
@@ -474,7 +469,7 @@ mod tests {
     #[test]
     fn a_truncated_log_is_queued_before_the_flusher_is_woken() {
         let truncate = |partition: &Partition| {
-            partition.truncate_fully_as_follower(EPOCH, Offset(5)).unwrap();
+            partition.follower_log(EPOCH).truncate_fully(Offset(5)).unwrap();
         };
         assert_eq!(checkpointed_after(truncate), 1);
     }
