@@ -133,7 +133,8 @@ impl ActiveSegment {
         options: SegmentOptions,
         name: impl Fn(FileKind) -> FileName,
     ) -> Result<()> {
-        let (log, base_offset) = (name(FileKind::Log), self.base_offset);
+        let log = name(FileKind::Log);
+        let base_offset = self.base_offset;
         let file = self.file.get(&dir.env.files, || dir.open(log, OpenMode::Create))?;
         file.set_len(0).disk("resize", &dir.file(log))?;
         if options.preallocate_bytes > 0 {
@@ -194,7 +195,8 @@ impl ActiveSegment {
         let (start, mut position) = (position, position);
         for batch in headers {
             self.index_batch(dir, position, &batch)?;
-            let (offsets, size_bytes) = ([batch.base_offset(), batch.last_offset()], batch.size_bytes() as u32);
+            let offsets = [batch.base_offset(), batch.last_offset()];
+            let size_bytes = batch.size_bytes() as u32;
             self.recent.push(offsets, position, size_bytes, now);
             position += size_bytes;
         }

@@ -163,7 +163,8 @@ impl<'a> BatchReader<'a> {
             return Ok(());
         }
         let wanted = (self.read_ahead_end.saturating_sub(self.position) as usize).min(BATCH_WINDOW_BYTES);
-        let (len, kept) = (needed.max(wanted).min(remaining), self.buffered_bytes().len());
+        let len = needed.max(wanted).min(remaining);
+        let kept = self.buffered_bytes().len();
         let kept_start = self.window.len() - kept;
         self.window.copy_within(kept_start.., 0);
         self.window.resize(len, 0);

@@ -101,7 +101,8 @@ impl LogTail {
         segments.sort_unstable();
         let start = segments.first().map_or(Offset::ZERO, |(base, _)| *base);
         let newest_base = segments.last().map_or(Offset::ZERO, |(base, _)| *base);
-        let (mut last_batch, mut has_unreadable_bytes) = (None, false);
+        let mut last_batch = None;
+        let mut has_unreadable_bytes = false;
         for (base, len) in segments.into_iter().rev().filter(|(_, len)| *len > 0) {
             let path = |kind| dir.join(FileName::live(base, kind).to_string());
             let file = disk.open(&path(FileKind::Log), OpenMode::Read)?;

@@ -192,7 +192,8 @@ mod tests {
     /// Accesses the slots listed in `uses` in order, and asserts that `expected` lists the slots that had to open their
     /// file.
     fn check(files_max: usize, uses: &[usize], expected: &[usize]) {
-        let (disk, files) = (SimDisk::new(1), OpenFiles::new(files_max));
+        let disk = SimDisk::new(1);
+        let files = OpenFiles::new(files_max);
         let slots: Vec<FileSlot> = (0..9).map(|_| FileSlot::default()).collect();
         let mut opened = Vec::new();
         for slot in uses {
@@ -220,7 +221,8 @@ mod tests {
 
     #[test]
     fn an_idle_file_is_closed_when_descriptors_run_out() {
-        let (disk, files) = (SimDisk::new(1), OpenFiles::new(100));
+        let disk = SimDisk::new(1);
+        let files = OpenFiles::new(100);
         let slots: Vec<FileSlot> = (0..3).map(|_| FileSlot::default()).collect();
         let open = |slot: usize| {
             let path = PathBuf::from(format!("/{slot}"));
@@ -259,7 +261,8 @@ mod tests {
 
     #[test]
     fn closed_slots_are_evicted() {
-        let (disk, files) = (SimDisk::new(1), OpenFiles::new(2));
+        let disk = SimDisk::new(1);
+        let files = OpenFiles::new(2);
         for _ in 0..5 {
             let mut slot = FileSlot::default();
             let open = || Ok(disk.open(Path::new("/a"), OpenMode::Create).unwrap());

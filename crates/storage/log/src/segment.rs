@@ -404,7 +404,8 @@ impl Segment {
     /// Returns empty indexes. Any stale file contents are trimmed when the segment is sealed.
     fn empty_indexes(&self) -> Indexes {
         let (offset_len, time_len) = (self.listed.offset_index, self.listed.time_index);
-        let (base_offset, bytes) = (self.base_offset, self.index_bytes);
+        let base_offset = self.base_offset;
+        let bytes = self.index_bytes;
         Indexes {
             offsets: OffsetIndex::for_empty_segment(base_offset, bytes, offset_len),
             times: TimeIndex::for_empty_segment(base_offset, bytes, time_len),
@@ -508,7 +509,8 @@ impl Segment {
     ) -> Result<()> {
         let path = dir.file(self.log_name());
         if self.size > size {
-            let (file, torn) = (self.file(dir)?, (self.size - size) as usize);
+            let file = self.file(dir)?;
+            let torn = (self.size - size) as usize;
             // Durably overwrite the torn batch's header before truncating. A power failure can undo the truncation and
             // later writes. The torn batch could then become valid, because files are extended with zeros and many batches
             // end with a zero byte. If the process crashes between the overwrite and the truncation, recovery repeats both
@@ -528,7 +530,8 @@ impl Segment {
             self.indexes = OnceLock::from(self.empty_indexes());
             return Ok(());
         }
-        let (base_offset, bytes_max) = (self.base_offset, self.index_bytes);
+        let base_offset = self.base_offset;
+        let bytes_max = self.index_bytes;
         let indexes = if is_active {
             let (offset_len, time_len) = (self.listed.offset_index, self.listed.time_index);
             let times = builder.time_entries();

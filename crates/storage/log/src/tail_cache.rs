@@ -67,7 +67,8 @@ impl TailCache {
 
     /// Counts `bytes` toward the limit. Returns `false` if they do not fit or another thread changes the count concurrently.
     fn try_reserve(&self, bytes: usize) -> bool {
-        let (used, order) = (self.size_bytes(), Ordering::Relaxed);
+        let used = self.size_bytes();
+        let order = Ordering::Relaxed;
         used + bytes <= self.bytes_max && self.bytes.compare_exchange(used, used + bytes, order, order).is_ok()
     }
 

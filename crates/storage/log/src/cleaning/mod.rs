@@ -172,7 +172,8 @@ impl CleaningRound {
         };
         let file = segment.file(dir)?;
         let mut batches = BatchReader::new(file.as_ref(), cursor.position, segment.size());
-        let (mut read, mut is_full) = (0, false);
+        let mut read = 0;
+        let mut is_full = false;
         while read < bytes_max && !is_full {
             let Some((position, batch)) = batches.next().map_err(|e| segment.read_error(dir, e))? else {
                 // An offset gap between two segments contains no dirty records, so the gap counts as mapped.
@@ -213,9 +214,11 @@ impl CleaningRound {
     fn groups(&self) -> Vec<Range<usize>> {
         let RoundScope { config, segments, .. } = &self.scope;
         let count = segments.partition_point(|segment| segment.base_offset() < self.mapped_to);
-        let (mut groups, mut first) = (Vec::new(), 0);
+        let mut groups = Vec::new();
+        let mut first = 0;
         while first < count {
-            let (mut end, mut size) = (first, 0);
+            let mut end = first;
+            let mut size = 0;
             let (mut offset_index_bytes, mut time_index_bytes) = (0, 0);
             while let Some(segment) = segments.get(end).filter(|_| end < count) {
                 let files = segment.listed_files();

@@ -179,7 +179,8 @@ fn for_each_key(
 ) -> Result<()> {
     batch.verify_crc().map_err(corrupt)?;
     let is_aborted = || {
-        let (producer, offset) = (batch.producer_id(), batch.base_offset());
+        let producer = batch.producer_id();
+        let offset = batch.base_offset();
         let next = aborted.range((producer, offset)..).next();
         next.is_some_and(|((owner, _), first)| *owner == producer && *first <= offset)
     };

@@ -44,7 +44,8 @@ impl CleanableRange {
         let dirty_from = log.segments.first_index_from(first_dirty);
         let limit = log.segments.first_index_from(log.last_stable_offset());
         let now = log.dir.env.clock.wall();
-        let (mut end, mut is_overdue) = (dirty_from, false);
+        let mut end = dirty_from;
+        let mut is_overdue = false;
         while let Some(segment) = log.segments.sealed().get(end).filter(|_| end < limit) {
             let is_recent = |time: Timestamp, lag_ms: i64| time.0 > now.0.saturating_sub(lag_ms);
             if log.config.min_compaction_lag_ms > 0

@@ -178,7 +178,8 @@ impl SegmentExport {
             }
         }
         let mut producers = ProducerStates::new(Offset::ZERO);
-        let (entries, now) = (entries.unwrap_or_default(), dir.env.clock.wall());
+        let entries = entries.unwrap_or_default();
+        let now = dir.env.clock.wall();
         producers.load(Offset::ZERO, &entries, &Producers::default(), now, i64::MAX);
         for segment in replayed.into_iter().rev() {
             segment.for_each_batch(dir, 0..segment.size(), |_, batch| {

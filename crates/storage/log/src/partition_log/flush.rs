@@ -142,7 +142,8 @@ impl Writeback {
         if log.dirty_bytes() == 0 {
             return Ok(None);
         }
-        let (range, dir) = (log.segments.active.take_dirty_range(bytes_max), log.dir.clone());
+        let range = log.segments.active.take_dirty_range(bytes_max);
+        let dir = log.dir.clone();
         let file = log.segments.active.file(&log.dir)?;
         Ok((!range.is_empty()).then_some(Self { file, range, dir }))
     }
@@ -233,7 +234,8 @@ impl PartitionLog {
         if count == 0 {
             return false;
         }
-        let (config, is_empty) = (&self.config, self.segments.active.size() == 0);
+        let config = &self.config;
+        let is_empty = self.segments.active.size() == 0;
         // If the batches do not fit into one new segment, a roll may find the directory unsynced after an earlier roll.
         let fit_one_segment = count == 1
             || (bytes as u64 <= u64::from(config.segment_bytes)

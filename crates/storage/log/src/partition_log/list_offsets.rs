@@ -204,7 +204,8 @@ impl TimeLookup {
     }
 
     fn open_at_max_timestamp(&self, segment: &Segment) -> Result<OpenSegment> {
-        let (dir, max) = (&self.dir, segment.max_timestamp(&self.dir)?);
+        let dir = &self.dir;
+        let max = segment.max_timestamp(dir)?;
         let indexes = segment.indexes(dir)?;
         Ok(OpenSegment {
             file: segment.file(dir)?,

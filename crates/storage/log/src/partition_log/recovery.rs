@@ -127,7 +127,8 @@ impl LogLoader<'_> {
         let segments_total = self.log.segments.count() - first;
         let start = self.log.segments.base_offset(first).unwrap_or(Offset::ZERO);
         self.log.rebuild_producers(start)?;
-        let (mut expected, mut newest_epoch) = (start, LeaderEpoch::NONE);
+        let mut expected = start;
+        let mut newest_epoch = LeaderEpoch::NONE;
         for index in first..=self.log.segments.sealed().len() {
             let base_offset = self.log.segments.base_offset(index).unwrap_or(expected);
             if base_offset > expected.max(self.log.log_start_offset) {
@@ -402,7 +403,8 @@ pub(super) fn replay(producers: &mut ProducerStates, batch: &Batch<'_>) -> Resul
         let mut completed: Option<CompletedTxn> = None;
         if batch.is_control() {
             if let Some((marker, timestamp)) = end_txn_marker(batch)? {
-                let (epoch, offset) = (batch.producer_epoch(), batch.base_offset());
+                let epoch = batch.producer_epoch();
+                let offset = batch.base_offset();
                 completed = append.append_marker(marker, epoch, offset, timestamp, 0)?;
             }
         } else {

@@ -80,7 +80,9 @@ impl<'a> Appender<'_, 'a> {
         leader_epoch: LeaderEpoch,
         origin: AppendOrigin,
     ) -> Result<Vec<PreparedAppend<'a>>> {
-        let (mut parts, mut start, mut end) = (Vec::<PreparedAppend<'a>>::new(), 0, 0);
+        let mut parts = Vec::<PreparedAppend<'a>>::new();
+        let mut start = 0;
+        let mut end = 0;
         for batch in Batches::new(bytes) {
             let batch = batch.map_err(corrupt)?;
             if batch.leader_epoch() > leader_epoch {

@@ -253,7 +253,8 @@ impl RemoteState {
     }
 
     fn replace_segment(&self, log: &mut PartitionLog, next: ActiveSegment) -> Result<()> {
-        let (empty, offset) = ([self.log_start_offset], self.next_offset);
+        let empty = [self.log_start_offset];
+        let offset = self.next_offset;
         log.deletions
             .delete_segments(&log.dir, &empty, &mut log.snapshots, &log.config)?;
         next.rename_to_final(&log.dir)?;

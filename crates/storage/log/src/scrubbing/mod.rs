@@ -50,7 +50,9 @@ impl SequenceChecker {
             position,
             reason: e.to_string(),
         })?;
-        let (first, last, epoch) = (batch.base_offset(), batch.last_offset(), batch.leader_epoch());
+        let first = batch.base_offset();
+        let last = batch.last_offset();
+        let epoch = batch.leader_epoch();
         let is_legacy = batch.magic() < 2;
         if last < self.from || !is_legacy && first < self.from {
             // Either this batch or the previous one may have the wrong offset.

@@ -142,7 +142,8 @@ impl Scrub {
             if let Err(InvalidBatch { position, reason }) = self.checker.check(position, &batch) {
                 return Ok(self.corrupt_batch(position, reason));
             }
-            let (last, max) = (batch.last_offset(), batch.max_timestamp());
+            let last = batch.last_offset();
+            let max = batch.max_timestamp();
             if self.are_indexes_intact {
                 self.are_indexes_intact = unreadable_as_corrupt(self.check_index_entries(position, first, last, max))?;
             }
