@@ -50,7 +50,7 @@ pub use clean_shutdown::CleanShutdown;
 pub use cleaning::{CleanedSegment, CleaningRound, CleaningStep, RemovedBatchReview};
 pub use error::{LogError, Result};
 pub use file_name::{DirKind, DirName, FileKind, FileName, FileState, marked_dir_name};
-pub use leader_epochs::{EpochEndOffset, EpochEntry};
+pub use leader_epochs::{EpochEndOffset, EpochEntry, LeaderEpochs};
 pub use log_config::{LogConfig, TieringConfig};
 pub use log_dir::{LogDir, LogDirEntry};
 pub use log_end::{LogEnd, LogTail};
@@ -60,11 +60,12 @@ pub use open_files::OpenFiles;
 pub use partition_dir::LogEnv;
 pub use partition_log::{
     ActiveProducer, AppendInfo, AppendOrigin, BatchValidator, CleanableRange, ClosePlan, CompactionGaps, DueFiles,
-    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogView, MissingTopicId, OpenState,
-    PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation, ReconciliationStep, RecoveryProgress,
-    RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals, TimeLookup, Writeback,
+    FetchIsolation, FlushPlan, LeaderAppend, ListedOffset, LocalTransactions, LogHealth, LogReader, LogSegments,
+    LogView, MissingTopicId, OpenState, PartitionLog, PerBatch, ReadInfo, ReadSearch, ReadStart, Reconciliation,
+    ReconciliationStep, RecoveryProgress, RemoteState, RetentionPlan, SegmentExport, SegmentIndexer, SegmentTotals,
+    TimeLookup, Writeback,
 };
-pub use producer_state::VerificationGuard;
+pub use producer_state::{ProducerStates, VerificationGuard};
 pub use region::{FileRegion, SegmentExtent};
 pub use removal::{LogStartReason, RemovalCounts, RemovalReason, TruncationReason};
 pub use scrubbing::{Corruption, OpenTransactions, Repair, Scrub, ScrubStep};

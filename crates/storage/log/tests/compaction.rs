@@ -7,14 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::log_fixture::find_by_time;
 use crate::simulated::{env, leader};
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
-use klamm_log::LogStartReason::DeleteRecords;
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{
     AppendOrigin, CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog,
 };
+use klamm_log::{CleanableRange, LogStartReason::DeleteRecords};
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -106,7 +107,7 @@ impl Fixture {
 
     fn start(&mut self, map_bytes: usize) -> CleaningRound {
         self.log.flush().unwrap();
-        let cleanable = self.log.cleanable_range().unwrap().unwrap();
+        let cleanable = CleanableRange::of(&self.log).unwrap().unwrap();
         self.log.start_cleaning(&cleanable, map_bytes).unwrap()
     }
 
@@ -331,13 +332,20 @@ fn transactions_are_tracked_across_segments() {
     }
     fixture.end_transaction(1, true);
     fixture.put(&["e=1"]);
-    assert!(fixture.log.segments_count() > 8, "{}", fixture.log.segments_count());
+    assert!(fixture.log.segments().count() > 8, "{}", fixture.log.segments().count());
     fixture.clean();
     assert_eq!(
         fixture.records(),
         ["0 a=1", "20 c=committed", "21 d=committed", "23 e=1"]
     );
-    let aborted = |fixture: &Fixture| fixture.log.collect_aborted_txns(Offset(0), Offset(24)).unwrap().len();
+    let aborted = |fixture: &Fixture| {
+        fixture
+            .log
+            .reader()
+            .collect_aborted_txns(Offset(0), Offset(24))
+            .unwrap()
+            .len()
+    };
     assert_eq!(aborted(&fixture), 1);
     let remaining = fixture.records();
     fixture.reopen();
@@ -558,7 +566,7 @@ fn max_timestamp_skips_a_batch_that_compaction_has_emptied() {
     fixture.put(&["a=2"]);
     fixture.clean();
     assert_eq!(fixture.batches(), ["0..0: 0", "1..1: 1"]);
-    let found = fixture.log.offset_of_max_timestamp().unwrap().unwrap();
+    let found = find_by_time(&fixture.log, None).unwrap();
     assert_eq!((found.offset, found.timestamp), (Offset(1), NOW));
 }
 
@@ -573,7 +581,7 @@ fn the_cleanable_range_respects_min_and_max_compaction_lag() {
     fixture.put(&["a=2"]);
     fixture.log.roll().unwrap();
     let cleanable = |fixture: &Fixture| {
-        let found = fixture.log.cleanable_range().unwrap().unwrap();
+        let found = CleanableRange::of(&fixture.log).unwrap().unwrap();
         (found.end, found.dirty_bytes > 0, found.is_overdue)
     };
     assert_eq!(cleanable(&fixture), (Offset(0), false, false));

@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::simulated::{env, leader};
 use klamm_io::sim::{Fault, SimClock, SimDisk, SimRandom};
 use klamm_io::{Clock, Disk, Random};
-use klamm_log::TruncationReason::SuspectRange;
 use klamm_log::{AppendOrigin, CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Result};
+use klamm_log::{CleanableRange, TruncationReason::SuspectRange};
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -163,7 +163,7 @@ fn clean(log: &mut PartitionLog, model: &mut Model, map_bytes: usize, step_bytes
     log.flush()?;
     // Checkpoint before the round: recovery uses the recovery point to distinguish compaction gaps from lost data.
     model.recovery_point = log.recovery_point();
-    let Some(cleanable) = log.cleanable_range()? else {
+    let Some(cleanable) = CleanableRange::of(log)? else {
         return Ok(());
     };
     let mut cleaning = log.start_cleaning(&cleanable, map_bytes)?;
@@ -219,7 +219,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) {
     for (_, producer, next) in model.sequences.iter().filter(|(at, _, _)| *at <= end) {
         expected.insert(*producer as i64, *next - 1);
     }
-    let producers = log.active_producers().into_iter();
+    let producers = log.producers().describe().into_iter();
     let known: BTreeMap<i64, i32> = producers
         .map(|known| (known.producer_id.0, known.last_sequence.0))
         .collect();
@@ -265,7 +265,7 @@ fn compare(log: &PartitionLog, model: &Model, context: &str) {
 
 /// Reads like a consumer with `isolation.level=read_committed`, skipping each aborted transaction up to its marker.
 fn read_committed(log: &PartitionLog, upper: Offset, mut visit: impl FnMut(Offset, Record)) {
-    let mut aborted = log.collect_aborted_txns(Offset::ZERO, upper).unwrap();
+    let mut aborted = log.reader().collect_aborted_txns(Offset::ZERO, upper).unwrap();
     aborted.sort_unstable_by_key(|txn| txn.first_offset);
     let (mut aborted, mut is_in_aborted) = (aborted.into_iter().peekable(), false);
     let mut next = log.log_start_offset();

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::log_fixture::find_by_time;
 use crate::simulated::{env, leader, new_log};
 use klamm_io::Disk;
 use klamm_io::sim::SimClock;
@@ -51,7 +52,7 @@ fn remove_sealed(log: &mut PartitionLog, clock: &SimClock) {
     log.update_config(Arc::new(config));
     log.delete_old_segments().unwrap();
     clock.advance(Duration::from_secs(61));
-    log.remove_due_files().unwrap();
+    log.take_due_files().remove().unwrap();
 }
 
 fn offsets(info: &ReadInfo) -> Vec<i64> {
@@ -66,10 +67,14 @@ fn offsets(info: &ReadInfo) -> Vec<i64> {
 #[test]
 fn a_search_of_sealed_segments_runs_without_the_log() {
     let (mut log, clock) = log_with_batches(9);
-    let search = |log: &PartitionLog, from| match log.start_read(Offset(from), 1000, FetchIsolation::LogEnd, true) {
-        Ok(ReadStart::Search(search)) => search,
-        other => panic!("{from}: {other:?}"),
-    };
+    let search =
+        |log: &PartitionLog, from| match log
+            .reader()
+            .start_read(Offset(from), 1000, FetchIsolation::LogEnd, true)
+        {
+            Ok(ReadStart::Search(search)) => search,
+            other => panic!("{from}: {other:?}"),
+        };
     let early = search(&log, 5);
     let late = search(&log, 9);
     for at in 9..20 {
@@ -86,7 +91,8 @@ fn a_search_of_sealed_segments_runs_without_the_log() {
         "{result:?}"
     );
     assert!(matches!(
-        log.start_read(log.log_start_offset(), 1000, FetchIsolation::LogEnd, true),
+        log.reader()
+            .start_read(log.log_start_offset(), 1000, FetchIsolation::LogEnd, true),
         Ok(ReadStart::Found(_))
     ));
 }
@@ -94,14 +100,14 @@ fn a_search_of_sealed_segments_runs_without_the_log() {
 #[test]
 fn a_timestamp_lookup_is_unaffected_by_appends_and_retention() {
     let (mut log, clock) = log_with_batches(9);
-    let since = log.start_time_lookup(Some(NOW.plus_ms(7))).unwrap();
-    let newest = log.start_time_lookup(None).unwrap();
+    let since = log.reader().start_time_lookup(Some(NOW.plus_ms(7))).unwrap();
+    let newest = log.reader().start_time_lookup(None).unwrap();
     append(&mut log, 30);
     remove_sealed(&mut log, &clock);
     append(&mut log, 31);
     assert_eq!(since.run().unwrap().map(|found| found.offset), Some(Offset(14)));
     assert_eq!(newest.run().unwrap().map(|found| found.offset), Some(Offset(16)));
-    let latest = log.offset_of_max_timestamp().unwrap();
+    let latest = find_by_time(&log, None);
     assert_eq!(latest.map(|found| found.offset), Some(Offset(20)));
 }
 
@@ -176,7 +182,7 @@ fn a_follower_splits_a_large_fetch_into_segments() {
     let (mut follower, _) = log_with_batches(0);
     let info = follower.append_as_follower(&fetched, LeaderEpoch(0)).unwrap();
     assert_eq!((info.first_offset, info.last_offset), (Offset(0), Offset(17)));
-    assert_eq!(follower.segments_count(), leader_log.segments_count());
+    assert_eq!(follower.segments().count(), leader_log.segments().count());
     assert_eq!(
         offsets(&follower.read(Offset(9), 1000, FetchIsolation::LogEnd, true).unwrap()),
         [8, 10]
@@ -234,7 +240,7 @@ fn a_follower_indexes_the_same_aborted_transactions_as_its_leader() {
     }
     for upper in 0..=log.log_end_offset().0 {
         let [expected, found] =
-            [&log, &follower].map(|log| log.collect_aborted_txns(Offset(0), Offset(upper)).unwrap());
+            [&log, &follower].map(|log| log.reader().collect_aborted_txns(Offset(0), Offset(upper)).unwrap());
         assert_eq!(found, expected, "up to {upper}");
     }
 }
@@ -277,7 +283,7 @@ fn a_late_flush_does_not_affect_a_recreated_log() {
 fn the_last_two_segments_are_not_cold() {
     let (log, _) = log_with_batches(9);
     // The last sealed segment starts at offset 12.
-    let cold: Vec<i64> = (0..18).filter(|at| log.is_cold(Offset(*at))).collect();
+    let cold: Vec<i64> = (0..18).filter(|at| log.reader().is_cold(Offset(*at))).collect();
     assert_eq!(cold, (0..12).collect::<Vec<_>>());
 }
 
@@ -289,7 +295,7 @@ fn the_first_read_of_a_sealed_segment_loads_its_indexes() {
     };
     let (mut log, disk, clock) = new_log(Path::new(DIR), NOW, config);
     (0..9).for_each(|at| append(&mut log, at));
-    assert!(!log.needs_index_load(Offset(5)));
+    assert!(!log.segments().needs_index_load(Offset(5)));
     log.close().unwrap();
     let state = OpenState {
         recovery_point: log.recovery_point(),
@@ -297,7 +303,7 @@ fn the_first_read_of_a_sealed_segment_loads_its_indexes() {
         ..OpenState::default()
     };
     let log = PartitionLog::open(env(&disk, &clock), Path::new(DIR), Arc::default(), state).unwrap();
-    assert!(log.needs_index_load(Offset(5)));
+    assert!(log.segments().needs_index_load(Offset(5)));
     log.read(Offset(5), 1000, FetchIsolation::LogEnd, true).unwrap();
-    assert!(!log.needs_index_load(Offset(5)));
+    assert!(!log.segments().needs_index_load(Offset(5)));
 }

@@ -192,15 +192,21 @@ fn check(disk: &SimDisk, model: &Model, context: &str) -> PartitionLog {
     }
     // The batch whose append failed may also have survived intact.
     if seen == end {
-        assert_eq!(log.active_producers(), other.active_producers(), "{context}");
-        let aborted = |log: &PartitionLog| log.collect_aborted_txns(start, end).unwrap();
+        assert_eq!(log.producers().describe(), other.producers().describe(), "{context}");
+        let aborted = |log: &PartitionLog| log.reader().collect_aborted_txns(start, end).unwrap();
         assert_eq!(aborted(&log), aborted(&other), "{context}");
         let epochs: Vec<_> = other
-            .epoch_entries()
+            .epochs()
+            .entries()
             .iter()
             .map(|e| (e.epoch, e.start_offset.max(start)))
             .collect();
-        let recovered: Vec<_> = log.epoch_entries().iter().map(|e| (e.epoch, e.start_offset)).collect();
+        let recovered: Vec<_> = log
+            .epochs()
+            .entries()
+            .iter()
+            .map(|e| (e.epoch, e.start_offset))
+            .collect();
         assert!(epochs.ends_with(&recovered), "{context}: {epochs:?} {recovered:?}");
     } else {
         let is_unknown = model.batches.last().is_none_or(|(_, last, _)| *last < seen);
@@ -292,7 +298,7 @@ fn a_superseded_epoch_without_records_does_not_reappear() {
             );
         }
         append_in(&mut log, &mut data(1, 3, false), 4).unwrap();
-        let (epochs, recovery_point) = (log.epoch_entries().to_vec(), log.recovery_point());
+        let (epochs, recovery_point) = (log.epochs().entries().to_vec(), log.recovery_point());
         assert_eq!(epochs.len(), 1);
         disk.restart();
         let state = OpenState {
@@ -300,7 +306,7 @@ fn a_superseded_epoch_without_records_does_not_reappear() {
             ..OpenState::default()
         };
         assert_eq!(
-            open(&disk, state).unwrap().epoch_entries(),
+            open(&disk, state).unwrap().epochs().entries(),
             epochs,
             "truncated: {is_truncated}"
         );
@@ -323,10 +329,10 @@ fn an_epoch_whose_records_are_lost_does_not_reappear() {
     file.set_len(remaining as u64).unwrap();
     let mut log = open(&disk, OpenState::default()).unwrap();
     append_in(&mut log, &mut data(1, 3, false), 5).unwrap();
-    let epochs = log.epoch_entries().to_vec();
+    let epochs = log.epochs().entries().to_vec();
     assert_eq!(epochs.len(), 2);
     disk.restart();
-    assert_eq!(open(&disk, OpenState::default()).unwrap().epoch_entries(), epochs);
+    assert_eq!(open(&disk, OpenState::default()).unwrap().epochs().entries(), epochs);
 }
 
 /// Tests a crash at each step of recovering a log that has a torn batch in the middle. The next recovery must truncate at
@@ -400,7 +406,7 @@ fn recovery_after_corruption_does_not_truncate_at_a_compaction_gap() {
         builder.push(NOW, None, Some(&[7; 400]));
         log.append_as_follower(&builder.build(), LeaderEpoch(0)).unwrap();
     }
-    assert_eq!(log.segments_count(), 2);
+    assert_eq!(log.segments().count(), 2);
     log.close().unwrap();
     let state = OpenState {
         recovery_point: log.recovery_point(),
@@ -436,7 +442,7 @@ fn a_full_truncation_drops_open_transactions() {
     for step in 0.. {
         let disk = disk.fork(step);
         let mut log = open(&disk, state(true)).unwrap();
-        assert_eq!(log.first_undecided_offset(), Some(Offset(0)));
+        assert_eq!(log.producers().first_undecided_offset(), Some(Offset(0)));
         disk.inject(Fault::power_off_after(step));
         let has_completed = log
             .truncate_fully_and_start_at(Offset(10), CheckpointedStart(Offset(10)))
@@ -445,7 +451,7 @@ fn a_full_truncation_drops_open_transactions() {
         disk.clear_faults();
         let log = open(&disk, state(false)).unwrap();
         if log.log_start_offset() == Offset(10) {
-            assert_eq!(log.first_undecided_offset(), None, "killed at step {step}");
+            assert_eq!(log.producers().first_undecided_offset(), None, "killed at step {step}");
         }
         if has_completed {
             assert!(step > 5, "{step} steps");
@@ -466,11 +472,11 @@ fn epochs_deleted_by_retention_do_not_reappear() {
     log.set_high_watermark(log.log_end_offset());
     log.increment_log_start_offset(Offset(6), DeleteRecords).unwrap();
     log.delete_old_segments().unwrap();
-    let (earliest, recovery_point) = (log.earliest_offset(), log.recovery_point());
+    let (earliest, recovery_point) = (log.reader().earliest_offset(), log.recovery_point());
     disk.restart();
     let state = OpenState {
         recovery_point,
         ..OpenState::default()
     };
-    assert_eq!(open(&disk, state).unwrap().earliest_offset(), earliest);
+    assert_eq!(open(&disk, state).unwrap().reader().earliest_offset(), earliest);
 }

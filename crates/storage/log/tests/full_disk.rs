@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::log_fixture::append_together;
 use crate::simulated::{env, leader, new_log};
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, Random};
@@ -133,7 +134,7 @@ impl LogPair {
         };
         let mut batches = batches.to_vec();
         let mut slices: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
-        self.logs[log].append_all_as_leader(&mut slices, append)
+        append_together(&mut self.logs[log], &mut slices, append)
     }
 
     /// Truncates the log, possibly removing batches that their producers then send again.
@@ -169,7 +170,7 @@ impl LogPair {
         });
         let is_rejected = truncate(&mut self.logs[0]).is_err();
         self.disks[0].clear_faults();
-        match self.logs[0].failure() {
+        match self.logs[0].health().failure_reason() {
             // The log is consistent, although it may not be truncated yet.
             None => self.logs[0].flush().unwrap(),
             Some(_) => self.logs[0] = open(&self.disks[0], &self.clock),
@@ -184,7 +185,7 @@ impl LogPair {
     /// Resumes after a truncation, taking the next sequence numbers from the log's producer state.
     fn resume(&mut self) {
         self.elect();
-        let known = self.logs[1].active_producers();
+        let known = self.logs[1].producers().describe();
         for (producer, sequence) in self.sequences.iter_mut().enumerate() {
             let known = known.iter().find(|known| known.producer_id.0 == producer as i64);
             *sequence = known.map_or(0, |known| known.last_sequence.0 + 1);
@@ -193,14 +194,14 @@ impl LogPair {
 
     fn check(&self) {
         let [log, reference] = &self.logs;
-        assert_eq!(log.failure(), None);
+        assert_eq!(log.health().failure_reason(), None);
         assert_eq!(log.log_end_offset(), reference.log_end_offset());
-        assert_eq!(log.epoch_entries(), reference.epoch_entries());
-        assert_eq!(log.active_producers(), reference.active_producers());
+        assert_eq!(log.epochs().entries(), reference.epochs().entries());
+        assert_eq!(log.producers().describe(), reference.producers().describe());
         assert_eq!(log.last_stable_offset(), reference.last_stable_offset());
         assert!(read_everything(log) == read_everything(reference));
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        let aborted = |log: &PartitionLog| log.collect_aborted_txns(start, end).unwrap();
+        let aborted = |log: &PartitionLog| log.reader().collect_aborted_txns(start, end).unwrap();
         assert_eq!(aborted(log), aborted(reference));
     }
 }
@@ -364,7 +365,7 @@ fn a_roll_without_descriptors_leaves_no_segment() {
     let mut small = marker.batch(ProducerId(1), ProducerEpoch(0), NOW).unwrap();
     log.append_as_leader(&mut small, leader(AppendOrigin::Coordinator))
         .unwrap();
-    assert_eq!((log.segments_count(), log.log_end_offset()), (1, Offset(4)));
+    assert_eq!((log.segments().count(), log.log_end_offset()), (1, Offset(4)));
     disk.restart();
     assert_eq!(open(&disk, &clock).log_end_offset(), Offset(4));
 }
@@ -384,7 +385,7 @@ fn a_truncation_closes_idle_files_to_free_a_descriptor() {
     });
     // Running out of file descriptors here must not fail the log, which would take the whole log directory offline.
     log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
-    assert_eq!(log.failure(), None);
+    assert_eq!(log.health().failure_reason(), None);
 }
 
 #[test]
@@ -393,7 +394,7 @@ fn producer_state_survives_a_shutdown_without_space_for_a_snapshot() {
     let (mut log, disk, clock) = new_log(Path::new(DIR), NOW, config.clone());
     log.append_as_leader(&mut batch(0, 0), leader(AppendOrigin::Client))
         .unwrap();
-    let known = log.active_producers();
+    let known = log.producers().describe();
     disk.inject(Fault {
         path_contains: ".snapshot".to_owned(),
         ..Fault::once(DiskOp::Write, FaultKind::NoSpace)
@@ -406,7 +407,7 @@ fn producer_state_survives_a_shutdown_without_space_for_a_snapshot() {
         ..OpenState::default()
     };
     let log = PartitionLog::open(env(&disk, &clock), Path::new(DIR), Arc::new(config), clean).unwrap();
-    assert_eq!(log.active_producers(), known);
+    assert_eq!(log.producers().describe(), known);
 }
 
 #[test]
@@ -449,7 +450,7 @@ fn retention_deletes_segments_on_a_full_disk() {
             .unwrap();
     }
     log.set_high_watermark(log.log_end_offset());
-    let sealed = log.segments_count() - 1;
+    let sealed = log.segments().count() - 1;
     assert!(sealed > 1);
     let space = disk.space(Path::new("/logs")).unwrap();
     disk.set_capacity(Some(space.total - space.usable));
@@ -508,7 +509,7 @@ fn retention_removes_files_that_it_has_no_space_to_rename() {
         ..Fault::once(DiskOp::Rename, FaultKind::NoSpace)
     });
     assert_eq!(log.delete_old_segments().unwrap(), 2);
-    assert_eq!(log.failure(), None);
+    assert_eq!(log.health().failure_reason(), None);
     let first = Path::new(DIR).join("00000000000000000000.log");
     assert!(!disk.exists(&first).unwrap());
 }
@@ -539,7 +540,7 @@ fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
             let batch = replicated(log.log_end_offset());
             log.append_as_follower(&batch, LeaderEpoch(0)).unwrap();
         }
-        let (before, segments) = (read_everything(&log), log.segments_count());
+        let (before, segments) = (read_everything(&log), log.segments().count());
         for file in [".log", ".index", ".timeindex"] {
             disk.inject(Fault {
                 path_contains: file.to_owned(),
@@ -547,8 +548,8 @@ fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
             });
             let rejected = log.truncate_fully_and_start_at(offset, CheckpointedStart(offset));
             assert!(matches!(rejected, Err(LogError::OutOfSpace { .. })), "{rejected:?}");
-            assert_eq!((disk.faults(), log.failure()), (0, None));
-            assert!(read_everything(&log) == before && log.segments_count() == segments);
+            assert_eq!((disk.faults(), log.health().failure_reason()), (0, None));
+            assert!(read_everything(&log) == before && log.segments().count() == segments);
         }
         log.truncate_fully_and_start_at(offset, CheckpointedStart(offset))
             .unwrap();

@@ -75,7 +75,7 @@ fn recovery_never_truncates_at_a_gap() {
         };
         let log = open(&disk_with(&WITH_GAPS), state).unwrap();
         assert_eq!(
-            (log.log_end_offset(), log.segments_count(), log.suspect_offset()),
+            (log.log_end_offset(), log.segments().count(), log.suspect_offset()),
             (Offset(21), 3, suspect.map(Offset)),
             "recovery point {recovery_point}, cleaned to {cleaned_to:?}"
         );
@@ -207,7 +207,10 @@ fn a_follower_rejects_batches_whose_offsets_run_backward() {
         let mut log = open(&SimDisk::new(1), OpenState::default()).unwrap();
         let result = log.append_as_follower(&fetched, LeaderEpoch(0));
         assert!(matches!(result, Err(LogError::OffsetsOutOfOrder)), "{result:?}");
-        assert_eq!((log.log_end_offset(), log.failure()), (Offset(end), None));
+        assert_eq!(
+            (log.log_end_offset(), log.health().failure_reason()),
+            (Offset(end), None)
+        );
     }
 }
 
@@ -243,7 +246,7 @@ fn a_stale_clean_shutdown_marker_loses_no_leader_epoch() {
             ..OpenState::default()
         };
         let log = open(&new, state).unwrap();
-        let epochs = [0, 1, 2, 3].map(|offset| log.epoch_for_offset(Offset(offset)).unwrap().0);
+        let epochs = [0, 1, 2, 3].map(|offset| log.epochs().epoch_for_offset(Offset(offset)).unwrap().0);
         assert_eq!(epochs, [0, 2, 2, 5]);
     }
 }

@@ -171,7 +171,7 @@ fn closing_many_logs_does_not_rely_on_a_sync_of_the_file_system() {
             };
             let log = open(&disk, n, clean).unwrap();
             assert_eq!(
-                (log.log_end_offset(), log.latest_epoch()),
+                (log.log_end_offset(), log.epochs().latest_epoch()),
                 (Offset(1), Some(LeaderEpoch(2)))
             );
             let expected = [
@@ -220,7 +220,7 @@ fn an_append_without_file_descriptors_is_rejected_and_can_be_retried() {
             matches!(rejected, Err(LogError::OutOfDescriptors { .. })),
             "after {after}"
         );
-        assert_eq!(log.failure(), None);
+        assert_eq!(log.health().failure_reason(), None);
         append(&mut log).unwrap();
         assert_eq!(
             (log.log_end_offset(), count_batches(&log)),

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::kafka_fixture::{KafkaDir, ProducedRecord, fixture_clock};
+use crate::log_fixture::find_by_time;
 use klamm_io::sim::SimClock;
 use klamm_io::{OsRandom, RealDisk};
 use klamm_log::{
     ActiveProducer, DirKind, FetchIsolation, LogConfig, LogDir, LogEnv, OffsetCheckpoint, OpenState, PartitionLog,
-    ScrubStep,
+    Scrub, ScrubStep,
 };
 use klamm_records::{Batches, DecompressionLimits};
 use klamm_types::{Offset, Timestamp, TopicPartition};
@@ -32,6 +33,7 @@ fn all_records_are_served_after_a_clean_shutdown() {
     let payments = &logs[&TopicPartition::new("payments-1", 0)];
     assert_eq!(
         payments
+            .reader()
             .collect_aborted_txns(Offset(0), payments.log_end_offset())
             .unwrap()
             .len(),
@@ -55,8 +57,8 @@ fn recovering_a_clean_directory_changes_nothing() {
         let other = &recovered[partition];
         assert_eq!(log.log_end_offset(), other.log_end_offset(), "{partition}");
         assert_eq!(log.log_start_offset(), other.log_start_offset(), "{partition}");
-        assert_eq!(log.epoch_entries(), other.epoch_entries(), "{partition}");
-        assert_eq!(log.active_producers(), other.active_producers(), "{partition}");
+        assert_eq!(log.epochs().entries(), other.epochs().entries(), "{partition}");
+        assert_eq!(log.producers().describe(), other.producers().describe(), "{partition}");
         assert_eq!(log.last_stable_offset(), other.last_stable_offset(), "{partition}");
     }
 }
@@ -67,7 +69,7 @@ fn producers_in_a_snapshot_expire_after_a_day() {
     let clock = fixture_clock();
     let producers = |clock: &SimClock| -> Vec<ActiveProducer> {
         let logs = open_all(&dir, true, clock.clone());
-        logs.values().flat_map(PartitionLog::active_producers).collect()
+        logs.values().flat_map(|log| log.producers().describe()).collect()
     };
     assert!(producers(&clock).len() > 1);
     clock.advance(Duration::from_hours(24));
@@ -85,7 +87,7 @@ fn offsets_are_found_by_timestamp() {
     let log = &logs[&partition];
     let produced = produced_of(&dir, &partition);
     for record in produced.iter().step_by(97) {
-        let found = log.offset_for_timestamp(Timestamp(record.timestamp)).unwrap().unwrap();
+        let found = find_by_time(log, Some(Timestamp(record.timestamp))).unwrap();
         let expected = produced.iter().find(|r| r.timestamp >= record.timestamp).unwrap();
         assert_eq!(
             (found.offset.0, found.timestamp.0),
@@ -94,8 +96,8 @@ fn offsets_are_found_by_timestamp() {
     }
     let max = produced.iter().map(|r| r.timestamp).max().unwrap();
     let first = produced.iter().find(|r| r.timestamp == max).unwrap();
-    assert_eq!(log.offset_of_max_timestamp().unwrap().unwrap().offset.0, first.offset);
-    assert_eq!(log.offset_for_timestamp(Timestamp(max + 1)).unwrap(), None);
+    assert_eq!(find_by_time(log, None).unwrap().offset.0, first.offset);
+    assert_eq!(find_by_time(log, Some(Timestamp(max + 1))), None);
 }
 
 #[test]
@@ -106,7 +108,7 @@ fn scrubbing_finds_no_corruption() {
         for (partition, mut log) in open_all(&dir, name == "clean", fixture_clock()) {
             log.roll().unwrap();
             let mut from = Offset::ZERO;
-            while let Some(mut scrub) = log.start_scrub(from) {
+            while let Some(mut scrub) = Scrub::start(&log, from) {
                 let found = scrub.advance(u64::MAX).unwrap();
                 assert_eq!(found, ScrubStep::Intact, "{name} {partition} {}", scrub.base_offset());
                 checked += usize::from(scrub.size_bytes() > 0);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::log_fixture::{DIR, Fixture, NOW, batch, config};
+use crate::log_fixture::{DIR, Fixture, NOW, append_together, batch, config, find_by_time};
 use crate::simulated::{env, leader};
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimDisk};
 use klamm_io::{Disk, OpenMode};
@@ -52,9 +52,7 @@ fn appending_batches_together_equals_appending_them_one_by_one() {
         let one_by_one = batches().map(|mut batch| alone.append(&mut batch));
         let mut batches = batches();
         let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-        let batched = together
-            .log
-            .append_all_as_leader(&mut slices, leader(AppendOrigin::Client));
+        let batched = append_together(&mut together.log, &mut slices, leader(AppendOrigin::Client));
         let describe = |result: &Result<AppendInfo>| match result {
             Ok(info) => format!("{info:?}"),
             Err(e) => e.to_string(),
@@ -82,9 +80,7 @@ fn a_failed_write_fails_all_batches_appended_together() {
     fixture.disk.inject(Fault::once(DiskOp::Write, FaultKind::TornWrite));
     let mut batches = [0, 1, 2].map(|_| batch(-1, -1, -1, NOW, false));
     let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-    let results = fixture
-        .log
-        .append_all_as_leader(&mut slices, leader(AppendOrigin::Client));
+    let results = append_together(&mut fixture.log, &mut slices, leader(AppendOrigin::Client));
     assert!(matches!(
         results.as_slice(),
         [
@@ -119,9 +115,7 @@ fn a_failure_partway_through_an_append_fails_all_its_batches() {
         fixture.disk.inject(fault.clone());
         let mut batches = [0, 2, 4, 6, 8].map(|sequence| batch(1, 0, sequence, NOW, false));
         let mut slices = batches.each_mut().map(Vec::as_mut_slice);
-        let results = fixture
-            .log
-            .append_all_as_leader(&mut slices, leader(AppendOrigin::Client));
+        let results = append_together(&mut fixture.log, &mut slices, leader(AppendOrigin::Client));
         assert!(results.iter().all(Result::is_err), "{fault:?}: {results:?}");
         assert_eq!(fixture.log.log_end_offset(), Offset(end), "{fault:?}");
         let retry = fixture.append(&mut batch(1, 0, 2, NOW, false));
@@ -273,7 +267,7 @@ fn after_a_kill_only_the_unflushed_end_is_read() {
             checkpoint = fixture.log.recovery_point();
         }
     }
-    assert!(fixture.log.segments_count() > 30);
+    assert!(fixture.log.segments().count() > 30);
     let end = fixture.log.log_end_offset();
     fixture.disk.restart();
     let mut read = Vec::new();
@@ -305,7 +299,7 @@ fn a_roll_does_not_sync_if_background_flushes_keep_up() {
         }
         assert!(!fixture.log.needs_flush());
     }
-    assert!(fixture.log.segments_count() > 8);
+    assert!(fixture.log.segments().count() > 8);
 }
 
 #[test]
@@ -320,7 +314,7 @@ fn recovery_keeps_records_after_compaction_gaps() {
             fixture.log.append_as_follower(&batch, LeaderEpoch(0)).unwrap();
             fixture.clock.advance(Duration::from_secs(3600));
         }
-        assert!(fixture.log.segments_count() > 3);
+        assert!(fixture.log.segments().count() > 3);
         let everything = read_everything(&fixture.log);
         if is_power_lost {
             fixture.disk.make_durable();
@@ -346,7 +340,7 @@ fn synced_records_after_a_compaction_gap_survive_a_power_loss() {
             let batch = replicated_batch(Offset(base_offset), NOW);
             fixture.log.append_as_follower(&batch, LeaderEpoch(0)).unwrap();
         }
-        assert_eq!(fixture.log.segments_count(), 3);
+        assert_eq!(fixture.log.segments().count(), 3);
         if recovery_point > Offset::ZERO {
             fixture.disk.make_durable();
         }
@@ -408,12 +402,12 @@ fn a_power_loss_leaves_a_prefix_of_batches_that_are_synced_together() {
         let mut batches: Vec<Vec<u8>> = (0..6).map(|i| batch(1, 0, i * 2, NOW, false)).collect();
         let mut batches: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
         let append = leader(AppendOrigin::Client);
-        fixture.log.append_all_as_leader(&mut batches, append)
+        append_together(&mut fixture.log, &mut batches, append)
     };
     let mut fault_free = Fixture::new(config.clone());
     let before = fault_free.disk.changes();
     assert!(write(&mut fault_free).iter().all(Result::is_ok));
-    assert_eq!(fault_free.log.segments_count(), 3);
+    assert_eq!(fault_free.log.segments().count(), 3);
     let everything = read_everything(&fault_free.log);
     for seed in 0..20 {
         for changes in 0..fault_free.disk.changes() - before {
@@ -451,7 +445,7 @@ fn records_without_timestamps_expire_by_file_modification_time() {
     }
     fixture.reopen(OpenState::default());
     // The preceding records have no timestamps, and nothing shows that they have expired.
-    let found = fixture.log.offset_for_timestamp(NOW).unwrap();
+    let found = find_by_time(&fixture.log, Some(NOW));
     assert_eq!(found.map(|found| found.offset), Some(Offset(8)));
     assert_eq!(fixture.log.delete_old_segments().unwrap(), 0);
     fixture.clock.advance(Duration::from_secs(3700));
@@ -521,7 +515,7 @@ fn reads_respect_the_isolation_and_size_limits() {
     let mut fixture = Fixture::small();
     fixture.fill(9);
     let log = &mut fixture.log;
-    assert!(log.segments_count() > 3);
+    assert!(log.segments().count() > 3);
     log.set_high_watermark(Offset(10));
     for (from, upper, expected) in [
         (0, FetchIsolation::LogEnd, Some(0)),
@@ -581,11 +575,11 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
         }
         let is_marked = |names: Vec<String>| names.iter().any(|name| name.ends_with(".log.deleted"));
         assert!(is_marked(fixture.names()));
-        fixture.log.remove_due_files().unwrap();
+        fixture.log.take_due_files().remove().unwrap();
         assert!(is_marked(fixture.names()), "the delay has not passed");
         fixture.clock.advance(Duration::from_secs(60));
         assert!(fixture.log.next_removal().is_some());
-        fixture.log.remove_due_files().unwrap();
+        fixture.log.take_due_files().remove().unwrap();
         assert!(!is_marked(fixture.names()));
         assert_eq!(fixture.log.next_removal(), None);
     }
@@ -657,8 +651,13 @@ fn truncation_also_truncates_epochs_and_producer_state() {
         let end = to.min(18);
         assert_eq!(fixture.log.log_end_offset(), Offset(end), "{to}");
         let epochs = (0..3).filter(|epoch| epoch * 6 < end).count();
-        assert_eq!(fixture.log.epoch_entries().len(), epochs, "{to}");
-        let sequence = fixture.log.active_producers().first().map_or(-1, |p| p.last_sequence.0);
+        assert_eq!(fixture.log.epochs().entries().len(), epochs, "{to}");
+        let sequence = fixture
+            .log
+            .producers()
+            .describe()
+            .first()
+            .map_or(-1, |p| p.last_sequence.0);
         assert_eq!(i64::from(sequence) + 1, end - end % 2, "{to}");
         if end % 2 == 0 {
             let mut next = batch(1, 0, end as i32, NOW, false);
@@ -805,7 +804,7 @@ fn segments_roll_by_age_of_their_records() {
     });
     for (at, expected) in [(0, 1), (900, 1), (1_000, 1), (1_001, 2), (1_500, 2), (2_002, 3)] {
         fixture.append(&mut batch(-1, -1, -1, NOW.plus_ms(at), false)).unwrap();
-        assert_eq!(fixture.log.segments_count(), expected, "at {at}");
+        assert_eq!(fixture.log.segments().count(), expected, "at {at}");
     }
 }
 

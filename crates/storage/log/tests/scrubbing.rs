@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::simulated::{leader, new_log};
 use klamm_io::sim::{SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, OpenMode, Random};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, ScrubStep};
+use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -47,7 +47,7 @@ impl Replica {
         };
         let (mut log, disk, _) = new_log(Path::new(DIR), NOW, config);
         let mut number = 0;
-        while log.segments_count() < 6 {
+        while log.segments().count() < 6 {
             // Use out-of-order timestamps, as producers with unsynchronized clocks do.
             let mut records = batch(number, NOW.0 + number * 7 % 50 * 1000);
             log.append_as_leader(&mut records, leader(AppendOrigin::Client))
@@ -61,7 +61,7 @@ impl Replica {
     /// Scrubs every sealed segment and returns the results by base offset.
     fn scrub(&self) -> Vec<(Offset, ScrubStep)> {
         let (mut found, mut from) = (Vec::new(), Offset::ZERO);
-        while let Some(mut scrub) = self.log.start_scrub(from) {
+        while let Some(mut scrub) = Scrub::start(&self.log, from) {
             let result = loop {
                 match scrub.advance(3000).unwrap() {
                     ScrubStep::Progress(_) => {}
@@ -84,7 +84,7 @@ impl Replica {
                 .ok()?
                 .region?;
             if let Some(corruption) = region.find_corruption().unwrap() {
-                assert!(self.log.mark_corrupt(&corruption));
+                assert!(self.log.segments().mark_corrupt(&corruption));
                 return None;
             }
             let records = region.read(Path::new(DIR)).unwrap();
@@ -123,8 +123,8 @@ impl Replica {
                 ScrubStep::Progress(_) | ScrubStep::Intact => {}
                 ScrubStep::CorruptDerivedFile => self.log.repair_indexes(segment).unwrap(),
                 ScrubStep::CorruptBatch(corruption) => {
-                    self.log.mark_corrupt(&corruption);
-                    let mut repair = self.log.start_repair(segment).unwrap().unwrap();
+                    self.log.segments().mark_corrupt(&corruption);
+                    let mut repair = Repair::start(&self.log, segment, None).unwrap().unwrap();
                     loop {
                         let found = other
                             .log
@@ -219,7 +219,7 @@ fn injected_corruption_is_detected_and_repaired() {
 #[test]
 fn records_before_a_corrupt_batch_are_served() {
     let replica = Replica::new();
-    let Some(scrub) = replica.log.start_scrub(Offset(1)) else {
+    let Some(scrub) = Scrub::start(&replica.log, Offset(1)) else {
         panic!()
     };
     let (segment, end) = (scrub.base_offset(), scrub.end());
@@ -233,8 +233,8 @@ fn records_before_a_corrupt_batch_are_served() {
     );
     for (_, result) in replica.scrub() {
         if let ScrubStep::CorruptBatch(corruption) = result {
-            assert!(replica.log.mark_corrupt(&corruption));
-            assert!(!replica.log.mark_corrupt(&corruption));
+            assert!(replica.log.segments().mark_corrupt(&corruption));
+            assert!(!replica.log.segments().mark_corrupt(&corruption));
         }
     }
     let read = |from| replica.log.read(from, 1 << 20, FetchIsolation::HighWatermark, true);
@@ -250,7 +250,7 @@ fn a_repair_of_an_uncompacted_log_detects_that_the_other_replica_lacks_the_segme
     let replica = Replica::new();
     let log = &replica.log;
     for is_missing in [false, true] {
-        let mut repair = log.start_repair(Offset::ZERO).unwrap().unwrap();
+        let mut repair = Repair::start(log, Offset::ZERO, None).unwrap().unwrap();
         let from = if is_missing { repair.end() } else { Offset::ZERO };
         let read = log.read(from, 1 << 20, FetchIsolation::LogEnd, true).unwrap();
         assert!(repair.add(&read.region.unwrap().read(Path::new(DIR)).unwrap()).unwrap());
@@ -262,7 +262,7 @@ fn a_repair_of_an_uncompacted_log_detects_that_the_other_replica_lacks_the_segme
 #[test]
 fn a_repair_rejects_batches_from_another_log() {
     let replica = Replica::new();
-    let mut repair = replica.log.start_repair(Offset::ZERO).unwrap().unwrap();
+    let mut repair = Repair::start(&replica.log, Offset::ZERO, None).unwrap().unwrap();
     let mut stray = BatchBuilder::new(BatchSpec {
         base_offset: repair.end() - 1,
         ..BatchSpec::default()
@@ -326,15 +326,18 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
     for round in 0..120 {
         let mut replica = transactions();
         let end = replica.log.log_end_offset();
-        let aborted = |log: &PartitionLog| log.collect_aborted_txns(Offset(0), end).unwrap();
-        let (expected, producers) = (aborted(&replica.log), replica.log.active_producers());
+        let aborted = |log: &PartitionLog| log.reader().collect_aborted_txns(Offset(0), end).unwrap();
+        let (expected, producers) = (aborted(&replica.log), replica.log.producers().describe());
         assert!(expected.len() >= 4, "{expected:?}");
         let is_open = round % 2 == 0;
         if !is_open {
             replica.log.close().unwrap();
         }
         let extension = if round % 3 == 0 { "snapshot" } else { "txnindex" };
-        let (before, sealed) = (files(&replica.disk, extension), replica.log.active_base_offset());
+        let (before, sealed) = (
+            files(&replica.disk, extension),
+            replica.log.segments().active_base_offset(),
+        );
         let is_sealed = |path: &Path| path.file_stem().unwrap().to_str().unwrap().parse::<i64>().unwrap() < sealed.0;
         let candidates: Vec<_> = before.iter().filter(|(path, _)| is_sealed(path)).collect();
         let (path, bytes) = candidates[random.below(candidates.len() as u64) as usize];
@@ -366,7 +369,12 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
         let env = simulated::env(&replica.disk, &SimClock::manual(NOW));
         let log = PartitionLog::open(env, Path::new(DIR), Arc::new(config), state).unwrap();
         assert_eq!(aborted(&log), expected, "round {round}: {}", path.display());
-        assert_eq!(log.active_producers(), producers, "round {round}: {}", path.display());
+        assert_eq!(
+            log.producers().describe(),
+            producers,
+            "round {round}: {}",
+            path.display()
+        );
         if extension == "txnindex" {
             assert!(
                 files(&replica.disk, extension) == before,
@@ -380,9 +388,9 @@ fn corrupt_transaction_indexes_and_snapshots_are_rebuilt() {
 #[test]
 fn a_segment_swap_invalidates_a_scrub() {
     let (mut replica, other) = (Replica::new(), Replica::new());
-    let scrub = replica.log.start_scrub(Offset::ZERO).unwrap();
-    assert!(replica.log.has_scrubbed_segment(&scrub));
-    let mut repair = replica.log.start_repair(scrub.base_offset()).unwrap().unwrap();
+    let scrub = Scrub::start(&replica.log, Offset::ZERO).unwrap();
+    assert!(scrub.is_current(&replica.log));
+    let mut repair = Repair::start(&replica.log, scrub.base_offset(), None).unwrap().unwrap();
     loop {
         let found = other
             .log
@@ -393,5 +401,5 @@ fn a_segment_swap_invalidates_a_scrub() {
         }
     }
     assert!(replica.log.replace_segments(repair.finish().unwrap()).unwrap());
-    assert!(!replica.log.has_scrubbed_segment(&scrub));
+    assert!(!scrub.is_current(&replica.log));
 }

@@ -30,7 +30,7 @@ impl CompactionGaps {
     /// Returns whether `log` has records that a missed tombstone or marker could refer to.
     pub fn can_affect(log: &PartitionLog) -> bool {
         let is_compacted = log.config.is_compact || log.cleaned_to.is_some();
-        (is_compacted || log.first_undecided_offset().is_some()) && !log.is_empty()
+        (is_compacted || log.producers.first_undecided_offset().is_some()) && !log.is_empty()
     }
 
     /// Returns whether the batches may lack a record at any offset from `next` to their end. The old message formats have
@@ -44,12 +44,12 @@ impl CompactionGaps {
 
     /// Durably marks the log as needing a reconciliation. Blocks on disk I/O.
     pub fn mark(log: &mut PartitionLog) -> Result<()> {
-        log.check_not_failed()?;
+        log.health.check()?;
         let path = log.dir.path().join(FILE_NAME);
         let created = log.dir.env.disk.open(&path, OpenMode::Create);
         created.disk("create", &path).map_err(LogError::into_retriable)?;
         let synced = log.dir.sync();
-        log.fail_on_disk_error(synced)?;
+        log.health.fail_on_disk_error(synced)?;
         Self::restore(log);
         Ok(())
     }

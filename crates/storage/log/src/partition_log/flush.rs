@@ -18,14 +18,13 @@ use klamm_io::{Disk, FileHandle};
 use klamm_records::validate::CheckedBatch;
 use klamm_types::{Offset, Timestamp};
 
+use super::PartitionLog;
 use super::flush_state::FlushStart;
-use super::{Failure, PartitionLog};
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::index_file::IndexEntry;
 use crate::leader_epochs::EpochsWrite;
 use crate::partition_dir::PartitionDir;
-use crate::segment::Segment;
 use crate::time_index::TimestampOffset;
 
 /// The syncs that make a log durable up to an offset. They can be slow, so they run without the log lock.
@@ -53,6 +52,55 @@ pub struct FlushPlan {
 }
 
 impl FlushPlan {
+    fn prepare(log: &mut PartitionLog, segments: Range<usize>, up_to: Offset) -> Result<Self> {
+        let mut files = Vec::new();
+        let mut epochs = None;
+        if up_to > log.recovery_point() {
+            for index in segments {
+                match log.segments.sealed().get(index) {
+                    Some(sealed) => files.extend(sealed.handles(&log.dir)?),
+                    None => files.extend(log.segments.active.handle(&log.dir)?),
+                }
+            }
+            if log.epochs.is_dirty_below(up_to) {
+                epochs = log.epochs.start_write(&log.dir);
+            }
+        }
+        let has_topic_id = log.needs_topic_id_sync();
+        if has_topic_id {
+            files.push(log.topic_id_file.open(&log.dir, &mut log.flush_state)?);
+        }
+        let snapshots = log.snapshots.start_sync(&log.dir, &mut files)?;
+        Ok(Self {
+            disk: log.dir.env.disk.clone(),
+            files,
+            epochs,
+            dirs: log.flush_state.unsynced_dirs(&log.dir),
+            up_to,
+            active: log.segments.active_base_offset(),
+            sealed_size: None,
+            truncations: log.segments.truncations(),
+            start: log.flush_state.start_flush(log.dir.env.clock.monotonic()),
+            snapshots,
+            has_topic_id,
+        })
+    }
+
+    fn prepare_roll(log: &mut PartitionLog) -> Result<Self> {
+        let end = log.log_end_offset;
+        if log.segments.active.size() == 0 || !log.flush_state.roll_syncs_segment(end, end, &log.config) {
+            return Self::prepare(log, 0..0, log.recovery_point());
+        }
+        // Sealing may create index files. The segment still accepts appends afterwards.
+        log.segments.active.seal(&log.dir).map_err(LogError::into_retriable)?;
+        log.flush_state.record_dir_change();
+        let unflushed = log.segments.first_index_from(log.recovery_point())..log.segments.sealed().len();
+        let mut plan = Self::prepare(log, unflushed, end)?;
+        plan.files.extend(log.segments.active.handles(&log.dir)?);
+        plan.sealed_size = Some(log.segments.active.size());
+        Ok(plan)
+    }
+
     /// Performs the syncs.
     ///
     /// # Errors
@@ -89,6 +137,17 @@ pub struct Writeback {
 }
 
 impl Writeback {
+    /// Returns the oldest dirty range of the active segment, of at most `bytes_max`, or `None` if the range would be too small.
+    pub fn take(log: &mut PartitionLog, bytes_max: u32) -> Result<Option<Self>> {
+        if log.dirty_bytes() == 0 {
+            return Ok(None);
+        }
+        let range = log.segments.active.take_dirty_range(bytes_max);
+        let dir = log.dir.clone();
+        let file = log.segments.active.file(&log.dir)?;
+        Ok((!range.is_empty()).then_some(Self { file, range, dir }))
+    }
+
     pub fn size_bytes(&self) -> u64 {
         self.range.end - self.range.start
     }
@@ -112,26 +171,27 @@ impl Writeback {
 impl PartitionLog {
     /// Starts a new segment at the log end offset, unless the active segment is empty and already starts at that offset.
     pub fn roll(&mut self) -> Result<()> {
-        self.check_not_failed()?;
+        self.health.check()?;
         if self.needs_group_commit() {
             // Flush before rolling: if the end of this segment were lost, recovery would mistake the missing offsets for a
             // gap left by compaction.
             self.flush()?;
         }
         let result = self.roll_to(self.log_end_offset);
-        self.fail_on_disk_error(result)
+        self.health.fail_on_disk_error(result)
     }
 
     pub(super) fn roll_to(&mut self, first_offset: Offset) -> Result<()> {
         let base_offset = first_offset.max(self.log_end_offset);
-        if self.active.base_offset() == base_offset && self.active.size() == 0 {
+        if self.segments.active_base_offset() == base_offset && self.segments.active.size() == 0 {
             return Ok(());
         }
-        self.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        if self.recovery_point() >= base_offset && self.active.synced_size != Some(self.active.size()) {
+        self.segments.active.seal(&self.dir).map_err(LogError::into_retriable)?;
+        if self.recovery_point() >= base_offset && self.segments.active.synced_size != Some(self.segments.active.size())
+        {
             // The recovery point already covers this segment, so recovery will start at the new segment and will not
             // rebuild this segment's indexes. Sync this segment's files now.
-            for file in self.active.handles(&self.dir)? {
+            for file in self.segments.active.handles(&self.dir)? {
                 file.sync_data().disk("sync a file in", self.dir.path())?;
             }
             // The directory may need a sync, because index files that were missing during recovery may have been created
@@ -139,7 +199,7 @@ impl PartitionLog {
             self.flush_state.record_dir_change();
         }
         self.flush_state.sync_dir(&self.dir)?;
-        let mut next = match ActiveSegment::create(&self.dir, base_offset, self.segment_options()) {
+        let mut next = match ActiveSegment::create(&self.dir, base_offset, self.dir.segment_options(&self.config)) {
             Err(error) if error.is_shortage() => {
                 // Remove the partially created files. The current segment may grow far past this offset, and a startup that
                 // found the files would end the log here.
@@ -150,16 +210,14 @@ impl PartitionLog {
             created => created?,
         };
         next.inherited_dirty_bytes = self.dirty_bytes();
-        let sealed = std::mem::replace(&mut *self.active, next).into_sealed();
-        Arc::make_mut(&mut self.sealed).push(Arc::new(sealed));
+        self.segments.push(next);
         self.flush_state.record_dir_change();
-        self.invalidate_upper_position();
         // A follower may roll to an offset beyond its log end offset when the leader's offsets have a gap. The gap counts
         // as replicated even if the following append fails.
         self.log_end_offset = base_offset;
         // The new segment's files and the snapshot are synced with the next flush.
         self.producers.set_end_offset(base_offset);
-        self.write_transaction_checksums()?;
+        self.segments.write_transaction_checksums(&self.dir)?;
         self.snapshots.write(&self.dir, &self.producers)
     }
 
@@ -176,7 +234,8 @@ impl PartitionLog {
         if count == 0 {
             return false;
         }
-        let (config, is_empty) = (&self.config, self.active.size() == 0);
+        let config = &self.config;
+        let is_empty = self.segments.active.size() == 0;
         // If the batches do not fit into one new segment, a roll may find the directory unsynced after an earlier roll.
         let fit_one_segment = count == 1
             || (bytes as u64 <= u64::from(config.segment_bytes)
@@ -187,40 +246,24 @@ impl PartitionLog {
         if !fit_one_segment || self.epochs.delays_next_append() {
             return true;
         }
-        let roll_may_sync =
-            self.roll_syncs_segment(end) || !self.flush_state.is_dir_synced() || self.needs_topic_id_sync();
+        let roll_may_sync = self.flush_state.roll_syncs_segment(self.log_end_offset, end, config)
+            || !self.flush_state.is_dir_synced()
+            || self.needs_topic_id_sync();
         if is_empty || !roll_may_sync {
             return false;
         }
         // An error counts as a roll, and the append then reports it.
         let now = self.dir.env.clock.wall();
-        let should_roll = self.active.should_roll(&self.dir, config, bytes, end - 1, newest, now);
-        should_roll.unwrap_or(true) || !self.active.can_index(&self.dir, count).unwrap_or(false)
-    }
-
-    /// Returns whether a roll at an offset up to `end` may have to sync the files of the active segment.
-    fn roll_syncs_segment(&self, end: Offset) -> bool {
-        self.recovery_point() >= self.log_end_offset || self.flush_state.has_reached_flush_messages(end, &self.config)
+        let active = &self.segments.active;
+        let should_roll = active.should_roll(&self.dir, config, bytes, end - 1, newest, now);
+        should_roll.unwrap_or(true) || !active.can_index(&self.dir, count).unwrap_or(false)
     }
 
     /// Returns the syncs that a roll needs. After them, the log rolls without a sync unless it has changed in between.
     pub fn start_roll_flush(&mut self) -> Result<FlushPlan> {
-        self.check_not_failed()?;
-        let result = self.plan_roll_flush();
-        self.fail_on_disk_error(result)
-    }
-
-    fn plan_roll_flush(&mut self) -> Result<FlushPlan> {
-        if self.active.size() == 0 || !self.roll_syncs_segment(self.log_end_offset) {
-            return self.plan_flush(0..0, self.recovery_point());
-        }
-        // Sealing may create index files. The segment still accepts appends afterwards.
-        self.active.seal(&self.dir).map_err(LogError::into_retriable)?;
-        self.flush_state.record_dir_change();
-        let mut plan = self.plan_flush(self.first_unflushed()..self.sealed.len(), self.log_end_offset)?;
-        plan.files.extend(self.active.handles(&self.dir)?);
-        plan.sealed_size = Some(self.active.size());
-        Ok(plan)
+        self.health.check()?;
+        let result = FlushPlan::prepare_roll(self);
+        self.health.fail_on_disk_error(result)
     }
 
     /// Makes all records durable.
@@ -232,115 +275,67 @@ impl PartitionLog {
 
     /// Returns the syncs that make all current records durable.
     pub fn start_flush(&mut self) -> Result<FlushPlan> {
-        self.check_not_failed()?;
-        let result = self.plan_flush(self.first_unflushed()..self.sealed.len() + 1, self.log_end_offset);
-        self.fail_on_disk_error(result)
+        self.health.check()?;
+        let unflushed = self.segments.first_index_from(self.recovery_point())..self.segments.count();
+        let result = FlushPlan::prepare(self, unflushed, self.log_end_offset);
+        self.health.fail_on_disk_error(result)
     }
 
     /// Returns whether a background flush is needed, either so that a later append does not have to sync or to shorten
     /// crash recovery. This check is cheap enough to call after every append.
     pub fn needs_flush(&self) -> bool {
         let next_roll_would_sync = || {
-            let is_half_full = self.active.size() > self.config.segment_bytes / 2;
+            let is_half_full = self.segments.active.size() > self.config.segment_bytes / 2;
             is_half_full && !self.flush_state.is_dir_synced()
         };
-        self.recovery_point() < self.active.base_offset() || next_roll_would_sync()
+        self.recovery_point() < self.segments.active_base_offset() || next_roll_would_sync()
     }
 
     /// Returns the syncs for the oldest unflushed sealed segments. Repeat until it returns `None`.
     pub fn start_flush_sealed(&mut self) -> Result<Option<FlushPlan>> {
-        if self.failed.is_some() || !self.needs_flush() {
+        if self.health.is_failed() || !self.needs_flush() {
             return Ok(None);
         }
-        let first = self.first_unflushed();
-        let end = self.sealed.len().min(first + FLUSH_SEGMENTS_MAX);
-        let up_to = self.segment(end).map_or(self.recovery_point(), Segment::base_offset);
-        let result = self.plan_flush(first..end, up_to);
-        self.fail_on_disk_error(result).map(Some)
-    }
-
-    /// Returns the index of the segment that contains the recovery point.
-    fn first_unflushed(&self) -> usize {
-        self.segment_of(self.recovery_point()).unwrap_or(0)
-    }
-
-    fn plan_flush(&mut self, segments: Range<usize>, up_to: Offset) -> Result<FlushPlan> {
-        let mut files = Vec::new();
-        let mut epochs = None;
-        if up_to > self.recovery_point() {
-            for index in segments {
-                match self.sealed.get(index) {
-                    Some(sealed) => files.extend(sealed.handles(&self.dir)?),
-                    None => files.extend(self.active.handle(&self.dir)?),
-                }
-            }
-            if self.epochs.is_dirty_below(up_to) {
-                epochs = self.epochs.start_write(&self.dir);
-            }
-        }
-        let topic_id = self.topic_id_to_sync()?;
-        let has_topic_id = topic_id.is_some();
-        files.extend(topic_id);
-        let snapshots = self.snapshots.start_sync(&self.dir, &mut files)?;
-        Ok(FlushPlan {
-            disk: self.dir.env.disk.clone(),
-            files,
-            epochs,
-            dirs: self.flush_state.unsynced_dirs(&self.dir),
-            up_to,
-            active: self.active.base_offset(),
-            sealed_size: None,
-            truncations: self.truncations,
-            start: self.flush_state.start_flush(self.dir.env.clock.monotonic()),
-            snapshots,
-            has_topic_id,
-        })
+        let first = self.segments.first_index_from(self.recovery_point());
+        let end = self.segments.sealed().len().min(first + FLUSH_SEGMENTS_MAX);
+        let up_to = self.segments.base_offset(end).unwrap_or(self.recovery_point());
+        let result = FlushPlan::prepare(self, first..end, up_to);
+        self.health.fail_on_disk_error(result).map(Some)
     }
 
     /// Records the outcome of a flush. Other flushes may have started and finished in the meantime.
     pub fn finish_flush(&mut self, plan: &FlushPlan, outcome: Result<()>) -> Result<()> {
-        self.fail_on_disk_error(outcome)?;
+        self.health.fail_on_disk_error(outcome)?;
         self.flush_state.finish_flush(plan.start);
         if plan.has_topic_id {
-            self.mark_topic_id_synced();
+            self.topic_id_file.mark_synced();
         }
         if let Some(epochs) = &plan.epochs {
             self.epochs.finish_write(epochs);
         }
-        if plan.truncations == self.truncations {
+        if plan.truncations == self.segments.truncations() {
             if let Some(snapshots) = self.snapshots.allocated_mut() {
                 snapshots.finish_sync(&plan.snapshots);
             }
-            if plan.sealed_size.is_some() && plan.active == self.active.base_offset() {
-                self.active.synced_size = plan.sealed_size;
+            if plan.sealed_size.is_some() && plan.active == self.segments.active_base_offset() {
+                self.segments.active.synced_size = plan.sealed_size;
             }
             // If the log has rolled at `plan.up_to` since the flush started, the indexes of the newly sealed segment are
             // still unsynced, so the recovery point must stay inside that segment. A power failure could zero the indexes,
             // which would make retention consider the segment expired.
-            let is_rolled = plan.active < plan.up_to && self.segment_at(plan.up_to).is_some();
+            let is_rolled = plan.active < plan.up_to && self.segments.find(plan.up_to).is_some();
             let up_to = plan.up_to - i64::from(is_rolled);
             self.flush_state.advance_recovery_point(up_to);
-            self.discount_flushed_bytes();
+            let recovery_point = self.recovery_point();
+            self.segments
+                .discount_flushed_bytes(recovery_point, self.log_end_offset);
         }
         self.assert_invariants("after a flush")
     }
 
-    /// Removes the data below the recovery point from [`Self::dirty_bytes`].
-    fn discount_flushed_bytes(&mut self) {
-        let unflushed = self.sealed.iter().skip(self.first_unflushed());
-        let sealed_bytes: u64 = unflushed.map(|segment| u64::from(segment.size())).sum();
-        let is_complete = self.recovery_point() >= self.log_end_offset;
-        if let Some(active) = self.active.allocated_mut() {
-            active.inherited_dirty_bytes = active.inherited_dirty_bytes.min(sealed_bytes);
-            if is_complete {
-                active.take_dirty_range(u32::MAX);
-            }
-        }
-    }
-
     /// Records the outcome of [`Writeback::wait`]. An error fails the log, like a failed sync.
     pub fn finish_writeback(&mut self, outcome: Result<()>) -> Result<()> {
-        self.fail_on_disk_error(outcome)
+        self.health.fail_on_disk_error(outcome)
     }
 
     /// Returns the offset up to which records may be acknowledged without exceeding the number of unsynced records that
@@ -356,23 +351,13 @@ impl PartitionLog {
 
     /// Returns the number of appended bytes that are not flushed and whose writeback has not been started.
     pub fn dirty_bytes(&self) -> u64 {
-        if self.recovery_point() >= self.log_end_offset || self.failed.is_some() {
+        if self.recovery_point() >= self.log_end_offset || self.health.is_failed() {
             0
-        } else if self.recovery_point() < self.active.base_offset() {
-            self.active.inherited_dirty_bytes + u64::from(self.active.dirty_bytes())
+        } else if self.recovery_point() < self.segments.active_base_offset() {
+            self.segments.active.inherited_dirty_bytes + u64::from(self.segments.active.dirty_bytes())
         } else {
-            self.active.dirty_bytes().into()
+            self.segments.active.dirty_bytes().into()
         }
-    }
-
-    /// Returns the oldest dirty range of the active segment, of at most `bytes_max`, or `None` if the range would be too small.
-    pub fn take_writeback(&mut self, bytes_max: u32) -> Result<Option<Writeback>> {
-        if self.dirty_bytes() == 0 {
-            return Ok(None);
-        }
-        let (range, dir) = (self.active.take_dirty_range(bytes_max), self.dir.clone());
-        let file = self.active.file(&self.dir)?;
-        Ok((!range.is_empty()).then_some(Writeback { file, range, dir }))
     }
 
     /// Returns whether there are unsynced records that `flush.ms` will require to be flushed.
@@ -389,14 +374,9 @@ impl PartitionLog {
 
     /// Writes the leader epoch checkpoint if it is out of date.
     pub fn write_epochs(&mut self) -> Result<()> {
-        self.check_not_failed()?;
+        self.health.check()?;
         let result = self.epochs.write_if_dirty(&self.dir);
-        self.fail_on_disk_error(result)
-    }
-
-    /// Returns the error that made the log fail, if any.
-    pub fn failure_error(&self) -> Option<LogError> {
-        self.failed.as_deref().map(Failure::to_error)
+        self.health.fail_on_disk_error(result)
     }
 }
 

@@ -14,7 +14,7 @@ impl PartitionLog {
     /// # Errors
     /// If the rename fails, this log fails and `old` is unchanged.
     pub fn replace_current_log(&mut self, old: &Self) -> Result<()> {
-        self.check_not_failed()?;
+        self.health.check()?;
         assert_eq!(
             self.log_start_offset, old.log_start_offset,
             "the logs start at different offsets"
@@ -28,7 +28,7 @@ impl PartitionLog {
         }
         self.rename_dir(DirKind::Current, Uuid::ZERO)?;
         // Copy leader epochs from the old log, because epochs without records cannot be derived from the batches.
-        for entry in old.epoch_entries() {
+        for entry in old.epochs.entries() {
             self.epochs.assign(entry.epoch, entry.start_offset);
         }
         self.update_config(old.config.clone());

@@ -1,4 +1,4 @@
-//! ListOffsets lookups: the earliest offset, the latest offset, the offset for a timestamp, and the offset of the record
+//! ListOffsets lookups: the earliest offset, the offset for a timestamp, and the offset of the record
 //! with the largest timestamp.
 
 use std::cell::Cell;
@@ -10,7 +10,7 @@ use klamm_io::FileHandle;
 use klamm_records::{Batch, DecompressionLimits, InvalidRecord, RecordError};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use super::PartitionLog;
+use super::LogReader;
 use crate::batch_reader::BatchReader;
 use crate::error::{LogError, Result};
 use crate::partition_dir::PartitionDir;
@@ -26,7 +26,7 @@ pub struct ListedOffset {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-impl PartitionLog {
+impl LogReader<'_> {
     /// Returns the log start offset and its leader epoch.
     pub fn earliest_offset(&self) -> ListedOffset {
         // Records in formats without leader epochs may precede the first known epoch.
@@ -41,50 +41,30 @@ impl PartitionLog {
         }
     }
 
-    /// Returns the log end offset. For clients, the caller must limit it to the offsets that they may read.
-    pub fn latest_offset(&self) -> ListedOffset {
-        ListedOffset {
-            offset: self.log_end_offset,
-            timestamp: Timestamp::NONE,
-            leader_epoch: self.latest_epoch(),
-        }
-    }
-
-    /// The first record with a timestamp of at least `timestamp`.
-    pub fn offset_for_timestamp(&self, timestamp: Timestamp) -> Result<Option<ListedOffset>> {
-        self.start_time_lookup(Some(timestamp))?.run()
-    }
-
-    /// Returns the first record with the largest timestamp, considering only records at or after the log start offset
-    /// (KIP-734).
-    pub fn offset_of_max_timestamp(&self) -> Result<Option<ListedOffset>> {
-        self.start_time_lookup(None)?.run()
-    }
-
     /// Starts a lookup of the first record at or after `timestamp`, or of the first record with the largest timestamp
-    /// if `timestamp` is `None`. The slow part, reading records, runs without the log lock.
+    /// if `timestamp` is `None` (KIP-734). Records below the log start offset are ignored. The slow part, reading records,
+    /// runs without the log lock.
     pub fn start_time_lookup(&self, timestamp: Option<Timestamp>) -> Result<TimeLookup> {
-        let active = match self.active.size() {
+        let segment = &self.segments.active;
+        let active = match segment.size() {
             0 => None,
             size => {
-                let max = self.active.max_timestamp(&self.dir)?;
+                let max = segment.max_timestamp(self.dir)?;
                 let position = match timestamp {
-                    Some(timestamp) => self
-                        .active
-                        .position_by_time(&self.dir, timestamp, self.log_start_offset)?,
-                    None => self.active.indexes(&self.dir)?.offsets.lookup(&self.dir, max.offset)?,
+                    Some(timestamp) => segment.position_by_time(self.dir, timestamp, self.log_start_offset)?,
+                    None => segment.indexes(self.dir)?.offsets.lookup(self.dir, max.offset)?,
                 };
                 let start_position = match timestamp {
-                    None if self.log_start_offset > self.active.base_offset() => {
-                        let indexes = self.active.indexes(&self.dir)?;
-                        indexes.offsets.lookup(&self.dir, self.log_start_offset)?
+                    None if self.log_start_offset > segment.base_offset() => {
+                        let indexes = segment.indexes(self.dir)?;
+                        indexes.offsets.lookup(self.dir, self.log_start_offset)?
                     }
                     _ => 0,
                 };
                 Some(OpenSegment {
-                    file: self.active.file(&self.dir)?,
-                    path: self.active.path(&self.dir),
-                    base_offset: self.active.base_offset(),
+                    file: segment.file(self.dir)?,
+                    path: segment.path(self.dir),
+                    base_offset: segment.base_offset(),
                     size,
                     position,
                     start_position,
@@ -95,7 +75,7 @@ impl PartitionLog {
         };
         Ok(TimeLookup {
             dir: self.dir.clone(),
-            sealed: self.sealed.clone(),
+            sealed: self.segments.sealed().clone(),
             active,
             log_start_offset: self.log_start_offset,
             timestamp,
@@ -224,7 +204,8 @@ impl TimeLookup {
     }
 
     fn open_at_max_timestamp(&self, segment: &Segment) -> Result<OpenSegment> {
-        let (dir, max) = (&self.dir, segment.max_timestamp(&self.dir)?);
+        let dir = &self.dir;
+        let max = segment.max_timestamp(dir)?;
         let indexes = segment.indexes(dir)?;
         Ok(OpenSegment {
             file: segment.file(dir)?,

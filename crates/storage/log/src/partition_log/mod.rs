@@ -7,8 +7,10 @@
 //! The log owns the files in its directory. Its owner serializes access; `read` and the lookups take `&self`. After an
 //! I/O error on a write, the log fails and rejects all changes until it is reopened.
 //!
-//! Three parts own their state and never see the log: [`FlushState`] (the recovery point and unsynced directories),
-//! [`ProducerSnapshots`] (the snapshot files) and [`PendingDeletions`] (the files of deleted segments).
+//! These parts own their state and never see the log: [`LogSegments`], [`LeaderEpochs`], [`ProducerStates`], [`LogHealth`],
+//! [`TopicIdFile`], [`FlushState`] (the recovery point and unsynced directories), [`ProducerSnapshots`] (the snapshot files)
+//! and [`PendingDeletions`] (the files of deleted segments). [`LogReader`], [`append::Appender`] and [`load::LogLoader`]
+//! borrow the log for one operation.
 //!
 //! A broker can have a million logs, so the large parts are allocated on first use ([`LazyBox`]).
 
@@ -22,6 +24,7 @@ mod export;
 mod flush;
 mod flush_state;
 mod future;
+mod health;
 mod indexer;
 mod invariants;
 mod list_offsets;
@@ -35,6 +38,7 @@ mod read;
 mod reconciliation;
 mod recovery;
 mod replicated;
+mod segments;
 mod tiering;
 mod topic_id;
 mod truncate;
@@ -54,6 +58,7 @@ pub use self::compaction_gaps::CompactionGaps;
 pub use self::export::SegmentExport;
 pub use self::flush::{FlushPlan, Writeback};
 use self::flush_state::FlushState;
+pub use self::health::LogHealth;
 pub use self::indexer::SegmentIndexer;
 use self::invariants::LogOffsets;
 pub use self::list_offsets::{ListedOffset, TimeLookup};
@@ -62,37 +67,29 @@ use self::pending_deletions::PendingDeletions;
 pub use self::pending_deletions::{DueFiles, RetentionPlan};
 use self::producer_snapshots::ProducerSnapshots;
 pub use self::producers::ActiveProducer;
-use self::read::CachedPosition;
-pub use self::read::{FetchIsolation, ReadInfo, ReadSearch, ReadStart};
+pub use self::read::{FetchIsolation, LogReader, ReadInfo, ReadSearch, ReadStart};
 pub use self::reconciliation::{Reconciliation, ReconciliationStep};
+pub use self::segments::LogSegments;
 pub use self::tiering::{LocalTransactions, LogView, RemoteState, SegmentTotals};
 use self::topic_id::TopicIdFile;
-use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::lazy_box::LazyBox;
-use crate::leader_epochs::{EpochEndOffset, EpochEntry, LeaderEpochs};
+use crate::leader_epochs::{EpochEndOffset, LeaderEpochs};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerStates;
 use crate::removal::{LogStartReason, RemovalReason};
-use crate::segment::{Segment, SegmentOptions};
-use crate::transaction_checksums::TransactionChecksums;
 
 #[derive(Debug)]
 pub struct PartitionLog {
-    dir: PartitionDir,
+    pub(crate) dir: PartitionDir,
     /// Whether the directory exists. See [`OpenState::defers_directory`].
     has_dir: bool,
     topic_partition: TopicPartition,
-    topic_id: Option<Uuid>,
     topic_id_file: TopicIdFile,
     config: Arc<LogConfig>,
     batch_validator: OnceLock<Arc<BatchValidator>>,
-    /// The sealed segments, sorted by base offset. The list is copy-on-write, so readers keep a snapshot while the log
-    /// changes.
-    sealed: Arc<Vec<Arc<Segment>>>,
-    /// The active segment, which starts at or after the end of the last sealed segment.
-    active: LazyBox<ActiveSegment>,
+    segments: LogSegments,
     log_start_offset: Offset,
     log_end_offset: Offset,
     high_watermark: Offset,
@@ -100,7 +97,7 @@ pub struct PartitionLog {
     uploaded_end: Offset,
     epochs: LeaderEpochs,
     producers: LazyBox<ProducerStates>,
-    /// The log end offset at the time the log was opened. It becomes unknown once [`Self::load_recent_batches`] has loaded
+    /// The log end offset at the time the log was opened. It becomes unknown once an append has loaded
     /// the producer batches that snapshots omit.
     unloaded_batches_end: Offset,
     /// The ranges with possible data loss (see [`Self::suspect_range`]), in offset order. Each recovered segment adds at
@@ -109,36 +106,10 @@ pub struct PartitionLog {
     snapshots: LazyBox<ProducerSnapshots>,
     deletions: LazyBox<PendingDeletions>,
     flush_state: FlushState,
-    /// The number of truncations. A flush that started before a truncation does not cover the records written after it.
-    truncations: u64,
-    /// The number of times that sealed segments were swapped.
-    segment_swaps: u64,
     /// The offset up to which the log is compacted.
     cleaned_to: Option<Offset>,
     compaction_gaps: Option<Box<CompactionGaps>>,
-    /// The transaction index checksums as stored on disk.
-    transaction_checksums: LazyBox<TransactionChecksums>,
-    /// The most recently used upper read limit and its file position, cached to avoid repeating the index lookup.
-    upper_position: OnceLock<Box<CachedPosition>>,
-    /// The reason why the log rejects changes, if it does.
-    failed: Option<Box<Failure>>,
-}
-
-/// The reason why a log rejects all changes.
-#[derive(Debug)]
-enum Failure {
-    /// A write or a sync failed, or the log was closed.
-    Storage(String),
-    Invariant(String),
-}
-
-impl Failure {
-    fn to_error(&self) -> LogError {
-        match self {
-            Self::Storage(reason) => LogError::Failed(reason.clone()),
-            Self::Invariant(reason) => LogError::InvariantViolated(reason.clone()),
-        }
-    }
+    health: LogHealth,
 }
 
 crate::lazy_box::initial_value!(Vec<Range<Offset>>, Vec::new());
@@ -150,7 +121,7 @@ impl PartitionLog {
 
     /// Returns the topic ID, or `None` for a directory that predates topic IDs.
     pub fn topic_id(&self) -> Option<Uuid> {
-        self.topic_id
+        self.topic_id_file.topic_id()
     }
 
     pub fn dir(&self) -> &Path {
@@ -167,7 +138,7 @@ impl PartitionLog {
     pub fn create_dir(&mut self) -> Result<()> {
         if !self.has_dir {
             let disk = &*self.dir.env.disk;
-            crate::log_dir::check_is_present(disk, &self.parent_dir())?;
+            crate::log_dir::check_is_present(disk, &self.dir.parent())?;
             let created = disk.create_dir_all(self.dir.path());
             created
                 .disk("create", self.dir.path())
@@ -208,7 +179,7 @@ impl PartitionLog {
 
     /// Returns the first offset that can be read from disk. Earlier offsets of a tiered log are in remote storage.
     pub fn local_start_offset(&self) -> Offset {
-        self.log_start_offset.max(self.first_offset())
+        self.log_start_offset.max(self.segments.first_offset())
     }
 
     /// Returns the offset after the last record that is known to be in remote storage, or -1 if there is none.
@@ -240,18 +211,15 @@ impl PartitionLog {
 
     /// Returns the total size of all segments in bytes.
     pub fn size_bytes(&self) -> u64 {
-        self.segments().map(|segment| u64::from(segment.size())).sum()
+        self.segments.iter().map(|segment| u64::from(segment.size())).sum()
     }
 
-    pub fn segments_count(&self) -> usize {
-        self.sealed.len() + 1
+    pub fn segments(&self) -> &LogSegments {
+        &self.segments
     }
 
-    /// The reason why the log rejects all changes, or `None` if it accepts them.
-    pub fn failure(&self) -> Option<&str> {
-        self.failed.as_deref().map(|failure| match failure {
-            Failure::Storage(reason) | Failure::Invariant(reason) => reason.as_str(),
-        })
+    pub fn health(&self) -> &LogHealth {
+        &self.health
     }
 
     /// Sets the high watermark, which may decrease on a follower. An offset outside the log is not applied and makes the
@@ -260,7 +228,7 @@ impl PartitionLog {
         let (start, end) = (self.log_start_offset, self.log_end_offset);
         if (start..=end).contains(&offset) {
             // Only committed records are uploaded.
-            let offset = offset.max(self.first_offset());
+            let offset = offset.max(self.segments.first_offset());
             self.high_watermark = offset;
             if let Some(producers) = self.producers.allocated_mut() {
                 producers.remove_completed_txns_before(offset);
@@ -274,7 +242,7 @@ impl PartitionLog {
 
     /// Makes the log reject all further changes because an invariant of the log or its partition does not hold.
     pub fn fail_invariant(&mut self, reason: String) {
-        self.failed.get_or_insert(Failure::Invariant(reason).into());
+        self.health.fail_invariant(reason);
     }
 
     /// Returns the last stable offset: the first offset that a `read_committed` consumer may not read yet.
@@ -285,22 +253,8 @@ impl PartitionLog {
         }
     }
 
-    /// Returns the first offset of the oldest open transaction. The cleaner must not compact records at or after this
-    /// offset.
-    pub fn first_undecided_offset(&self) -> Option<Offset> {
-        self.producers.first_undecided_offset()
-    }
-
-    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
-        self.epochs.latest().map(|entry| entry.epoch)
-    }
-
-    pub fn epoch_entries(&self) -> &[EpochEntry] {
-        self.epochs.entries()
-    }
-
-    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.epoch_for_offset(offset)
+    pub fn epochs(&self) -> &LeaderEpochs {
+        &self.epochs
     }
 
     /// Returns the largest epoch up to `epoch` and its end offset (KIP-101, KIP-279).
@@ -313,99 +267,24 @@ impl PartitionLog {
         self.epochs.assign(epoch, start_offset);
     }
 
-    /// All segments, the active one last.
-    fn segments(&self) -> impl DoubleEndedIterator<Item = &Segment> {
-        self.segments_from(0)
-    }
-
-    fn segments_from(&self, index: usize) -> impl DoubleEndedIterator<Item = &Segment> {
-        let sealed = self
-            .sealed
-            .get(index..)
-            .unwrap_or_default()
-            .iter()
-            .map(|sealed| &**sealed);
-        let active = (index <= self.sealed.len()).then(|| &**self.active);
-        sealed.chain(active)
-    }
-
-    fn segment(&self, index: usize) -> Option<&Segment> {
-        self.segments_from(index).next()
-    }
-
-    /// Returns the base offset of the first segment.
-    fn first_offset(&self) -> Offset {
-        self.sealed
-            .first()
-            .map_or(self.active.base_offset(), |first| first.base_offset())
-    }
-
-    /// Returns the index of the segment that contains `offset`, or `None` if the offset is before the first segment.
-    fn segment_of(&self, offset: Offset) -> Option<usize> {
-        if self.active.base_offset() <= offset {
-            return Some(self.sealed.len());
-        }
-        let after = self.sealed.partition_point(|segment| segment.base_offset() <= offset);
-        after.checked_sub(1)
-    }
-
-    fn segment_options(&self) -> SegmentOptions {
-        SegmentOptions::new(&self.config, self.dir.env.random.next_u64(), self.dir.env.clock.wall())
-    }
-
     /// Asserts in constant time that the log's offsets are in order (see [`invariants`]). `step` describes the calling
     /// operation in the error message. A violation fails this log instead of panicking, so that the broker's other
     /// partitions stay online.
     fn assert_invariants(&mut self, step: &str) -> Result<()> {
         let offsets = LogOffsets {
             is_tiered: self.config.tiering.is_some(),
-            first_base: self.first_offset(),
+            first_base: self.segments.first_offset(),
             log_start: self.log_start_offset,
             high_watermark: self.high_watermark,
             recovery_point: self.recovery_point(),
-            active_base: self.active.base_offset(),
+            active_base: self.segments.active_base_offset(),
             log_end: self.log_end_offset,
         };
         let Some(violation) = offsets.violation() else {
             return Ok(());
         };
         self.fail_invariant(format!("{step}: {violation}"));
-        self.check_not_failed()
-    }
-
-    pub fn active_base_offset(&self) -> Offset {
-        self.active.base_offset()
-    }
-
-    /// Returns the total size of the sealed segments in bytes.
-    pub fn sealed_bytes(&self) -> u64 {
-        self.sealed.iter().map(|segment| u64::from(segment.size())).sum()
-    }
-
-    pub(crate) fn sealed(&self) -> &[Arc<Segment>] {
-        &self.sealed
-    }
-
-    /// Returns the base offset of the segment that follows the segment at `index`.
-    pub(crate) fn sealed_end_offset(&self, index: usize) -> Offset {
-        self.segment(index + 1)
-            .map_or(self.log_end_offset, Segment::base_offset)
-    }
-
-    pub(crate) fn partition_dir(&self) -> &PartitionDir {
-        &self.dir
-    }
-
-    /// Returns the number of truncations since the log was opened.
-    pub fn truncations(&self) -> u64 {
-        self.truncations
-    }
-
-    /// Returns the segment with this base offset, and its index.
-    pub(crate) fn segment_at(&self, base_offset: Offset) -> Option<(usize, &Segment)> {
-        let index = self.segment_of(base_offset)?;
-        let segment = self.segment(index)?;
-        (segment.base_offset() == base_offset).then_some((index, segment))
+        self.health.check()
     }
 
     /// Logs and counts a destructive step that is about to start, or rejects it unless `is_justified`.
@@ -418,40 +297,9 @@ impl PartitionLog {
         }
         tracing::info!(
             target: "org.apache.kafka.storage.internals.log.UnifiedLog",
-            "[UnifiedLog partition={partition}, dir={}] {step} because {reason}", self.parent_dir().display()
+            "[UnifiedLog partition={partition}, dir={}] {step} because {reason}", self.dir.parent().display()
         );
         self.dir.env.removals.record(reason);
         Ok(())
-    }
-
-    /// Returns an error if the log has failed.
-    fn check_not_failed(&self) -> Result<()> {
-        self.failure_error().map_or(Ok(()), Err)
-    }
-
-    /// Fails the log permanently if `result` is a disk error, because memory and disk may now differ.
-    fn fail_on_disk_error<T>(&mut self, result: Result<T>) -> Result<T> {
-        if let Err(error @ LogError::Disk { .. }) = &result {
-            self.failed
-                .get_or_insert_with(|| Failure::Storage(error.to_string()).into());
-        }
-        result
-    }
-
-    /// Like [`Self::fail_on_disk_error`], but fails the log on any error. Use this for a step that leaves partial changes
-    /// when it fails. The producer state may then include unwritten batches, and a retry of those batches must not be
-    /// acknowledged as a duplicate.
-    fn fail_on_any_error<T>(&mut self, result: Result<T>) -> Result<T> {
-        if let Err(error) = &result {
-            self.failed
-                .get_or_insert_with(|| Failure::Storage(error.to_string()).into());
-        }
-        result
-    }
-
-    fn invalidate_upper_position(&mut self) {
-        if let Some(Ok(cached)) = self.upper_position.get_mut().map(|cached| cached.get_mut()) {
-            *cached = None;
-        }
     }
 }

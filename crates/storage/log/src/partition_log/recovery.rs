@@ -8,16 +8,14 @@
 //! records from that offset on again from a leader.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use klamm_records::Batch;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::PartitionLog;
 use super::append::AppendOrigin;
-use super::load::RecoveryProgress;
+use super::load::{LogLoader, RecoveryProgress};
 use super::producer_checks::end_txn_marker;
-use crate::active_segment::ActiveSegment;
 use crate::batch_reader::{BatchReader, ReadError};
 use crate::error::{LogError, Result};
 use crate::index_builder::IndexBuilder;
@@ -27,7 +25,6 @@ use crate::producer_append::ProducerAppend;
 use crate::producer_state::{CompletedTxn, ProducerStates};
 use crate::removal::TruncationReason;
 use crate::segment::Segment;
-use crate::transaction_checksums::TransactionChecksums;
 use crate::transaction_index::AbortedTxn;
 
 /// The result of scanning a segment.
@@ -88,16 +85,19 @@ impl PartitionLog {
         let suspect = self.suspect_offset().unwrap_or(self.recovery_point());
         self.recovery_point().min(suspect)
     }
+}
 
+impl LogLoader<'_> {
     /// Adds the leader epochs of the batches from `offset` on, without changing any segment.
     ///
     /// A log that extends past its recovery point despite a clean-shutdown marker was written after that shutdown, for
     /// example if the marker was restored from a backup. Its checkpoint file may then lack the latest epochs.
     pub(super) fn restore_epochs_from(&mut self, offset: Offset) -> Result<()> {
+        let log = &mut *self.log;
         let mut starts = Vec::new();
-        let mut latest = self.latest_epoch().unwrap_or(LeaderEpoch::NONE);
-        for segment in self.segments_from(self.segment_of(offset).unwrap_or(0)) {
-            let scanned = segment.for_each_batch(&self.dir, 0..segment.size(), |_, batch| {
+        let mut latest = log.epochs.latest_epoch().unwrap_or(LeaderEpoch::NONE);
+        for segment in log.segments.iter_from(log.segments.first_index_from(offset)) {
+            let scanned = segment.for_each_batch(&log.dir, 0..segment.size(), |_, batch| {
                 if batch_epoch(batch) > latest {
                     latest = batch_epoch(batch);
                     starts.push((latest, batch.base_offset()));
@@ -111,28 +111,30 @@ impl PartitionLog {
             }
         }
         for (epoch, start) in starts {
-            self.epochs.assign(epoch, start);
+            log.epochs.assign(epoch, start);
         }
-        self.epochs.write_if_dirty(&self.dir)
+        log.epochs.write_if_dirty(&log.dir)
     }
 
     /// Recovers the segments from the recovery point on. Returns `true` if the producer state now covers the whole log. All
-    /// records before `durable` are known to be synced, even if recovery reads them again.
-    pub(super) fn recover(&mut self, durable: Offset, progress: &mut dyn FnMut(RecoveryProgress)) -> Result<bool> {
-        if self.active.is_deferred() {
+    /// records before the checkpointed recovery point are synced, even if recovery reads them again.
+    pub(super) fn recover(&mut self) -> Result<bool> {
+        let durable = self.state.recovery_point;
+        if self.log.segments.active.is_deferred() {
             return Ok(false);
         }
-        let first = self.segment_of(self.recovery_point()).unwrap_or(0);
-        let segments_total = self.sealed.len() + 1 - first;
-        let start = self.segment(first).map_or(Offset::ZERO, Segment::base_offset);
-        self.rebuild_producers(start)?;
-        let (mut expected, mut newest_epoch) = (start, LeaderEpoch::NONE);
-        for index in first..=self.sealed.len() {
-            let base_offset = self.segment(index).map_or(expected, Segment::base_offset);
-            if base_offset > expected.max(self.log_start_offset) {
+        let first = self.log.segments.first_index_from(self.log.recovery_point());
+        let segments_total = self.log.segments.count() - first;
+        let start = self.log.segments.base_offset(first).unwrap_or(Offset::ZERO);
+        self.log.rebuild_producers(start)?;
+        let mut expected = start;
+        let mut newest_epoch = LeaderEpoch::NONE;
+        for index in first..=self.log.segments.sealed().len() {
+            let base_offset = self.log.segments.base_offset(index).unwrap_or(expected);
+            if base_offset > expected.max(self.log.log_start_offset) {
                 self.add_suspect_range(expected..base_offset, durable);
             }
-            progress(RecoveryProgress {
+            (self.progress)(RecoveryProgress {
                 base_offset,
                 segments_done: index - first,
                 segments_total,
@@ -146,7 +148,7 @@ impl PartitionLog {
             if torn_bytes > 0 {
                 self.check_truncatable(index, durable)?;
                 tracing::warn!(
-                    dir = %self.dir.path().display(), torn_bytes, next_offset = %expected,
+                    dir = %self.log.dir.path().display(), torn_bytes, next_offset = %expected,
                     "found an invalid batch; truncating the log"
                 );
                 // Drop the later segments before truncating this segment. If the process crashes in between, the next
@@ -158,17 +160,18 @@ impl PartitionLog {
                 break;
             }
         }
-        let end = self.producers.end_offset();
-        self.snapshots.remove_if(&self.dir, |offset| offset > end)?;
+        let end = self.log.producers.end_offset();
+        self.log.snapshots.remove_if(&self.log.dir, |offset| offset > end)?;
         Ok(true)
     }
 
     fn add_suspect_range(&mut self, range: Range<Offset>, durable: Offset) {
         // Compaction only reads synced records, so the cleaner's offset also proves durability when the recovery point is
         // unknown.
-        if range.start >= durable.max(self.cleaned_to.unwrap_or(durable)) {
-            self.suspect_ranges
-                .push(range.start.max(self.log_start_offset)..range.end);
+        if range.start >= durable.max(self.log.cleaned_to.unwrap_or(durable)) {
+            self.log
+                .suspect_ranges
+                .push(range.start.max(self.log.log_start_offset)..range.end);
         }
     }
 
@@ -176,9 +179,9 @@ impl PartitionLog {
     /// fully synced segment only to rebuild another file. Kafka would not read the segment, and truncating it would discard
     /// the valid records after the invalid batch.
     fn check_truncatable(&self, index: usize, durable: Offset) -> Result<()> {
-        match (self.segment(index), self.segment(index + 1)) {
+        match (self.log.segments.get(index), self.log.segments.get(index + 1)) {
             (Some(segment), Some(next)) if next.base_offset() <= durable => Err(LogError::Corrupt {
-                path: segment.path(&self.dir),
+                path: segment.path(&self.log.dir),
                 reason: "it has an invalid batch below the recovery point, and the leader epochs or the transaction index \
                          cannot be rebuilt without it. Stop the broker. If another replica is in sync, remove the partition \
                          directory; otherwise restore this segment from a backup or remove it"
@@ -190,48 +193,48 @@ impl PartitionLog {
 
     /// Removes the segments from `index` on, and activates the preceding segment.
     fn drop_segments(&mut self, index: usize) -> Result<()> {
-        let removed: Vec<Offset> = self.segments_from(index).map(Segment::base_offset).collect();
+        let log = &mut *self.log;
+        let removed: Vec<Offset> = log.segments.iter_from(index).map(Segment::base_offset).collect();
         if removed.is_empty() {
             return Ok(());
         }
-        let sealed = Arc::make_mut(&mut self.sealed);
-        sealed.truncate(index);
-        let last = sealed.pop().and_then(Arc::into_inner);
-        let last = last.expect("recovery must hold the only reference to the last recovered segment");
-        self.active = ActiveSegment::new(last, self.segment_options()).into();
-        self.deletions
-            .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)
+        let options = log.dir.segment_options(&log.config);
+        log.segments.remove_from(index, options);
+        log.deletions
+            .delete_segments(&log.dir, &removed, &mut log.snapshots, &log.config)
     }
 
     /// Reads one segment and updates `newest_epoch`. The producer state must cover the log up to this segment. Call
     /// [`Self::finish_segment`] next.
     fn read_segment(&mut self, index: usize, newest_epoch: &mut LeaderEpoch) -> Result<RecoveredSegment> {
+        let log = &mut *self.log;
         let mut state = RecoveryState {
-            dir: &self.dir,
-            epochs: &mut self.epochs,
-            producers: &mut self.producers,
+            dir: &log.dir,
+            epochs: &mut log.epochs,
+            producers: &mut log.producers,
         };
-        state.scan_segment(segment_mut(&mut self.sealed, &mut self.active, index), newest_epoch)
+        state.scan_segment(log.segments.get_mut(index), newest_epoch)
     }
 
     /// Truncates the torn tail and installs the rebuilt indexes.
     fn finish_segment(&mut self, index: usize, read: RecoveredSegment) -> Result<()> {
+        let log = &mut *self.log;
         if read.torn_bytes > 0 {
             let end = read.scan.next_offset;
-            self.announce_truncation(end, TruncationReason::InvalidBatch(end))?;
+            log.announce_truncation(end, TruncationReason::InvalidBatch(end))?;
         }
-        let is_active = index == self.sealed.len();
-        let segment = segment_mut(&mut self.sealed, &mut self.active, index);
+        let is_active = index == log.segments.sealed().len();
+        let segment = log.segments.get_mut(index);
         for entry in read.aborted {
-            segment.transactions.append(&self.dir, entry)?;
+            segment.transactions.append(&log.dir, entry)?;
         }
         segment.transactions.close_file();
-        segment.apply_recovery(&self.dir, read.scan.valid_bytes, &read.indexes, is_active)?;
-        self.producers.set_end_offset(read.scan.next_offset);
+        segment.apply_recovery(&log.dir, read.scan.valid_bytes, &read.indexes, is_active)?;
+        log.producers.set_end_offset(read.scan.next_offset);
         // The active segment needs no snapshot if there are no producers, because closing the log writes one at the log end
         // offset.
-        if !is_active || !self.producers.is_empty() {
-            self.snapshots.write(&self.dir, &self.producers)?;
+        if !is_active || !log.producers.is_empty() {
+            log.snapshots.write(&log.dir, &log.producers)?;
         }
         Ok(())
     }
@@ -239,16 +242,17 @@ impl PartitionLog {
     /// Recovers the segments whose transaction index is invalid or fails its checksum, because the list of aborted
     /// transactions must be complete. Skips the segments from `first_recovered` on, whose indexes were just rebuilt.
     pub(super) fn recover_bad_transaction_indexes(&mut self, first_recovered: usize) -> Result<()> {
-        for index in 0..=self.sealed.len() {
-            let segment = self.segment(index);
+        for index in 0..=self.log.segments.sealed().len() {
+            let segment = self.log.segments.get(index);
             let checked = segment.map(|segment| {
-                let entries = segment.transactions.entries(&self.dir)?;
+                let entries = segment.transactions.entries(&self.log.dir)?;
                 let is_new = index >= first_recovered;
-                if is_new || self.transaction_checksums.matches(segment.base_offset(), entries) {
+                let checksums = self.log.segments.transaction_checksums();
+                if is_new || checksums.matches(segment.base_offset(), entries) {
                     Ok(())
                 } else {
                     Err(LogError::Corrupt {
-                        path: segment.path(&self.dir).with_extension("txnindex"),
+                        path: segment.path(&self.log.dir).with_extension("txnindex"),
                         reason: "the transaction index does not match its stored checksum".to_owned(),
                     })
                 }
@@ -256,150 +260,24 @@ impl PartitionLog {
             match checked {
                 Some(Err(LogError::Corrupt { path, reason })) => {
                     tracing::warn!(path = %path.display(), reason, "found a corrupt index; recovering its segment");
-                    let start = self.segment(index).map_or(Offset::ZERO, Segment::base_offset);
-                    let saved_producers = std::mem::take(&mut self.producers);
-                    let saved_snapshot_offset = self.snapshots.current_offset();
-                    self.rebuild_producers(start)?;
+                    let start = self.log.segments.base_offset(index).unwrap_or(Offset::ZERO);
+                    let saved_producers = std::mem::take(&mut self.log.producers);
+                    let saved_snapshot_offset = self.log.snapshots.current_offset();
+                    self.log.rebuild_producers(start)?;
                     let mut newest_epoch = LeaderEpoch::NONE;
                     let read = self.read_segment(index, &mut newest_epoch)?;
                     if read.torn_bytes > 0 {
-                        self.check_truncatable(index, self.recovery_point())?;
+                        self.check_truncatable(index, self.log.recovery_point())?;
                     }
                     self.finish_segment(index, read)?;
-                    self.producers = saved_producers;
-                    self.snapshots.set_current_offset(saved_snapshot_offset);
+                    self.log.producers = saved_producers;
+                    self.log.snapshots.set_current_offset(saved_snapshot_offset);
                 }
                 Some(result) => result?,
                 None => {}
             }
         }
-        self.write_transaction_checksums()
-    }
-
-    /// Persists the checksums of the transaction indexes if they changed. Appends to the active segment need no update,
-    /// because recovery rebuilds its index.
-    pub(super) fn write_transaction_checksums(&mut self) -> Result<()> {
-        let mut checksums = TransactionChecksums::default();
-        for segment in self.segments() {
-            checksums.insert(segment.base_offset(), segment.transactions.entries(&self.dir)?);
-        }
-        if checksums == *self.transaction_checksums {
-            return Ok(());
-        }
-        match checksums.write(&self.dir) {
-            // A full disk is not an error here: without stored checksums, the transaction indexes are used without
-            // verification.
-            Err(error) if error.is_out_of_space() => checksums = TransactionChecksums::default(),
-            written => written?,
-        }
-        self.transaction_checksums = checksums.into();
-        Ok(())
-    }
-
-    /// Rebuilds the producer state up to `end` from the newest readable snapshot and the batches after it, then takes a
-    /// snapshot.
-    pub(super) fn rebuild_producers(&mut self, end: Offset) -> Result<()> {
-        self.restore_producers(end)?;
-        self.snapshots.write(&self.dir, &self.producers)
-    }
-
-    /// Like [`Self::rebuild_producers`], but does not write a snapshot of the rebuilt state.
-    pub(super) fn restore_producers(&mut self, end: Offset) -> Result<()> {
-        let now = self.dir.env.clock.wall();
-        let had_no_producers = self.producers.is_empty() && self.producers.end_offset() >= end && end > Offset::ZERO;
-        let first = self.first_offset();
-        // Remove snapshots from before the first segment, which can remain after a full truncation. They may list open
-        // transactions whose markers are no longer in the log.
-        self.snapshots
-            .remove_if(&self.dir, |offset| offset > end || offset < first)?;
-        let previous = self.producers.take(first.max(self.log_start_offset).min(end));
-        if let Some((offset, entries)) = self.snapshots.load_newest(&self.dir, end)? {
-            let expiration_ms = self.config.producer_id_expiration_ms;
-            self.producers.load(offset, &entries, &previous, now, expiration_ms);
-        }
-        // Truncation cannot add producers, so skip the replay if there were none.
-        if !had_no_producers {
-            self.replay_segments(end)?;
-        }
-        self.producers.set_end_offset(end);
-        // Restore the recent batches that the snapshot omits, because a producer may retry up to five unacknowledged
-        // batches after a leader change.
-        self.producers.restore_older_batches(&previous);
-        // Markers below the high watermark are replicated, even if they were just replayed.
-        self.producers.remove_completed_txns_before(self.high_watermark);
-        Ok(())
-    }
-
-    /// Loads the recent producer batches that snapshots omit, by reading the last records that the log had when it was
-    /// opened. A snapshot has only each producer's last batch, but a producer may retry up to five batches after a restart.
-    /// Such retries are rare, so the batches are loaded on demand. Returns `true` on the first call.
-    pub(super) fn load_recent_batches(&mut self) -> Result<bool> {
-        let end = std::mem::replace(&mut self.unloaded_batches_end, Offset::UNKNOWN);
-        if end == Offset::UNKNOWN {
-            return Ok(false);
-        }
-        let result = self.load_batches_before(end);
-        if result.as_ref().is_err_and(LogError::is_shortage) {
-            self.unloaded_batches_end = end;
-        }
-        result.map(|()| true)
-    }
-
-    fn load_batches_before(&mut self, end: Offset) -> Result<()> {
-        let start = self.offset_before(end)?;
-        let mut before = ProducerStates::new(start);
-        self.replay_to(&mut before, start, end)?;
-        self.producers.restore_older_batches(&before.take(start));
-        Ok(())
-    }
-
-    /// Returns the indexed offset that is about [`RECENT_BATCHES_BYTES`] before `end`.
-    fn offset_before(&self, end: Offset) -> Result<Offset> {
-        let mut remaining = RECENT_BATCHES_BYTES;
-        let segments = self.segments().rev();
-        for segment in segments.skip_while(|segment| segment.base_offset() >= end) {
-            let last = segment.find(&self.dir, end - 1)?;
-            let size = last.map_or(segment.size(), |last| last.position);
-            if let Some(from) = size.checked_sub(remaining) {
-                let offsets = &segment.indexes(&self.dir)?.offsets;
-                let entry = offsets.first_after_position(&self.dir, u64::from(from))?;
-                return Ok(entry.map_or(end, |entry| entry.offset));
-            }
-            remaining -= size;
-        }
-        Ok(self.first_offset())
-    }
-
-    /// Replays the batches from the end offset of the producer state up to `end`.
-    fn replay_segments(&mut self, end: Offset) -> Result<()> {
-        let start = self.producers.end_offset();
-        if start >= end {
-            return Ok(());
-        }
-        let mut producers = std::mem::replace(&mut *self.producers, ProducerStates::new(start));
-        let replayed = self.replay_to(&mut producers, start, end);
-        *self.producers = producers;
-        replayed
-    }
-
-    fn replay_to(&self, producers: &mut ProducerStates, start: Offset, end: Offset) -> Result<()> {
-        let first = self.segment_of(start).unwrap_or(0);
-        for segment in self.segments_from(first) {
-            if segment.base_offset() >= end {
-                break;
-            }
-            let Some(found) = segment.find(&self.dir, start)? else {
-                continue;
-            };
-            segment.for_each_batch(&self.dir, found.position..segment.size(), |_, batch| {
-                let is_before = batch.base_offset() < end;
-                if is_before {
-                    replay(producers, batch)?;
-                }
-                Ok(is_before)
-            })?;
-        }
-        Ok(())
+        self.log.segments.write_transaction_checksums(&self.log.dir)
     }
 }
 
@@ -478,18 +356,6 @@ impl RecoveryState<'_> {
     }
 }
 
-/// Returns the segment at `index`. Valid only while the log is being opened.
-fn segment_mut<'a>(
-    sealed: &'a mut Arc<Vec<Arc<Segment>>>,
-    active: &'a mut ActiveSegment,
-    index: usize,
-) -> &'a mut Segment {
-    match Arc::make_mut(sealed).get_mut(index) {
-        Some(sealed) => Arc::get_mut(sealed).expect("a log must have no readers while it is being opened"),
-        None => active.segment_mut(),
-    }
-}
-
 /// Returns the reason why a batch is invalid, or `None` if it is valid.
 fn invalid_batch_reason(batch: &Batch<'_>, segment: &Segment, before: &SegmentScan) -> Option<String> {
     if let Err(error) = batch.verify_crc() {
@@ -537,7 +403,8 @@ pub(super) fn replay(producers: &mut ProducerStates, batch: &Batch<'_>) -> Resul
         let mut completed: Option<CompletedTxn> = None;
         if batch.is_control() {
             if let Some((marker, timestamp)) = end_txn_marker(batch)? {
-                let (epoch, offset) = (batch.producer_epoch(), batch.base_offset());
+                let epoch = batch.producer_epoch();
+                let offset = batch.base_offset();
                 completed = append.append_marker(marker, epoch, offset, timestamp, 0)?;
             }
         } else {
@@ -557,7 +424,3 @@ pub(super) fn replay(producers: &mut ProducerStates, batch: &Batch<'_>) -> Resul
     producers.set_end_offset(batch.next_offset());
     Ok(aborted)
 }
-
-/// The number of bytes at the end of the log that are read to find recent producer batches. This is more than producers
-/// have in flight to one partition.
-const RECENT_BATCHES_BYTES: u32 = 8 << 20;

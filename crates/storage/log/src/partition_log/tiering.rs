@@ -71,7 +71,7 @@ pub struct RemoteState {
 impl LogView {
     pub fn of(log: &PartitionLog) -> Self {
         let (log_start_offset, local_start_offset) = (log.log_start_offset, log.local_start_offset());
-        let mut epochs = log.epoch_entries().to_vec();
+        let mut epochs = log.epochs.entries().to_vec();
         // The first local offsets have no epoch if they are a compaction gap or in an old message format.
         if let Some(first) = epochs.first_mut() {
             first.start_offset = first.start_offset.min(local_start_offset);
@@ -80,23 +80,23 @@ impl LogView {
             config: log.config.clone(),
             log_start_offset,
             local_start_offset,
-            active_base_offset: log.active_base_offset(),
+            active_base_offset: log.segments.active_base_offset(),
             last_stable_offset: log.last_stable_offset(),
             log_end_offset: log.log_end_offset,
             uploadable_end: log.last_stable_offset().min(log.verified_recovery_point()),
             uploaded_end: log.uploaded_end,
             epochs,
             dir: log.dir.clone(),
-            sealed: log.sealed.clone(),
-            active_bytes: log.active.size(),
-            truncations: log.truncations,
+            sealed: log.segments.sealed().clone(),
+            active_bytes: log.segments.active.size(),
+            truncations: log.segments.truncations(),
         }
     }
 
     /// Records in `log` that remote storage has its local records below `end`, which allows local retention to delete them.
     /// Does nothing if the log was truncated after this view was taken.
     pub fn set_uploaded_end(&self, log: &mut PartitionLog, end: Offset) {
-        if log.truncations == self.truncations && log.config.tiering.is_some() {
+        if log.segments.truncations() == self.truncations && log.config.tiering.is_some() {
             log.uploaded_end = end.min(log.log_end_offset);
         }
     }
@@ -104,8 +104,8 @@ impl LogView {
     /// Adds to `log` the epochs of its remote part that a lost leader epoch checkpoint had. Does nothing if the log was
     /// truncated after this view was taken.
     pub fn restore_epochs(&self, log: &mut PartitionLog, earlier: &[EpochEntry]) -> Result<()> {
-        log.check_not_failed()?;
-        if log.truncations != self.truncations {
+        log.health.check()?;
+        if log.segments.truncations() != self.truncations {
             return Ok(());
         }
         log.epochs.prepend(earlier);
@@ -179,8 +179,8 @@ impl LocalTransactions {
         Ok(Self {
             local_start_offset: log.local_start_offset(),
             dir: log.dir.clone(),
-            sealed: log.sealed.clone(),
-            active: log.active.transactions.entries(&log.dir)?.to_vec(),
+            sealed: log.segments.sealed().clone(),
+            active: log.segments.active.transactions.entries(&log.dir)?.to_vec(),
         })
     }
 
@@ -200,12 +200,12 @@ impl RemoteState {
     /// Returns the state at the first segment of `log`, from which a future log in another directory starts. Blocks on disk
     /// I/O.
     pub fn at_first_segment(log: &PartitionLog) -> Result<Self> {
-        let next_offset = log.first_offset();
+        let next_offset = log.segments.first_offset();
         let entries = producer_snapshot::read_if_valid(&log.dir, next_offset)?;
         Ok(Self {
             log_start_offset: log.log_start_offset,
             next_offset,
-            epochs: log.epoch_entries().to_vec(),
+            epochs: log.epochs.entries().to_vec(),
             // Without the snapshot, the current log has also rebuilt its producers from the local records alone.
             producers: producer_snapshot::encode(&entries.unwrap_or_default()),
         })
@@ -230,15 +230,15 @@ impl RemoteState {
             log.epochs.clear();
             log.epochs.mark_truncated();
         }
-        let next = log.fail_on_disk_error(prepared)?;
+        let next = log.health.fail_on_disk_error(prepared)?;
         let replaced = self.replace_segment(log, next);
-        log.fail_on_any_error(replaced)?;
+        log.health.fail_on_any_error(replaced)?;
         log.assert_invariants("after restarting at the end of remote storage")
     }
 
     /// Writes the durable state of the new log, and returns its segment, whose files have temporary names.
     fn write_files(&self, log: &mut PartitionLog) -> Result<ActiveSegment> {
-        log.write_topic_id()?;
+        log.topic_id_file.write(&log.dir, &mut log.flush_state)?;
         log.flush()?;
         for entry in self.epochs.iter().filter(|entry| entry.start_offset < self.next_offset) {
             log.epochs.assign(entry.epoch, entry.start_offset);
@@ -249,20 +249,21 @@ impl RemoteState {
         let written = log.dir.env.disk.replace(&path, &self.producers);
         written.disk("write", &path).map_err(LogError::into_retriable)?;
         log.snapshots.track(self.next_offset);
-        ActiveSegment::create_temporary(&log.dir, self.next_offset, log.segment_options())
+        ActiveSegment::create_temporary(&log.dir, self.next_offset, log.dir.segment_options(&log.config))
     }
 
     fn replace_segment(&self, log: &mut PartitionLog, next: ActiveSegment) -> Result<()> {
-        let (empty, offset) = ([self.log_start_offset], self.next_offset);
+        let empty = [self.log_start_offset];
+        let offset = self.next_offset;
         log.deletions
             .delete_segments(&log.dir, &empty, &mut log.snapshots, &log.config)?;
         next.rename_to_final(&log.dir)?;
-        *log.active = next;
+        *log.segments.active = next;
         log.flush_state.record_dir_change();
         log.flush_state.sync_dir(&log.dir)?;
         log.flush_state.reset_recovery_point(offset);
         (log.log_end_offset, log.high_watermark, log.uploaded_end) = (offset, offset, offset);
-        log.invalidate_upper_position();
+        log.segments.invalidate_upper_position();
         log.restore_producers(offset)
     }
 }

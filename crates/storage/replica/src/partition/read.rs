@@ -70,7 +70,7 @@ impl Partition {
     /// Returns the partition's offsets without records, for a throttled follower. Divergence is still reported, or the
     /// follower would treat records that it must truncate as committed.
     pub fn read_offsets(&self, request: &ReadRequest) -> Result<Read, PartitionError> {
-        let state = self.lock_for_request(request.leader_epoch)?;
+        let state = self.state.lock_for_request(request.leader_epoch)?;
         let log = state.log()?;
         let diverging = diverging(log, request)?;
         if diverging.is_none() {
@@ -88,7 +88,7 @@ impl Partition {
         if near.is_empty() {
             return None;
         }
-        let state = self.lock_to_read(request).ok()?;
+        let state = self.state.lock_to_read(request).ok()?;
         let replica = state.role.leader().ok()?.replica_to_read(request.offset, near)?;
         let log = state.log().ok()?;
         Some(Read {
@@ -100,13 +100,14 @@ impl Partition {
     /// Returns whether a read at `offset` searches segments whose indexes and batch headers may have to be
     /// loaded from disk or even rebuilt.
     pub fn is_cold(&self, offset: Offset) -> bool {
-        self.inspect_unless_hung(|log| log.is_cold(offset)) == Some(true)
+        self.inspect_unless_hung(|log| log.reader().is_cold(offset)) == Some(true)
     }
 
     /// Like [`Self::is_cold`], for a sequential reader: a sealed segment counts as cold only until its first search.
     pub fn is_unsearched(&self, offset: Offset) -> bool {
-        self.inspect_unless_hung(|log| log.needs_index_load(offset) || log.is_cold_in_active_segment(offset))
-            == Some(true)
+        self.inspect_unless_hung(|log| {
+            log.segments().needs_index_load(offset) || log.reader().is_cold_in_active_segment(offset)
+        }) == Some(true)
     }
 
     /// Returns how many bytes a consumer could read at `offset`, up to `max_bytes`, or 0 if the read would fail.
@@ -133,7 +134,7 @@ impl Partition {
 
     /// Like [`Self::read`], but fails instead of waiting for a hung disk.
     pub(crate) fn read_unless_hung(&self, request: ReadRequest) -> Result<Read, PartitionError> {
-        self.read_locked(self.lock_to_read(&request)?, request)
+        self.read_locked(self.state.lock_to_read(&request)?, request)
     }
 
     fn read_locked(&self, state: StateGuard<'_>, request: ReadRequest) -> Result<Read, PartitionError> {
@@ -153,9 +154,11 @@ impl Partition {
         if request.offset < log.local_start_offset() {
             return self.read_remote(state, request);
         }
-        let start = log.start_read(request.offset, request.max_bytes, upper, request.min_one_message)?;
+        let start = log
+            .reader()
+            .start_read(request.offset, request.max_bytes, upper, request.min_one_message)?;
         let mut read = Read {
-            has_later_segments: log.has_visible_later_segment(request.offset, upper),
+            has_later_segments: log.reader().has_visible_later_segment(request.offset, upper),
             ..Read::without_records(log, &state)
         };
         let info = match start {
@@ -211,7 +214,7 @@ impl Partition {
             partition: tiered::id_of(self),
             offset: request.offset,
             visible: start..state.visible_end(request.isolation)?,
-            epochs: log.epoch_entries().to_vec(),
+            epochs: log.epochs().entries().to_vec(),
             leader_epoch: read.leader_epoch,
             max_bytes: request.max_bytes,
             min_one_message: request.min_one_message,
@@ -249,13 +252,6 @@ impl Partition {
         let state = self.state.lock();
         let log = state.log.as_ref();
         log.is_some_and(|log| matches!(diverging(log, request), Ok(None)))
-    }
-
-    /// Locks the state if this replica may serve the request in its leader epoch, and the disk does not hang.
-    fn lock_to_read(&self, request: &ReadRequest) -> Result<StateGuard<'_>, PartitionError> {
-        self.state
-            .lock_unless_hung()?
-            .require_role(request.from, request.leader_epoch)
     }
 }
 

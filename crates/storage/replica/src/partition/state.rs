@@ -10,7 +10,7 @@ use klamm_types::{LeaderEpoch, Offset, PartitionEpoch, Uuid};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::work_queues::{Count, Tracking, Work};
-use super::{Leader, PartitionConfig, PartitionError, ReadFrom, Role};
+use super::{Leader, PartitionConfig, PartitionError, ReadFrom, ReadRequest, Role};
 use crate::disk_guard::DiskGuard;
 
 #[derive(Debug)]
@@ -66,9 +66,11 @@ impl State {
             Work::TimedFlush => log.has_timed_flush(),
             Work::Compaction => log.has_uncleaned_segments(),
             Work::FileRemoval => log.next_removal().is_some(),
-            Work::ProducerExpiry => log.has_producer_state(),
+            Work::ProducerExpiry => log.producers().can_expire(),
             Work::LogStartCheckpoint => log.log_start_offset() > self.checkpointed_start,
-            Work::Tiering => log.config().tiering.is_some() && log.log_start_offset() < log.active_base_offset(),
+            Work::Tiering => {
+                log.config().tiering.is_some() && log.log_start_offset() < log.segments().active_base_offset()
+            }
             Work::IsrReview => self.role.leader().is_ok_and(|leader| {
                 log.high_watermark() < log.log_end_offset() || !leader.is_settled(log.log_end_offset())
             }),
@@ -105,10 +107,9 @@ impl State {
     /// Returns a version number of the segment files. If the version changes during a search, the search may have
     /// read a mix of old and new files.
     pub(super) fn files_version(&self) -> (u32, Option<(u64, u64)>) {
-        (
-            self.relocations,
-            self.log.as_ref().map(|log| (log.segment_swaps(), log.truncations())),
-        )
+        let segments = self.log.as_ref().map(PartitionLog::segments);
+        let layout = segments.map(|segments| (segments.swaps(), segments.truncations()));
+        (self.relocations, layout)
     }
 
     /// Returns the ISR size needed for acks=all writes and to advance the high watermark: `min.insync.replicas`, capped
@@ -123,7 +124,7 @@ impl State {
         let (Role::Leader(leader), Some(log)) = (&self.role, &self.log) else {
             return false;
         };
-        if leader.in_sync_count() < self.in_sync_min(leader) || log.failure().is_some() {
+        if leader.in_sync_count() < self.in_sync_min(leader) || log.health().is_failed() {
             return false;
         }
         let reached = leader.high_watermark(log.acknowledgeable_end());
@@ -187,6 +188,27 @@ impl StateLock {
             state: self.state.lock(),
             may_have_changed: false,
         }
+    }
+
+    /// Locks the state if this broker is the leader in the requested epoch.
+    pub(super) fn lock_as_leader(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock().require_role(ReadFrom::Leader, requested)
+    }
+
+    /// Like [`Self::lock_as_leader`], but fails while the disk hangs, because other partitions need the calling thread.
+    pub(super) fn lock_for_request(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock_unless_hung()?.require_role(ReadFrom::Leader, requested)
+    }
+
+    /// Locks the state if this broker is a leader or follower in the requested epoch.
+    pub(super) fn lock_as_replica(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock().require_role(ReadFrom::AnyReplica, requested)
+    }
+
+    /// Locks the state if this replica may serve the request in its leader epoch, and the disk does not hang.
+    pub(super) fn lock_to_read(&self, request: &ReadRequest) -> Result<StateGuard<'_>, PartitionError> {
+        self.lock_unless_hung()?
+            .require_role(request.from, request.leader_epoch)
     }
 
     /// Returns whether the partition must stay in the queue for `work`. If not, the caller must remove it from that queue.
