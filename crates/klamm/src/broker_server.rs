@@ -40,7 +40,6 @@ pub(crate) struct BrokerServer {
     config: Arc<NodeConfig>,
     replicas: Arc<ReplicaManager>,
     lifecycle: BrokerLifecycle,
-    session: BrokerSession,
     quorum: watch::Receiver<QuorumStatus>,
     addresses: Vec<(String, SocketAddr)>,
     /// The state of the request handlers, which the listeners own.
@@ -125,7 +124,6 @@ impl BrokerServer {
             config: config.clone(),
             replicas,
             lifecycle,
-            session,
             quorum: quorum.watch(),
             addresses,
             handlers: Arc::downgrade(&broker),
@@ -150,10 +148,10 @@ impl BrokerServer {
 
     /// Returns a function that returns the reason why this broker cannot lead all its partitions.
     pub(crate) fn impairment_check(&self) -> klamm_http::ImpairmentCheck {
-        let session = self.session.clone();
+        let session = self.lifecycle.session().clone();
         let replicas = Arc::downgrade(&self.replicas);
         Box::new(move || {
-            let has_hung_disk = replicas.upgrade()?.longest_disk_hang() >= UNREADY_DISK_HANG;
+            let has_hung_disk = !replicas.upgrade()?.hung_directories().is_empty();
             session
                 .impairment()
                 .or(has_hung_disk.then_some("a log directory hangs"))
@@ -364,5 +362,3 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const CONTROLLER_RESTART_WAIT: Duration = Duration::from_secs(5);
 /// A controlled shutdown that takes longer than this is logged.
 const SLOW_SHUTDOWN_THRESHOLD: Duration = Duration::from_secs(2);
-/// A broker is not ready while a disk call has been blocked for this long.
-const UNREADY_DISK_HANG: Duration = Duration::from_secs(5);

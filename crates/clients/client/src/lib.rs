@@ -21,6 +21,7 @@ mod coordinator;
 mod error;
 mod group_consumer;
 mod group_positions;
+mod health_report;
 mod in_flight;
 mod leader_cache;
 mod load_report;
@@ -57,6 +58,7 @@ pub use group_consumer::{Assignor, GroupConfig, GroupConsumer, GroupProtocol, Re
 pub use group_positions::{
     GroupPosition, decode_assignment, fetch_group_positions, fetch_positions, list_coordinator_groups,
 };
+pub use health_report::HealthReport;
 pub use klamm_sasl::ClientSasl;
 pub use klamm_tls::ClientTls;
 pub use leader_cache::{LeaderCache, PartitionLeader, TopicLeaders};

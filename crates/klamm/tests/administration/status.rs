@@ -66,6 +66,7 @@ fn a_healthy_cluster_is_reported_as_text_and_as_json() {
         );
         assert_eq!(status["quorum"]["voters"][2]["inSync"], true);
         let broker = &status["brokers"][0];
+        assert_eq!(broker["impairments"], json!([]));
         assert_eq!((&broker["version"], &broker["replicas"]), (&json!(version), &json!(6)));
         assert_eq!(
             (&broker["disks"][0]["path"], &broker["disks"][0]["online"]),

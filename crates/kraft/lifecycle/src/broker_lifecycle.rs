@@ -33,8 +33,8 @@ use tracing::{debug, error, info, warn};
 
 use self::directories::FailedDirectories;
 use self::registration_failure::RegistrationFailure;
-use crate::broker_registration_tracker;
 use crate::controller_channel::ControllerChannel;
+use crate::{BrokerSession, broker_registration_tracker};
 
 pub use config::{AdvertisedListener, BrokerLifecycleConfig};
 pub use first_image::wait_for_first_image;
@@ -59,6 +59,7 @@ pub enum BrokerLifecycleError {
 pub struct BrokerLifecycle {
     commands: mpsc::Sender<Command>,
     status: watch::Receiver<BrokerStatus>,
+    session: BrokerSession,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -137,6 +138,7 @@ impl BrokerLifecycle {
         };
         let (status, status_receiver) = watch::channel(first);
         let now = io.clock.monotonic();
+        let session = config.session.clone();
         let lifecycle = Lifecycle {
             io: io.clone(),
             registration_deadline: now.plus(config.registration_timeout),
@@ -172,7 +174,12 @@ impl BrokerLifecycle {
         Self {
             commands: command_sender,
             status: status_receiver,
+            session,
         }
+    }
+
+    pub fn session(&self) -> &BrokerSession {
+        &self.session
     }
 
     pub fn status(&self) -> BrokerStatus {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use klamm_client::HealthReport;
 use klamm_metadata::TopicImage;
 use klamm_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use klamm_types::{NodeId, TopicPartition};
@@ -15,7 +16,18 @@ use crate::failure::Failure;
 pub(crate) struct Disks {
     pub(crate) brokers: Vec<BrokerDirectories>,
     topics: Sizes,
+    impairments: Impairments,
 }
+
+/// The problems of unfenced brokers, which the metadata does not show.
+#[derive(Default)]
+pub(crate) struct BrokerProblems {
+    pub(crate) unresponsive: Vec<NodeId>,
+    pub(crate) impairments: Impairments,
+}
+
+/// The impaired brokers, each with the reasons that it reports.
+pub(crate) type Impairments = BTreeMap<NodeId, Vec<String>>;
 
 /// A broker with its log directories, or with the reason why they are unknown.
 pub(crate) type BrokerDirectories = (NodeId, Result<Vec<Directory>, Failure>);
@@ -36,8 +48,15 @@ pub(crate) struct Directory {
 type Sizes = BTreeMap<String, Vec<i64>>;
 
 impl Disks {
+    pub(crate) fn broker_problems(&self) -> BrokerProblems {
+        BrokerProblems {
+            unresponsive: self.unresponsive_brokers(),
+            impairments: self.impairments.clone(),
+        }
+    }
+
     /// Returns the unfenced brokers that did not respond.
-    pub(crate) fn unresponsive_brokers(&self) -> Vec<NodeId> {
+    fn unresponsive_brokers(&self) -> Vec<NodeId> {
         let is_unresponsive = |result: &Result<_, Failure>| result.as_ref().is_err_and(Failure::is_transient);
         self.brokers
             .iter()
@@ -66,11 +85,28 @@ impl Disks {
 
 pub(super) async fn query(cluster: Cluster) -> Disks {
     let topics = Mutex::new(Sizes::new());
-    let query_broker = async |broker| (broker, directories(&cluster, broker, &topics).await);
+    let impairments = Mutex::new(Impairments::new());
+    let query_broker = async |broker| (broker, describe_broker(&cluster, broker, &topics, &impairments).await);
     Disks {
         brokers: join_all(cluster.live_brokers().into_iter().map(query_broker)).await,
         topics: topics.into_inner(),
+        impairments: impairments.into_inner(),
     }
+}
+
+/// Reads a broker's health before its log directories, because describing those may wait for a hung disk.
+async fn describe_broker(
+    cluster: &Cluster,
+    broker: NodeId,
+    sizes: &Mutex<Sizes>,
+    impairments: &Mutex<Impairments>,
+) -> Result<Vec<Directory>, Failure> {
+    let response = cluster.brokers.send(broker, &HealthReport::request()).await?;
+    let problems = HealthReport::of(&response).unwrap_or_default().problems();
+    if !problems.is_empty() {
+        impairments.lock().insert(broker, problems);
+    }
+    directories(cluster, broker, sizes).await
 }
 
 /// Describes a broker's log directories with one request per batch of topics. A single response for all topics could use

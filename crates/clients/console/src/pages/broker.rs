@@ -15,6 +15,7 @@ use serde::Deserialize;
 use super::{ConsoleState, Page, PageResult, Section, Tab, TabbedPage, acl_note, field, overview, select_field};
 use crate::cluster::Cluster;
 use crate::cluster::broker::{self, ReplicaStorage};
+use crate::cluster::disks::BrokerProblems;
 use crate::failure::Failure;
 use crate::render::{
     Paging, bytes, count, endpoint_host, figure, freshness, list, name, or_dash, plural, table, topic_link,
@@ -52,15 +53,18 @@ pub(crate) async fn page(
     Path(id): Path<i32>,
     Query(params): Query<Params>,
 ) -> PageResult {
-    let (cluster, published) = (&console.cluster, console.cluster.published());
-    let (broker, describes_cluster) = (registration(cluster, id)?, visitor.may(Permission::DescribeCluster));
+    let cluster = &console.cluster;
+    let published = cluster.published();
+    let broker = registration(cluster, id)?;
+    let describes_cluster = visitor.may(Permission::DescribeCluster);
     let filter = params.q.trim().to_ascii_lowercase();
     let is_selected = |replica: &Replica<'_>| {
         (params.role.is_empty() || params.role == replica.role.label())
             && replica.name.topic.to_ascii_lowercase().contains(&filter)
     };
     // Iterate twice instead of collecting, because a broker can have hundreds of thousands of replicas.
-    let (mut by_role, mut selected) = ([0_usize; 4], 0);
+    let mut by_role = [0_usize; 4];
+    let mut selected = 0;
     for replica in replicas(&published.image, broker.id, &visitor) {
         by_role[replica.role as usize] += 1;
         selected += usize::from(is_selected(&replica));
@@ -78,14 +82,12 @@ pub(crate) async fn page(
             .unwrap_or_default()
     };
     let (storage, disks) = tokio::join!(storage, console.surveys.disks.get());
-    let unresponsive = disks
-        .as_ref()
-        .filter(|disks| !disks.is_stale())
-        .map(|disks| disks.unresponsive_brokers());
+    let fresh_disks = disks.as_ref().filter(|disks| !disks.is_stale());
+    let problems = fresh_disks.map(|disks| disks.broker_problems()).unwrap_or_default();
     let directories = disks.as_ref().and_then(|disks| disks.of_broker(broker.id));
     let body = html! {
         div #broker data-live {
-            (summary(&visitor, &broker, &unresponsive.unwrap_or_default(), by_role))
+            (summary(&visitor, &broker, &problems, by_role))
             @if describes_cluster {
                 h2 { "Disks" }
                 (freshness("Disks", disks.as_ref()))
@@ -202,13 +204,14 @@ impl ReplicaRole {
 }
 
 /// Renders the broker's state and addresses. `by_role` has the number of replicas with each [`ReplicaRole`].
-fn summary(visitor: &Visitor, broker: &BrokerRegistration, unresponsive: &[NodeId], by_role: [usize; 4]) -> Markup {
+fn summary(visitor: &Visitor, broker: &BrokerRegistration, problems: &BrokerProblems, by_role: [usize; 4]) -> Markup {
     html! {
         p.faint {
-            (overview::broker_state(broker, unresponsive))
+            (overview::broker_state(broker, problems))
             @for listener in broker.listeners.iter().filter(|_| visitor.sees_listeners()) { " " (name(&listener.name)) "://" (endpoint_host(&listener.host)) ":" (listener.port) }
             @if let Some(rack) = &broker.rack { " · rack " (name(rack)) }
         }
+        (overview::impairment_notice(visitor, broker.id, problems))
         dl.figures {
             (figure("Replicas", count(by_role.iter().sum::<usize>())))
             (figure("Leaders", count(by_role[ReplicaRole::Leader as usize])))

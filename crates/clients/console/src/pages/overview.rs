@@ -12,7 +12,7 @@ use maud::{Markup, html};
 
 use super::{ConsoleState, Page, Section, acl_note, unhealthy};
 use crate::cluster::Cluster;
-use crate::cluster::disks::{BrokerDirectories, Directory};
+use crate::cluster::disks::{BrokerDirectories, BrokerProblems, Directory};
 use crate::cluster::quorum::{Quorum, Replica};
 use crate::cluster::traffic::Traffic;
 use crate::render::{
@@ -22,7 +22,8 @@ use crate::render::{
 use crate::visitor::{Permission, Visitor, VisitorExtension};
 
 pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): VisitorExtension) -> Page {
-    let (cluster, surveys) = (&console.cluster, &console.surveys);
+    let cluster = &console.cluster;
+    let surveys = &console.surveys;
     let (quorum, disks, traffic, is_current) = tokio::join!(
         surveys.quorum.get(),
         surveys.disks.get(),
@@ -41,11 +42,10 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
         .as_ref()
         .filter(|quorum| !quorum.is_stale() && cluster.has_controller());
     let current_quorum = current.and_then(|quorum| quorum.as_ref().ok());
-    let unresponsive = disks
-        .as_ref()
-        .filter(|disks| !disks.is_stale())
-        .map_or_else(Vec::new, |disks| disks.unresponsive_brokers());
-    let is_serving = |broker: &&Arc<BrokerRegistration>| broker.is_active() && !unresponsive.contains(&broker.id);
+    let fresh_disks = disks.as_ref().filter(|disks| !disks.is_stale());
+    let problems = fresh_disks.map(|disks| disks.broker_problems()).unwrap_or_default();
+    let is_serving =
+        |broker: &&Arc<BrokerRegistration>| broker.is_active() && !problems.unresponsive.contains(&broker.id);
     let serving = image.cluster.brokers.values().filter(is_serving).count();
     let latest = traffic.as_ref().and_then(|traffic| traffic.latest());
     let body = html! {
@@ -61,9 +61,10 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
                 (figure("Records in", or_dash(latest.map(|rates| format!("{}/s", rate(rates.records_in.into()))))))
             }
             section {
+                @for broker in problems.impairments.keys() { (impairment_notice(&visitor, *broker, &problems)) }
                 @if !unhealthy.is_empty() {
                     (unhealthy::summary(image, &unhealthy))
-                } @else if unresponsive.is_empty() {
+                } @else if problems.unresponsive.is_empty() && problems.impairments.is_empty() {
                     (unhealthy::verdict(&visitor, is_current))
                 }
                 (acl_note(&visitor, "topics"))
@@ -71,7 +72,7 @@ pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): Visit
             @if visitor.may(Permission::ViewActivity) {
                 section { h2 { "Traffic" } (freshness("Traffic", traffic.as_ref())) @if let Some(traffic) = &traffic { (chart(cluster, traffic)) } }
             }
-            section { h2 { "Brokers" } (brokers(cluster, &visitor, image, current_quorum.filter(|_| describes_cluster), &unresponsive)) }
+            section { h2 { "Brokers" } (brokers(cluster, &visitor, image, current_quorum.filter(|_| describes_cluster), &problems)) }
             @if describes_cluster {
                 section {
                     h2 { "Controllers" }
@@ -126,7 +127,7 @@ fn brokers(
     visitor: &Visitor,
     image: &MetadataImage,
     quorum: Option<&Quorum>,
-    unresponsive: &[NodeId],
+    problems: &BrokerProblems,
 ) -> Markup {
     // The leader count and replica count of each broker.
     let mut loads: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
@@ -154,7 +155,7 @@ fn brokers(
         html! {
             tr {
                 td { (broker_link(broker.id)) }
-                td { (broker_state(broker, unresponsive)) }
+                td { (broker_state(broker, problems)) }
                 td { (or_dash(address.map(|address| html! { (endpoint_host(&address.host)) ":" (address.port) }))) }
                 td { (or_dash(broker.rack.as_deref().map(name))) }
                 td.n { (count(leaders)) }
@@ -173,12 +174,26 @@ fn brokers(
     )
 }
 
-pub(super) fn broker_state(broker: &BrokerRegistration, unresponsive: &[NodeId]) -> Markup {
+pub(super) fn broker_state(broker: &BrokerRegistration, problems: &BrokerProblems) -> Markup {
     html! {
         @if broker.is_fenced { span.tag.bad { "fenced" } }
         @else if broker.in_controlled_shutdown { span.tag.warn { "shutting down" } }
-        @else if unresponsive.contains(&broker.id) { span.tag.bad { "not responding" } }
+        @else if problems.impairments.contains_key(&broker.id) { span.tag.bad { "impaired" } }
+        @else if problems.unresponsive.contains(&broker.id) { span.tag.bad { "not responding" } }
         @else { span.tag.good { "active" } }
+    }
+}
+
+/// Renders a notice if the broker is impaired. The reasons name log directories, so they need a permission.
+pub(super) fn impairment_notice(visitor: &Visitor, broker: NodeId, problems: &BrokerProblems) -> Markup {
+    html! {
+        @if let Some(reasons) = problems.impairments.get(&broker) {
+            p.notice.warn {
+                "Broker " (broker) " is impaired"
+                @if visitor.may(Permission::DescribeCluster) { ": " (reasons.join("; ")) }
+                "."
+            }
+        }
     }
 }
 

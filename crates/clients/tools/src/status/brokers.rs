@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{
-    Admin, ClientError, Connection, Endpoint, StorageReport, read_software_version, software_version_request,
+    Admin, ClientError, Connection, Endpoint, HealthReport, StorageReport, read_software_version,
+    software_version_request,
 };
 use klamm_io::time;
 use klamm_metadata::{METADATA_VERSION, MetadataVersion};
@@ -34,6 +35,8 @@ pub(super) struct BrokerStatus {
     /// The number of records that the broker has failed to apply although they were committed before this check, or
     /// `None` if that is unknown.
     pub(super) metadata_lag: Option<i64>,
+    /// The reasons why the broker cannot lead all its partitions, or `None` if the broker does not report them.
+    pub(super) impairments: Option<Vec<String>>,
     /// The problems of remote storage, or `None` if the broker does not report them.
     pub(super) remote_storage_problems: Option<Vec<String>>,
     /// Whether the broker may use remote storage, but does not report its health.
@@ -83,6 +86,10 @@ pub(super) struct DiskStatus {
 impl BrokerStatus {
     pub(super) fn is_stale(&self) -> bool {
         self.metadata_lag.is_some_and(|lag| lag > 0)
+    }
+
+    pub(super) fn is_impaired(&self) -> bool {
+        self.impairments.as_ref().is_some_and(|reasons| !reasons.is_empty())
     }
 
     /// Returns whether the broker can take over a partition. A stale broker would not notice its election.
@@ -148,6 +155,11 @@ async fn read_version_and_disks(
     broker.state = BrokerState::Up;
     broker.version = Some(describe_version(&versions));
     broker.features = finalized_levels(&versions);
+    if read_software_version(&versions).is_some() {
+        // Read the health first, because the next request may wait for a hung disk.
+        let response = connection.send(&HealthReport::request()).await?;
+        broker.impairments = HealthReport::of(&response).map(|report| report.problems());
+    }
     let response = connection.send(&StorageReport::request()).await?;
     ClientError::check(response.error_code, None)?;
     let report = StorageReport::of(&response);
@@ -178,7 +190,8 @@ async fn read_versions_at(
     connection: &Connection,
     barrier: Option<i64>,
 ) -> Result<ApiVersionsResponse, ClientError> {
-    let (clock, config) = (&admin.client.io().clock, admin.client.config());
+    let clock = &admin.client.io().clock;
+    let config = admin.client.config();
     let deadline = clock.monotonic().plus(config.connection.request_timeout / 2);
     loop {
         let versions = connection.send(&software_version_request()).await?;

@@ -60,7 +60,8 @@ fn mark(broker: &mut BrokerStatus, journal: &Journal) {
 }
 
 fn describe_broker(broker: &BrokerStatus) -> Vec<String> {
-    let (id, mut notes) = (broker.id, Vec::new());
+    let id = broker.id;
+    let mut notes = Vec::new();
     if broker.remote_storage_unknown {
         notes.push(format!(
             "Broker {id} does not report the health of its remote storage. Check its log and its tiered storage metrics"

@@ -57,6 +57,8 @@ pub(super) struct StopImpact {
 #[derive(Debug, Default)]
 pub(super) struct PartitionContext {
     pub(super) live_brokers: BTreeSet<i32>,
+    /// The brokers that may still serve and be in ISRs, but on which a stop must not rely.
+    pub(super) impaired_brokers: BTreeSet<i32>,
     pub(super) reassignments: BTreeMap<TopicPartition, Reassignment>,
     pub(super) node_to_stop: Option<i32>,
 }
@@ -124,7 +126,8 @@ impl PartitionSummary {
     fn add(&mut self, topic: &str, partition: &PartitionState, min_isr: usize, context: &PartitionContext) {
         self.total += 1;
         let adding = context.adding_replicas(topic, partition.index);
-        let (mut in_sync, mut is_degraded) = (0, false);
+        let mut in_sync = 0;
+        let mut is_degraded = false;
         for &replica in &partition.replicas {
             let is_in_sync = context.is_in_sync(partition, replica);
             // As in `kafka-topics.sh`, a replica that a reassignment is adding does not make a partition under-replicated.
@@ -148,13 +151,16 @@ impl PartitionSummary {
             self.under_replicated.add(topic, partition);
         }
         if context.is_affected_by_stop(partition) {
+            let is_other = |id: i32| context.node_to_stop != Some(id);
+            let is_impaired = |id: i32| is_other(id) && context.impaired_brokers.contains(&id);
+            let has_impaired_replica = partition.replicas.iter().any(|id| is_impaired(*id));
             // A replica that a reassignment is adding counts here, because the stop may be safe once it has caught up.
-            let impact = if in_sync < partition.replicas.len() {
+            let impact = if in_sync < partition.replicas.len() || has_impaired_replica {
                 &mut self.stop_when_degraded
             } else {
                 &mut self.stop_when_in_sync
             };
-            let remains = |id: &&i32| context.node_to_stop != Some(**id) && context.is_in_sync(partition, **id);
+            let remains = |id: &&i32| is_other(**id) && !is_impaired(**id) && context.is_in_sync(partition, **id);
             let remaining = partition.replicas.iter().filter(remains).count();
             if remaining == 0 {
                 impact.offline.add(topic, partition);
@@ -223,7 +229,8 @@ const EXAMPLES_MAX: usize = 3;
 mod tests {
     use super::*;
 
-    /// Evaluates one partition for a stop of broker 1. Brokers 1 to 3 respond, and a reassignment adds broker 5.
+    /// Evaluates one partition for a stop of broker 1. Brokers 1 to 3 respond, broker 6 is impaired, and
+    /// a reassignment adds broker 5.
     #[track_caller]
     fn check(replicas: &[i32], isr: &[i32], min_isr: usize, expected: &[&str]) {
         check_stop(1, replicas, isr, min_isr, expected);
@@ -236,7 +243,8 @@ mod tests {
             ..Reassignment::default()
         };
         let context = PartitionContext {
-            live_brokers: [1, 2, 3].into(),
+            live_brokers: [1, 2, 3, 6].into(),
+            impaired_brokers: [6].into(),
             reassignments: [(TopicPartition::new("t", 0), reassignment)].into(),
             node_to_stop: Some(node),
         };
@@ -283,6 +291,13 @@ mod tests {
     fn a_broker_that_does_not_respond_is_not_in_sync() {
         check(&[1, 2, 4], &[1, 2, 4], 2, &["under-replicated", "stop: under min ISR"]);
         check(&[4], &[4], 1, &["offline", "under-replicated"]);
+    }
+
+    #[test]
+    fn a_stop_does_not_rely_on_an_impaired_broker() {
+        check(&[1, 2, 6], &[1, 2, 6], 2, &["stop: under min ISR"]);
+        check_stop(6, &[1, 2, 6], &[1, 2, 6], 2, &[]);
+        check_stop(6, &[6], &[6], 1, &["always: offline"]);
     }
 
     #[test]

@@ -85,6 +85,8 @@ impl ClusterStatus {
             .filter(|broker| broker.is_live())
             .map(|broker| broker.id)
             .collect();
+        let impaired = brokers.iter().filter(|broker| broker.is_impaired());
+        context.impaired_brokers = impaired.map(|broker| broker.id).collect();
         let notes = notes::read(&admin, &mut brokers).await;
         let partitions = PartitionSummary::read(&admin, view.as_ref(), &context, &mut unknown).await;
         for broker in &mut brokers {
@@ -138,6 +140,7 @@ impl ClusterStatus {
         match broker.load.out_of_sync_replicas {
             _ if broker.state != BrokerState::Up => Some("it is fenced or unreachable".to_owned()),
             _ if broker.is_stale() => Some("its metadata is stale".to_owned()),
+            _ if broker.is_impaired() => Some("it is impaired".to_owned()),
             0 => None,
             count => Some(format!("{count} of its replicas are out of sync")),
         }
@@ -181,7 +184,8 @@ impl StopVerdict {
         if voters.iter().any(|voter| voter.id == stop.node) {
             // A voter that is still catching up may be the one that gives the leader its majority.
             let remaining = voters.iter().filter(|voter| voter.in_sync && voter.id != stop.node);
-            let (remaining, total) = (remaining.count(), voters.len());
+            let remaining = remaining.count();
+            let total = voters.len();
             if remaining <= total / 2 {
                 let message = format!("The quorum would lose its majority: {remaining} of {total} voters would remain");
                 if remaining + 1 == total {
@@ -248,7 +252,10 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
         (BrokerState::Fenced, _) => Some(format!(
             "Broker {id} is fenced. Start it, or decommission it if it was removed permanently"
         )),
-        (BrokerState::Unreachable, Some(error)) => Some(format!("Broker {id} is unreachable: {error}")),
+        (BrokerState::Unreachable, Some(error)) => Some(format!(
+            "Broker {id} is unreachable: {error}. If it runs, check that clients can connect to its advertised address {}",
+            broker.address
+        )),
         (_, Some(error)) => Some(format!("Cannot describe the log directories of broker {id}: {error}")),
         (_, None) => None,
     };
@@ -257,6 +264,8 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let stale = broker.is_stale().then(|| {
         format!("Broker {id} has stale metadata. Check its metadata disk and its connection to the controllers")
     });
+    let impaired = broker.impairments.iter().flatten();
+    let impaired = impaired.map(|reason| format!("Broker {id} is impaired: {reason}"));
     let remote = broker.remote_storage_problems.iter().flatten();
     let remote = remote.map(|problem| format!("Tiered storage on broker {id}: {problem}"));
     let corrupt = broker.corrupt_segments.filter(|count| *count > 0).map(|count| {
@@ -267,6 +276,7 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     });
     state
         .into_iter()
+        .chain(impaired)
         .chain(stale)
         .chain(offline)
         .chain(corrupt)
@@ -298,6 +308,16 @@ mod tests {
             StopVerdict::new(stop, Some(&quorum), &PartitionSummary::default(), &Unknowns::default()).safe
         };
         assert_eq!([false, true].map(is_safe), expected);
+    }
+
+    #[test]
+    fn an_impairment_is_a_problem() {
+        let broker = BrokerStatus {
+            state: BrokerState::Up,
+            impairments: Some(vec!["a thread hangs".to_owned()]),
+            ..BrokerStatus::default()
+        };
+        assert_eq!(broker_problems(&broker), ["Broker 0 is impaired: a thread hangs"]);
     }
 
     #[test]

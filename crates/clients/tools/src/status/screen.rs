@@ -149,6 +149,7 @@ fn broker_row(broker: &BrokerStatus) -> [String; COLUMNS.len()] {
 fn remarks(broker: &BrokerStatus) -> Vec<&'static str> {
     let remarks = [
         (broker.is_stale(), "stale"),
+        (broker.is_impaired(), "impaired"),
         (broker.maintenance, "maintenance"),
         (broker.decommissioning, "decommissioning"),
         (broker.disks.iter().any(|disk| disk.cordoned), "cordoned"),

@@ -3,13 +3,13 @@
 //! Version 3 adds a top-level error, version 4 adds disk sizes, and version 5 reports whether a directory is cordoned. As
 //! an extension to Kafka, a broker that sends the tag of [`Activity`], [`ClientList`] or [`TelemetryQuery`] also receives
 //! this broker's activity, clients or client telemetry. The balancer requests a [`LoadReport`] in the same way,
-//! and the tools request a [`StorageReport`].
+//! and the tools request a [`StorageReport`] or a [`HealthReport`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_client::{LoadQuery, LoadReport, StorageReport, StrayData};
+use klamm_client::{HealthReport, LoadQuery, LoadReport, StorageReport, StrayData};
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{
@@ -29,7 +29,8 @@ pub(crate) fn handle(
     access: ClusterAccess,
     request: DescribeLogDirsRequest,
 ) -> impl Future<Output = DescribeLogDirsResponse> + use<> {
-    let (broker, replicas) = (session.broker.clone(), session.replicas(&access).clone());
+    let broker = session.broker.clone();
+    let replicas = session.replicas(&access).clone();
     let includes_activity =
         Activity::is_requested(&request) && session.allows(Operation::ClusterAction, Resource::Cluster);
     let includes_clients =
@@ -39,6 +40,9 @@ pub(crate) fn handle(
     let version = session.metadata().features().metadata_version;
     let supports_cordons = version.is_some_and(MetadataVersion::supports_cordoned_log_dirs);
     async move {
+        if HealthReport::is_requested(&request) {
+            return health_report(&broker, &replicas).to_response();
+        }
         // Querying file system usage may block.
         let describe = {
             let broker = broker.clone();
@@ -70,6 +74,19 @@ pub(crate) fn handle(
             }
         };
         broker.io.disk_threads.run(describe).await
+    }
+}
+
+fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
+    let session = broker.lifecycle.session();
+    let impairment = session.impairment();
+    let hung = replicas.hung_directories();
+    let paths = hung
+        .iter()
+        .map(|directory| absolute(broker, directory.log_dir().path()));
+    HealthReport {
+        impairment: impairment.map(str::to_owned),
+        hung_directories: paths.collect(),
     }
 }
 

@@ -283,6 +283,14 @@ impl ReplicaManager {
         hangs.max().unwrap_or_default()
     }
 
+    /// Returns the log directories whose disks have been hanging long enough to be reported. Takes no lock.
+    pub fn hung_directories(&self) -> Vec<Arc<Directory>> {
+        const REPORTED_HANG: Duration = Duration::from_secs(5);
+        let directories = self.directories.all().iter();
+        let hung = directories.filter(|directory| directory.disk_guard().latency().hung_for() >= REPORTED_HANG);
+        hung.cloned().collect()
+    }
+
     /// Waits until the disk work for all metadata changes so far has finished.
     pub async fn wait_for_disk_work(&self) {
         self.metadata.settled().await;

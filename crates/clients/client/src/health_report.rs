@@ -1,0 +1,75 @@
+//! Reports whether a broker is impaired or has a hung disk, for which Kafka's protocol has no fields.
+//!
+//! A tool requests the report with an empty tagged field of DescribeLogDirs (KIP-482), which Apache Kafka ignores. A Klamm
+//! broker then describes no log directory, because that could wait for the hung disk. The response's field is UTF-8: one
+//! line with the impairment, which may be empty, and one line for each hung log directory.
+
+use bytes::Bytes;
+use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HealthReport {
+    /// The reason why the broker should lead no partition, or `None` if there is none.
+    pub impairment: Option<String>,
+    pub hung_directories: Vec<String>,
+}
+
+impl HealthReport {
+    pub fn request() -> DescribeLogDirsRequest {
+        DescribeLogDirsRequest {
+            topics: Some(Vec::new()),
+            unknown_tagged_fields: vec![(TAG, Bytes::new())],
+        }
+    }
+
+    pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {
+        request.unknown_tagged_fields.iter().any(|(tag, _)| *tag == TAG)
+    }
+
+    /// Returns the report in a response, or `None` if the broker sent none or an invalid one.
+    pub fn of(response: &DescribeLogDirsResponse) -> Option<Self> {
+        let (_, field) = response.unknown_tagged_fields.iter().find(|(tag, _)| *tag == TAG)?;
+        let (impairment, directories) = std::str::from_utf8(field).ok()?.split_once('\n')?;
+        Some(Self {
+            impairment: (!impairment.is_empty()).then(|| impairment.to_owned()),
+            hung_directories: directories.lines().map(str::to_owned).collect(),
+        })
+    }
+
+    pub fn to_response(&self) -> DescribeLogDirsResponse {
+        let impairment = self.impairment.as_deref().unwrap_or_default();
+        let field = format!("{impairment}\n{}", self.hung_directories.join("\n"));
+        DescribeLogDirsResponse {
+            unknown_tagged_fields: vec![(TAG, Bytes::from(field))],
+            ..Default::default()
+        }
+    }
+
+    /// Returns one clause for each problem.
+    pub fn problems(&self) -> Vec<String> {
+        let hung = self.hung_directories.iter();
+        let hung = hung.map(|path| format!("the disk of the log directory {path} hangs"));
+        self.impairment.iter().cloned().chain(hung).collect()
+    }
+}
+
+/// The tag follows that of the storage report.
+const TAG: u32 = 0x4b52;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_health_report_round_trips_and_a_missing_one_is_not_healthy() {
+        let impaired = HealthReport {
+            impairment: Some("a thread hangs".to_owned()),
+            hung_directories: vec!["/a".to_owned(), "/b".to_owned()],
+        };
+        assert_eq!(impaired.problems()[2], "the disk of the log directory /b hangs");
+        for report in [impaired, HealthReport::default()] {
+            assert_eq!(HealthReport::of(&report.to_response()), Some(report));
+        }
+        assert_eq!(HealthReport::of(&DescribeLogDirsResponse::default()), None);
+    }
+}
