@@ -62,6 +62,8 @@ struct Pipe {
     is_blocked: bool,
     /// Whether a host has lost power. If so, the pipe delivers nothing except a connection reset.
     is_powered_off: bool,
+    /// Whether a write above [`SMALL_PACKET_BYTES_MAX`] silences the connection.
+    loses_large_packets: bool,
     /// The reader has fully closed its end.
     is_reader_closed: bool,
     reader: Option<Waker>,
@@ -181,7 +183,11 @@ impl Connection {
         }
         pipe.queued_bytes += len;
         wake(&mut pipe.reader);
+        let is_lost = pipe.loses_large_packets && len > SMALL_PACKET_BYTES_MAX;
         drop(pipes);
+        if is_lost {
+            self.power_off();
+        }
         let numbers = [self.id, side as u64, hash_bytes(&bytes[..len]), self.elapsed(now)];
         self.trace.record("write", &numbers);
         Ok(Some(len))
@@ -227,6 +233,12 @@ impl Connection {
             pipe.is_powered_off = true;
         }
         self.update_expiry(&mut pipes);
+    }
+
+    pub(super) fn set_large_packet_loss(&self, loses_large_packets: bool) {
+        for pipe in self.pipes.lock().iter_mut() {
+            pipe.loses_large_packets = loses_large_packets;
+        }
     }
 
     /// Suspends or resumes delivery from one host to another.
@@ -275,3 +287,5 @@ fn wake(waker: &mut Option<Waker>) {
         waker.wake();
     }
 }
+
+const SMALL_PACKET_BYTES_MAX: usize = 1400;

@@ -70,6 +70,10 @@ struct State {
     is_dns_down: bool,
     /// The `(from, to)` pairs of hosts for which traffic is blocked in that direction.
     blocked: BTreeSet<(IpAddr, IpAddr)>,
+    /// The `(client, server)` pairs of hosts for which new connections are refused.
+    refused: BTreeSet<(IpAddr, IpAddr)>,
+    /// The `(client, server)` pairs of hosts whose connections lose large packets.
+    mtu_mismatches: BTreeSet<(IpAddr, IpAddr)>,
     /// Hosts without power, which neither accept nor refuse connections.
     powered_off: BTreeSet<IpAddr>,
     connections: BTreeMap<u64, Weak<Connection>>,
@@ -158,8 +162,33 @@ impl SimNet {
         }
     }
 
-    /// Heals all network partitions. Delayed bytes are delivered.
+    /// Resets and refuses the connections from `client` to `server`. Those that `server` opens are unaffected.
+    pub fn refuse(&self, client: IpAddr, server: IpAddr) {
+        self.0.trace.record("refuse", &[trace_id(client), trace_id(server)]);
+        self.0.state.lock().refused.insert((client, server));
+        self.for_each(|connection| {
+            if connection.address(Side::Client).ip() == client && connection.address(Side::Server).ip() == server {
+                connection.reset();
+            }
+        });
+    }
+
+    /// Simulates an MTU mismatch between two different hosts: a connection goes silent at its first large write.
+    pub fn lose_large_packets(&self, one: IpAddr, other: IpAddr) {
+        self.0.trace.record("mtu", &[trace_id(one), trace_id(other)]);
+        self.0.state.lock().mtu_mismatches.extend([(one, other), (other, one)]);
+        self.for_each(|connection| {
+            if connection.touches(one) && connection.touches(other) {
+                connection.set_large_packet_loss(true);
+            }
+        });
+    }
+
+    /// Ends all network partitions, refusals and MTU mismatches. Bytes that a partition has delayed are delivered.
     pub fn heal(&self) {
+        self.0.state.lock().refused.clear();
+        self.0.state.lock().mtu_mismatches.clear();
+        self.for_each(|connection| connection.set_large_packet_loss(false));
         let blocked: Vec<_> = self.0.state.lock().blocked.iter().copied().collect();
         for (from, to) in blocked {
             self.unblock(from, to);
@@ -314,6 +343,9 @@ impl SimNet {
         dead_peer_timeout: Option<Duration>,
     ) -> io::Result<Option<SimStream>> {
         let mut state = self.0.state.lock();
+        if state.refused.contains(&(host, address.ip())) {
+            return Err(ErrorKind::ConnectionRefused.into());
+        }
         let listener = state.listeners.get(&address).filter(|listener| listener.is_open);
         let listener = listener.ok_or(ErrorKind::ConnectionRefused)?;
         if listener.waiting.len() >= listener.backlog {
@@ -331,6 +363,7 @@ impl SimNet {
             self.0.start,
             dead_peer_timeout,
         ));
+        connection.set_large_packet_loss(state.mtu_mismatches.contains(&(host, address.ip())));
         state.connections.retain(|_, weak| weak.strong_count() > 0);
         state.connections.insert(id, Arc::downgrade(&connection));
         self.0
