@@ -1,12 +1,14 @@
 //! Runs the checks for stalled followers, and requests fencing while no follower can replicate from this broker.
+//! Afterwards, the broker stays demoted until a probe by one of those followers succeeds.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::{read_software_version, software_version_request};
+use klamm_client::{ReachabilityProbe, read_software_version, software_version_request};
 use klamm_config::SelfHealingConfig;
 use klamm_io::{DiskThreads, TaskKind, time};
-use klamm_lifecycle::{BrokerSession, ControllerChannel};
+use klamm_lifecycle::{BrokerChannels, BrokerSession, ControllerChannel};
 use klamm_quorum::MetadataCache;
 use klamm_replica::{ReplicaManager, StallVerdict};
 use klamm_types::NodeId;
@@ -20,6 +22,7 @@ pub(crate) struct ReplicationMonitor {
     session: BrokerSession,
     metadata: MetadataCache,
     controller: ControllerChannel,
+    brokers: BrokerChannels,
     disk_threads: DiskThreads,
     stall_timeout: Duration,
     fetch_period: Duration,
@@ -37,6 +40,7 @@ impl ReplicationMonitor {
             session: session.clone(),
             metadata: shared.metadata.clone(),
             controller: membership::controller_channel(shared, "self-healing", CHECK_INTERVAL),
+            brokers: shared.broker_channels(CLIENT_ID),
             disk_threads: shared.io.disk_threads.clone(),
             stall_timeout,
             fetch_period: config.fetch_period,
@@ -46,29 +50,83 @@ impl ReplicationMonitor {
     }
 
     async fn run(self) {
+        let mut followers = self.wait_until_unreachable().await;
         loop {
-            let StallVerdict::LeaderUnreachable(followers) = self.next_verdict().await else {
-                continue;
+            self.session.set_demoted(true);
+            self.hand_over(&followers).await;
+            // Keep checking, because a demoted broker can still be elected, for example when another broker fails.
+            let stalled_again = tokio::select! {
+                biased;
+                stalled = self.wait_until_unreachable() => Some(stalled),
+                () = self.wait_until_reached(&followers) => None,
             };
-            if !self.has_klamm_controller().await {
-                continue;
-            }
-            tracing::warn!(
-                ?followers,
-                stalled_for = ?self.stall_timeout,
-                "requesting to hand over leadership because no in-sync follower makes progress; check that the other \
-                 brokers reach the inter-broker listener, also with large packets"
-            );
-            self.session.set_unreachable(true);
-            while self.is_still_unreachable().await {}
-            // A fenced broker has no followers that could show a recovery. It rejoins as a follower, and the controller
-            // delays the return of its leaderships.
-            let is_fenced = !self.metadata.load().image.cluster.is_active(self.node_id);
-            if is_fenced {
-                time::sleep(FENCED_PERIOD).await;
-            }
-            self.session.set_unreachable(false);
+            followers = match stalled_again {
+                Some(stalled) => stalled,
+                None => {
+                    tracing::info!("this broker is no longer demoted; its leaderships return after a stable period");
+                    self.session.set_demoted(false);
+                    self.wait_until_unreachable().await
+                }
+            };
         }
+    }
+
+    /// Waits until a handover is needed and possible, and returns the stalled followers.
+    async fn wait_until_unreachable(&self) -> BTreeSet<NodeId> {
+        loop {
+            if let StallVerdict::LeaderUnreachable(followers) = self.next_verdict().await
+                && self.has_klamm_controller().await
+            {
+                return followers;
+            }
+        }
+    }
+
+    async fn hand_over(&self, followers: &BTreeSet<NodeId>) {
+        tracing::warn!(
+            ?followers,
+            stalled_for = ?self.stall_timeout,
+            "requesting to hand over leadership because no in-sync follower makes progress; check that the other \
+             brokers reach the inter-broker listener, also with large packets"
+        );
+        self.session.set_unreachable(true);
+        while self.is_still_unreachable().await {}
+        // A fenced broker has no followers that could show a recovery, so it rejoins as a follower.
+        if !self.is_active(self.node_id) {
+            time::sleep(FENCED_PERIOD).await;
+        }
+        self.session.set_unreachable(false);
+    }
+
+    /// Waits until one of `followers` reaches this broker, or until all of them have been unregistered.
+    async fn wait_until_reached(&self, followers: &BTreeSet<NodeId>) {
+        while self.is_any_registered(followers) {
+            for follower in followers {
+                if self.is_reached_by(*follower).await {
+                    return;
+                }
+            }
+            time::sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// A follower that now runs Kafka cannot probe. It counts as successful, or the demotion would never end.
+    async fn is_reached_by(&self, follower: NodeId) -> bool {
+        let request = ReachabilityProbe::request(self.node_id);
+        // Use a new connection, because a lost large packet blocks the previous one.
+        let brokers = self.brokers.with_client_id(CLIENT_ID.to_owned());
+        let probe = Box::pin(brokers.send(follower, &request));
+        let result = time::timeout(ReachabilityProbe::TIMEOUT * 2, probe).await;
+        matches!(result, Ok(Ok(response)) if ReachabilityProbe::read_result(&response) != Some(false))
+    }
+
+    fn is_active(&self, broker: NodeId) -> bool {
+        self.metadata.load().image.cluster.is_active(broker)
+    }
+
+    fn is_any_registered(&self, brokers: &BTreeSet<NodeId>) -> bool {
+        let published = self.metadata.load();
+        brokers.iter().any(|id| published.image.cluster.broker(*id).is_some())
     }
 
     async fn is_still_unreachable(&self) -> bool {
@@ -99,4 +157,6 @@ impl ReplicationMonitor {
 }
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CLIENT_ID: &str = "klamm-self-healing";
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const FENCED_PERIOD: Duration = Duration::from_secs(10);

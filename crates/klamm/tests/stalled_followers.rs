@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use klamm_client::{HealthReport, Target};
 use klamm_io::{sim, time};
 
 use crate::tiered_storage::simulated_cluster::{Cluster, sleep_seconds};
@@ -53,4 +54,32 @@ fn a_leader_that_no_follower_reaches_hands_over() {
 #[test]
 fn an_unreachable_leader_keeps_serving_the_partitions_without_a_successor() {
     check_recovery(&[2, 3], true, [2, 3]);
+}
+
+#[test]
+fn leadership_returns_only_after_a_follower_reaches_the_broker() {
+    sim::run(1, |simulation| async move {
+        let properties = format!("{TIMEOUTS}leader.imbalance.check.interval.seconds=2\n");
+        let cluster = Cluster::start(&simulation, 3, &properties).await;
+        cluster.create("t", &[1, 2, 3], &[("min.insync.replicas", "2")]).await;
+        cluster.produce("t", 3).await;
+        for follower in &cluster.hosts[2..] {
+            simulation.net.refuse(follower.ip, cluster.hosts[1].ip);
+        }
+        cluster.produce("t", 1).await;
+        for (leader, is_impaired) in [(2, true), (1, false)] {
+            sleep_seconds(80).await;
+            let names = ["t".to_owned()];
+            let metadata = cluster.client.metadata(Some(names.as_slice())).await.unwrap();
+            let partition = &metadata.topics[0].partitions[0];
+            assert_eq!((partition.leader_id, partition.isr_nodes.len()), (leader, 3));
+            let response = cluster
+                .client
+                .send_once(Target::Node(1), &HealthReport::request())
+                .await;
+            let health = HealthReport::of(&response.unwrap()).unwrap();
+            assert_eq!(health.impairment.is_some(), is_impaired, "{health:?}");
+            simulation.net.heal();
+        }
+    });
 }

@@ -30,6 +30,7 @@ mod outage;
 mod partition_client;
 mod partitioner;
 mod producer;
+mod reachability_probe;
 mod retry;
 mod sasl_probe;
 mod security;
@@ -68,6 +69,7 @@ pub use outage::OutageCallback;
 pub use partition_client::PartitionClient;
 pub use partitioner::{murmur2, partition_for_key};
 pub use producer::{Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
+pub use reachability_probe::ReachabilityProbe;
 pub use retry::Retry;
 pub use security::ClientSecurity;
 pub use share_consumer::{

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_metadata::ClusterImage;
+use klamm_metadata::{ClusterImage, STAY_DEMOTED_TAG};
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{NodeId, Offset, Timestamp};
 
@@ -44,6 +44,8 @@ struct BrokerHealth {
     silence_incidents: u32,
     /// The last time at which the broker had a symptom, or `None` before its first incident.
     unstable_at: Option<Timestamp>,
+    /// The last time at which the broker reported that its former followers cannot connect to it.
+    unreachable_at: Option<Timestamp>,
 }
 
 impl ClusterHealth {
@@ -108,6 +110,13 @@ impl ClusterHealth {
         let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !request.want_fence;
         health.stalled_since = is_stalled.then_some(health.stalled_since.unwrap_or(now));
         health.requests_fencing = request.want_fence && (!is_fenced || health.has_open_incident);
+        if request
+            .unknown_tagged_fields
+            .iter()
+            .any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
+        {
+            health.unreachable_at = Some(now);
+        }
         if health.has_open_incident {
             health.unstable_at = Some(now);
             health.has_open_incident = health.requests_fencing || is_stalled;
@@ -226,7 +235,7 @@ impl ClusterHealth {
     pub(crate) fn is_on_probation(&self, now: Timestamp, broker: NodeId) -> bool {
         self.brokers.get(&broker).is_some_and(|health| {
             let period_ms = PROBATION_MS * 4_i64.pow(health.incidents.clamp(1, 4) - 1);
-            is_within(health.unstable_at, period_ms, now)
+            is_within(health.unstable_at, period_ms, now) || is_within(health.unreachable_at, PROBATION_MS, now)
         })
     }
 }

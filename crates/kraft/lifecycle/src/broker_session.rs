@@ -18,6 +18,7 @@ pub struct BrokerSession {
     expires_at: Arc<AtomicU64>,
     is_hung: Arc<AtomicBool>,
     is_unreachable: Arc<AtomicBool>,
+    is_demoted: Arc<AtomicBool>,
     /// The time until which this broker counts as being in contact with the active controller.
     in_contact_until: Arc<AtomicU64>,
     /// The follower silence threshold that applies without that contact.
@@ -41,6 +42,7 @@ impl BrokerSession {
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             is_hung: Arc::default(),
             is_unreachable: Arc::default(),
+            is_demoted: Arc::default(),
             in_contact_until: Arc::new(AtomicU64::new(u64::MAX)),
             fetch_period: timeout,
             quorum: None,
@@ -118,6 +120,17 @@ impl BrokerSession {
         }
         let is_unreachable = self.is_unreachable.load(Ordering::Relaxed);
         is_unreachable.then_some("the followers cannot replicate from this broker")
+    }
+
+    /// Records whether this broker has handed over its leaderships, and no former follower has reached it since.
+    pub fn set_demoted(&self, is_demoted: bool) {
+        self.is_demoted.store(is_demoted, Ordering::Relaxed);
+    }
+
+    /// Returns the reason why this broker's leaderships must not return yet, or `None` if they may.
+    pub fn demotion(&self) -> Option<&'static str> {
+        let is_demoted = self.is_demoted.load(Ordering::Relaxed);
+        is_demoted.then_some("this broker is demoted until its followers reach its inter-broker listener")
     }
 
     /// Returns the period of follower silence after which this broker must assume that a follower may have replaced it as

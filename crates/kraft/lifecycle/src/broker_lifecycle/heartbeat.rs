@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use klamm_metadata::STAY_DEMOTED_TAG;
+use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, Uuid};
 use tracing::warn;
@@ -15,6 +17,10 @@ impl Lifecycle {
             // End the session now, because the controller moves this broker's leaderships before the response arrives.
             self.config.session.relinquish();
         }
+        let mut unknown_tagged_fields = UnknownTaggedFields::new();
+        if self.config.session.demotion().is_some() {
+            unknown_tagged_fields.push((STAY_DEMOTED_TAG, Default::default()));
+        }
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch: epoch.0,
@@ -23,7 +29,7 @@ impl Lifecycle {
             want_shut_down: self.state == BrokerState::PendingControlledShutdown,
             offline_log_dirs: self.offline.ids(),
             cordoned_log_dirs: self.reportable_cordoned_directories(),
-            ..BrokerHeartbeatRequest::default()
+            unknown_tagged_fields,
         }
     }
 

@@ -3,13 +3,15 @@
 //! Version 3 adds a top-level error, version 4 adds disk sizes, and version 5 reports whether a directory is cordoned. As
 //! an extension to Kafka, a broker that sends the tag of [`Activity`], [`ClientList`] or [`TelemetryQuery`] also receives
 //! this broker's activity, clients or client telemetry. The balancer requests a [`LoadReport`] in the same way,
-//! and the tools request a [`StorageReport`] or a [`HealthReport`].
+//! and the tools request a [`StorageReport`] or a [`HealthReport`]. A demoted broker requests a [`ReachabilityProbe`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_client::{HealthReport, LoadQuery, LoadReport, StorageReport, StrayData};
+use klamm_client::{
+    ConnectionConfig, Endpoint, HealthReport, LoadQuery, LoadReport, ReachabilityProbe, StorageReport, StrayData,
+};
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{
@@ -39,7 +41,11 @@ pub(crate) fn handle(
         TelemetryQuery::from_request(&request).filter(|_| session.allows(Operation::ClusterAction, Resource::Cluster));
     let version = session.metadata().features().metadata_version;
     let supports_cordons = version.is_some_and(MetadataVersion::supports_cordoned_log_dirs);
+    let probe = requested_probe(session, &request);
     async move {
+        if let Some(probe) = probe {
+            return probe.run(&broker.io).await;
+        }
         if HealthReport::is_requested(&request) {
             return health_report(&broker, &replicas).to_response();
         }
@@ -77,9 +83,27 @@ pub(crate) fn handle(
     }
 }
 
+/// Returns the probe that another broker requests. The address comes from the metadata, never from the request.
+fn requested_probe(session: &Session<'_>, request: &DescribeLogDirsRequest) -> Option<ReachabilityProbe> {
+    let id = ReachabilityProbe::requested_broker(request)
+        .filter(|_| session.allows(Operation::ClusterAction, Resource::Cluster))?;
+    let config = session.broker.configs.node();
+    let (listener, _) = config.listeners().inter_broker();
+    let metadata = session.metadata();
+    let address = metadata.cluster().broker(id)?.listener(listener)?;
+    Some(ReachabilityProbe {
+        endpoint: Endpoint::new(&address.host, address.port),
+        config: ConnectionConfig {
+            client_id: "klamm-self-healing".to_owned(),
+            security: session.broker.security.client(listener),
+            ..ConnectionConfig::default()
+        },
+    })
+}
+
 fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
     let session = broker.lifecycle.session();
-    let impairment = session.impairment();
+    let impairment = session.impairment().or(session.demotion());
     let hung = replicas.hung_directories();
     let paths = hung
         .iter()
