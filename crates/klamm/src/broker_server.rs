@@ -27,6 +27,7 @@ use crate::broker_metadata::MetadataSubscribers;
 use crate::broker_threads::BrokerThreads;
 use crate::broker_watchdog::BrokerWatchdog;
 use crate::directories::{self, LockedDirectory};
+use crate::isolation_monitor::IsolationMonitor;
 use crate::load_bar;
 use crate::logging;
 use crate::membership::{self, Incarnation};
@@ -119,6 +120,7 @@ impl BrokerServer {
         catch_up(&lifecycle, replicas.clone(), applied, background).await?;
         listeners.open(Apis::Broker(broker.clone())).await?;
         lifecycle.unfence().await.then_some(()).ok_or(StartError::Stopped)?;
+        IsolationMonitor::start(shared, &session);
         background.enter(|| remote_logs.iter().for_each(RemoteLogManager::start));
         Ok(Self {
             config: config.clone(),
@@ -154,6 +156,7 @@ impl BrokerServer {
             let has_hung_disk = !replicas.upgrade()?.hung_directories().is_empty();
             session
                 .impairment()
+                .or(session.isolation())
                 .or(has_hung_disk.then_some("a log directory hangs"))
         })
     }

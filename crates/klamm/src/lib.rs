@@ -19,6 +19,7 @@ mod dev_bucket;
 mod dev_cluster;
 mod directories;
 mod http_server;
+mod isolation_monitor;
 mod load_bar;
 mod logging;
 mod membership;

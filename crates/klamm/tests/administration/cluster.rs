@@ -39,21 +39,31 @@ pub(crate) fn with_log_dirs<F: Future<Output = ()>>(
     test: impl FnOnce(SimulatedCluster) -> F,
 ) {
     sim::run(1, |simulation| async move {
-        test(SimulatedCluster::start(&simulation, log_dirs, "").await).await
+        test(SimulatedCluster::start(&simulation, log_dirs, [""; 3]).await).await
     });
 }
 
 /// Runs a test against a cluster whose nodes have these additional properties.
 pub(crate) fn with_properties<F: Future<Output = ()>>(extra: &'static str, test: impl FnOnce(SimulatedCluster) -> F) {
     sim::run(1, |simulation| async move {
+        test(SimulatedCluster::start(&simulation, &["/log"], [extra; 3]).await).await
+    });
+}
+
+/// Like [`with_properties`], but node 1 is the only controller.
+pub(crate) fn with_one_controller<F: Future<Output = ()>>(extra: &str, test: impl FnOnce(SimulatedCluster) -> F) {
+    let first = format!("controller.quorum.voters=1@n1:9093\n{extra}");
+    let [second, third] = [2, 3].map(|id| format!("process.roles=broker\nlisteners=PLAINTEXT://n{id}:9092\n{first}"));
+    sim::run(1, |simulation| async move {
+        let extra = [first.as_str(), second.as_str(), third.as_str()];
         test(SimulatedCluster::start(&simulation, &["/log"], extra).await).await
     });
 }
 
 impl SimulatedCluster {
-    async fn start(simulation: &Simulation, log_dirs: &[&str], extra: &str) -> Self {
+    async fn start(simulation: &Simulation, log_dirs: &[&str], extra: [&str; 3]) -> Self {
         let tools = simulation.host("tools");
-        let start = |id| start(simulation.host(&format!("n{id}")), id, log_dirs, extra);
+        let start = |id: i32| start(simulation.host(&format!("n{id}")), id, log_dirs, extra[id as usize - 1]);
         let nodes = tokio::join!(start(1), start(2), start(3));
         let cluster = Self {
             nodes: vec![nodes.0, nodes.1, nodes.2],

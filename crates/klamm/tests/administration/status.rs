@@ -30,7 +30,7 @@ async fn verdicts(cluster: &SimulatedCluster, node: i32) -> [Value; 2] {
     [status["verdict"].clone(), status["safeToStop"]["verdict"].clone()]
 }
 
-async fn check_readiness(cluster: &SimulatedCluster, id: usize, expected: &str) {
+pub(super) async fn check_readiness(cluster: &SimulatedCluster, id: usize, expected: &str) {
     let (net, address) = (cluster.io().net, (cluster.host(id).ip, 9404).into());
     let mut stream = net.connect(address, &ConnectOptions::default()).await.unwrap();
     let request = b"GET /health/ready HTTP/1.0\r\n\r\n";

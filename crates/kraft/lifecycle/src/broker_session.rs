@@ -19,6 +19,7 @@ pub struct BrokerSession {
     is_hung: Arc<AtomicBool>,
     is_unreachable: Arc<AtomicBool>,
     is_demoted: Arc<AtomicBool>,
+    is_isolated: Arc<AtomicBool>,
     /// The time until which this broker counts as being in contact with the active controller.
     in_contact_until: Arc<AtomicU64>,
     /// The follower silence threshold that applies without that contact.
@@ -43,6 +44,7 @@ impl BrokerSession {
             is_hung: Arc::default(),
             is_unreachable: Arc::default(),
             is_demoted: Arc::default(),
+            is_isolated: Arc::default(),
             in_contact_until: Arc::new(AtomicU64::new(u64::MAX)),
             fetch_period: timeout,
             quorum: None,
@@ -131,6 +133,18 @@ impl BrokerSession {
     pub fn demotion(&self) -> Option<&'static str> {
         let is_demoted = self.is_demoted.load(Ordering::Relaxed);
         is_demoted.then_some("this broker is demoted until its followers reach its inter-broker listener")
+    }
+
+    /// Records whether this broker reaches no other node. That requests no fencing, because a heartbeat that arrives
+    /// shows that the isolation has ended.
+    pub fn set_isolated(&self, is_isolated: bool) {
+        self.is_isolated.store(is_isolated, Ordering::Relaxed);
+    }
+
+    /// Describes this broker's isolation, or returns `None` if it is not isolated.
+    pub fn isolation(&self) -> Option<&'static str> {
+        let is_isolated = self.is_isolated.load(Ordering::Relaxed);
+        is_isolated.then_some("this broker reaches neither an active controller nor another broker")
     }
 
     /// Returns the period of follower silence after which this broker must assume that a follower may have replaced it as

@@ -1,13 +1,14 @@
-//! Queries other brokers for whether the controller has fenced this broker.
+//! Queries other brokers for whether the controller has fenced this broker, or whether it reaches any of them.
 //!
 //! A broker without contact to the controllers cannot see that in its own metadata. The missing contact alone proves nothing,
 //! because during a quorum outage no broker is fenced and all continue to lead their partitions.
 
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_client::software_version_request;
+use klamm_client::{ClientError, software_version_request};
 use klamm_io::{Io, Monotonic, time};
 use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_quorum::MetadataCache;
@@ -50,7 +51,7 @@ impl FencingCheck {
             return;
         }
         let mut queries = Vec::new();
-        for peer in self.choose_peers() {
+        for peer in self.choose_peers(PEERS_MAX) {
             queries.push(time::timeout(QUERY_TIMEOUT, self.query(peer)));
         }
         for result in join_all(queries).await {
@@ -61,13 +62,41 @@ impl FencingCheck {
         *refreshed_at = Some(self.io.clock.monotonic());
     }
 
+    /// Returns whether there are other unfenced brokers and all of them are silent. Queries all brokers only if a few are
+    /// silent, because every broker runs this check during a quorum outage.
+    pub async fn is_isolated(&self) -> bool {
+        self.are_peers_silent(PEERS_MAX).await && self.are_peers_silent(usize::MAX).await
+    }
+
+    async fn are_peers_silent(&self, count_max: usize) -> bool {
+        let mut queries = Vec::new();
+        for peer in self.choose_peers(count_max) {
+            queries.push(self.is_silent(peer));
+        }
+        let results = join_all(queries).await;
+        !results.is_empty() && !results.contains(&false)
+    }
+
+    async fn is_silent(&self, peer: NodeId) -> bool {
+        let request = software_version_request();
+        let result = time::timeout(SILENCE_TIMEOUT, self.brokers.send(peer, &request)).await;
+        match result {
+            // A refused connection or a deleted name shows that the network works and that the peer is down.
+            Ok(Err(ClientError::Connect { error, .. } | ClientError::UnknownHost { error, .. })) => {
+                !matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
+            }
+            Err(_) | Ok(Err(ClientError::Disconnected { .. } | ClientError::RequestTimeout { .. })) => true,
+            Ok(_) => false,
+        }
+    }
+
     /// Chooses at random, because some of the brokers may be isolated too.
-    fn choose_peers(&self) -> Vec<NodeId> {
+    fn choose_peers(&self, count_max: usize) -> Vec<NodeId> {
         let published = self.metadata.load();
         let cluster = &published.image.cluster;
         let mut peers: Vec<NodeId> = cluster.brokers.keys().copied().collect();
         peers.retain(|id| *id != self.node_id && cluster.is_active(*id));
-        while peers.len() > PEERS_MAX {
+        while peers.len() > count_max {
             let index = self.io.random.below(peers.len() as u64);
             peers.swap_remove(index as usize);
         }
@@ -89,6 +118,7 @@ impl FencingCheck {
 }
 
 const PEERS_MAX: usize = 3;
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 const CACHE_DURATION: Duration = Duration::from_secs(1);
 /// The limit is below one second, the default timeout of a Kubernetes probe.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(700);

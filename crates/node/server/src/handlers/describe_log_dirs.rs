@@ -103,7 +103,7 @@ fn requested_probe(session: &Session<'_>, request: &DescribeLogDirsRequest) -> O
 
 fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
     let session = broker.lifecycle.session();
-    let impairment = session.impairment().or(session.demotion());
+    let impairment = session.impairment().or(session.isolation()).or(session.demotion());
     let hung = replicas.hung_directories();
     let paths = hung
         .iter()

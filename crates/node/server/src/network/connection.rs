@@ -44,7 +44,7 @@ pub(crate) enum CloseReason {
     Stopping,
     #[error("idle for longer than connections.max.idle.ms")]
     Idle,
-    #[error("max.connections is exceeded, and this is the least recently used connection")]
+    #[error("evicted, because max.connections is exceeded or the broker is isolated")]
     Evicted,
     /// The SASL session expired without re-authentication (KIP-368).
     #[error("the SASL session expired without re-authentication (connections.max.reauth.ms)")]

@@ -84,7 +84,7 @@ pub(crate) struct ConnectionPermit {
 pub(crate) struct ConnectionActivity {
     /// When the connection became inactive, in nanoseconds of the monotonic clock; 0 while it is active.
     inactive_since: AtomicU64,
-    /// Notified when the connection must close because the node is over its limit.
+    /// Notified when the connection must close because the node is over its limit or isolated.
     eviction: Notify,
 }
 
@@ -213,6 +213,14 @@ impl ConnectionQuotas {
         drop(state);
         self.0.capacity_changed.notify_waiters();
         have_overrides_changed
+    }
+
+    /// Closes all open connections, without waiting for their requests.
+    pub fn close_all(&self) {
+        let state = self.0.state.lock();
+        for activity in state.listeners.values().flat_map(|listener| listener.open.values()) {
+            activity.eviction.notify_one();
+        }
     }
 
     /// Returns the number of open connections.
