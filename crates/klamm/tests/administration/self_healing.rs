@@ -2,8 +2,14 @@
 
 use std::time::Duration;
 
-use klamm_client::{ClientError, Connection, ConnectionConfig, create_topics_request, new_topic};
+use klamm_client::{
+    Admin, Client, ClientConfig, ClientError, Connection, ConnectionConfig, Endpoint, EndpointKind,
+    create_topics_request, new_topic,
+};
 use klamm_io::time;
+use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use klamm_types::{ErrorCode, TopicPartition};
 
 use super::cluster::{SimulatedCluster, with_cluster, with_one_controller};
 use super::status::check_readiness;
@@ -35,6 +41,22 @@ async fn check_isr(cluster: &SimulatedCluster, [leader, follower]: [usize; 2]) {
 async fn connect(cluster: &SimulatedCluster, host: &str, port: u16) -> Connection {
     let opened = Connection::open(&cluster.io(), host, port, ConnectionConfig::default()).await;
     opened.unwrap()
+}
+
+fn client_of_third_node(cluster: &SimulatedCluster) -> Client {
+    let config = ClientConfig::new(vec![Endpoint::new("n3", 9092)], EndpointKind::Brokers);
+    Client::new(cluster.io(), config)
+}
+
+/// Returns the leader and the ISR size in the metadata of node 3.
+async fn leader_and_isr_size(cluster: &SimulatedCluster) -> (i32, usize) {
+    let names = ["t".to_owned()];
+    let metadata = client_of_third_node(cluster)
+        .metadata(Some(names.as_slice()))
+        .await
+        .unwrap();
+    let partition = &metadata.topics[0].partitions[0];
+    (partition.leader_id, partition.isr_nodes.len())
 }
 
 #[test]
@@ -97,4 +119,97 @@ fn brokers_that_have_only_lost_the_quorum_keep_their_clients() {
             .unwrap();
         check_readiness(&cluster, 2, "ready").await;
     });
+}
+
+#[test]
+fn a_controller_that_briefly_loses_all_connections_fences_no_broker() {
+    with_one_controller("", |cluster| async move {
+        create_topic(&cluster, [2, 3, 1]).await;
+        for broker in [2, 3] {
+            cluster.net.refuse(cluster.host(broker).ip, cluster.host(1).ip);
+        }
+        for _ in 0..12 {
+            time::sleep(Duration::from_millis(500)).await;
+            cluster.net.heal();
+            assert_eq!(leader_and_isr_size(&cluster).await, (2, 3));
+        }
+    });
+}
+
+#[test]
+fn a_connection_of_an_earlier_process_does_not_delay_a_failover() {
+    with_one_controller("broker.session.timeout.ms=40000", |mut cluster| async move {
+        // A simulated reboot resets the host's connections, so this one stands in for those that a real reboot leaves open.
+        let abandoned = connect(&cluster, "n1", 9093).await;
+        let heartbeat = BrokerHeartbeatRequest {
+            broker_id: 2,
+            ..Default::default()
+        };
+        abandoned.send(&heartbeat).await.unwrap();
+        create_topic(&cluster, [2, 3, 1]).await;
+        time::sleep(Duration::from_secs(6)).await;
+        cluster.kill(2);
+        time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(leader_and_isr_size(&cluster).await, (3, 2));
+        assert!(!abandoned.is_closed());
+    });
+}
+
+#[test]
+fn a_broker_whose_heartbeats_pass_without_its_metadata_is_replaced() {
+    with_one_controller("", |cluster| async move {
+        create_topic(&cluster, [2, 3, 1]).await;
+        cluster.net.lose_large_packets(cluster.host(1).ip, cluster.host(2).ip);
+        let mut topic = new_topic("large", &[]);
+        topic.num_partitions = 60;
+        let connection = connect(&cluster, "n3", 9092).await;
+        connection
+            .send(&create_topics_request(vec![topic], 10_000))
+            .await
+            .unwrap();
+        // A silent broker would be replaced by now.
+        time::sleep(Duration::from_secs(6)).await;
+        assert_eq!(leader_and_isr_size(&cluster).await, (2, 3));
+        time::sleep(Duration::from_secs(12)).await;
+        assert_eq!(leader_and_isr_size(&cluster).await, (3, 2));
+    });
+}
+
+#[test]
+fn a_replaced_coordinator_stops_serving_offsets_before_its_session_expires() {
+    with_one_controller("offsets.topic.num.partitions=1", |cluster| async move {
+        let created = cluster
+            .run("topics --create --topic __consumer_offsets --replica-assignment 2:3:1")
+            .await;
+        assert_eq!(created.code, 0, "{created:?}");
+        create_topic(&cluster, [2, 3, 1]).await;
+        let request = OffsetFetchRequest {
+            groups: vec![OffsetFetchRequestGroup {
+                group_id: "g".to_owned(),
+                topics: None,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let old_coordinator = connect(&cluster, "n2", 9092).await;
+        commit_offset(&cluster, 100).await;
+        let response = old_coordinator.send(&request).await.unwrap();
+        assert_eq!(response.groups[0].topics[0].partitions[0].committed_offset, 100);
+
+        for peer in [1, 3] {
+            cluster.net.refuse(cluster.host(2).ip, cluster.host(peer).ip);
+            cluster.net.refuse(cluster.host(peer).ip, cluster.host(2).ip);
+        }
+        time::sleep(Duration::from_millis(3500)).await;
+        commit_offset(&cluster, 200).await;
+        let response = old_coordinator.send(&request).await.unwrap();
+        assert_eq!(response.groups[0].error_code, ErrorCode::NOT_COORDINATOR.0);
+    });
+}
+
+async fn commit_offset(cluster: &SimulatedCluster, offset: i64) {
+    let admin = Admin::new(client_of_third_node(cluster));
+    let partition = TopicPartition::new("t", 0);
+    let offsets = vec![(&partition, offset, String::new())];
+    admin.commit_offsets("g", offsets, None).await.unwrap();
 }

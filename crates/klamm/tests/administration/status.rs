@@ -8,7 +8,7 @@ use klamm_io::sim::BucketBehavior;
 use klamm_io::{ConnectOptions, Disk, Part, time};
 use serde_json::{Value, json};
 
-use super::cluster::{SimulatedCluster, with_cluster, with_properties};
+use super::cluster::{SimulatedCluster, with_cluster, with_one_controller, with_properties};
 
 const REPLICATED: &str =
     "topics --create --topic t --partitions 6 --replication-factor 3 --config min.insync.replicas=2";
@@ -136,6 +136,29 @@ fn no_second_node_is_safe_to_stop_right_after_a_crash() {
             &["Cannot read the cluster status from n1:9092"],
         )
         .await;
+    });
+}
+
+#[test]
+fn a_stop_does_not_rely_on_a_dead_broker_that_is_only_demoted() {
+    with_one_controller("broker.session.timeout.ms=60000", |mut cluster| async move {
+        cluster
+            .output("topics --create --topic t --replica-assignment 3:2 --config min.insync.replicas=2")
+            .await;
+        time::sleep(Duration::from_secs(3)).await;
+        cluster.kill(3);
+        time::sleep(Duration::from_secs(1)).await;
+        let lines = ["Broker 3 is unreachable", "1 partition would go offline: t-0"];
+        check(&cluster, "--safe-to-stop 2 --accept-downtime", 2, &lines).await;
+    });
+}
+
+#[test]
+fn a_broker_that_only_clients_cannot_reach_is_reported() {
+    with_one_controller("", |cluster| async move {
+        cluster.net.refuse(cluster.tools.ip, cluster.host(3).ip);
+        let lines = ["Broker 3 is unreachable", "its advertised address n3:9092"];
+        check(&cluster, "", 2, &lines).await;
     });
 }
 
