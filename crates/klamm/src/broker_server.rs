@@ -27,6 +27,7 @@ use crate::broker_metadata::MetadataSubscribers;
 use crate::broker_threads::BrokerThreads;
 use crate::broker_watchdog::BrokerWatchdog;
 use crate::directories::{self, LockedDirectory};
+use crate::isolation_monitor::IsolationMonitor;
 use crate::load_bar;
 use crate::logging;
 use crate::membership::{self, Incarnation};
@@ -40,7 +41,6 @@ pub(crate) struct BrokerServer {
     config: Arc<NodeConfig>,
     replicas: Arc<ReplicaManager>,
     lifecycle: BrokerLifecycle,
-    session: BrokerSession,
     quorum: watch::Receiver<QuorumStatus>,
     addresses: Vec<(String, SocketAddr)>,
     /// The state of the request handlers, which the listeners own.
@@ -120,12 +120,12 @@ impl BrokerServer {
         catch_up(&lifecycle, replicas.clone(), applied, background).await?;
         listeners.open(Apis::Broker(broker.clone())).await?;
         lifecycle.unfence().await.then_some(()).ok_or(StartError::Stopped)?;
+        IsolationMonitor::start(shared, &session);
         background.enter(|| remote_logs.iter().for_each(RemoteLogManager::start));
         Ok(Self {
             config: config.clone(),
             replicas,
             lifecycle,
-            session,
             quorum: quorum.watch(),
             addresses,
             handlers: Arc::downgrade(&broker),
@@ -150,12 +150,13 @@ impl BrokerServer {
 
     /// Returns a function that returns the reason why this broker cannot lead all its partitions.
     pub(crate) fn impairment_check(&self) -> klamm_http::ImpairmentCheck {
-        let session = self.session.clone();
+        let session = self.lifecycle.session().clone();
         let replicas = Arc::downgrade(&self.replicas);
         Box::new(move || {
-            let has_hung_disk = replicas.upgrade()?.longest_disk_hang() >= UNREADY_DISK_HANG;
+            let has_hung_disk = !replicas.upgrade()?.hung_directories().is_empty();
             session
                 .impairment()
+                .or(session.isolation())
                 .or(has_hung_disk.then_some("a log directory hangs"))
         })
     }
@@ -364,5 +365,3 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const CONTROLLER_RESTART_WAIT: Duration = Duration::from_secs(5);
 /// A controlled shutdown that takes longer than this is logged.
 const SLOW_SHUTDOWN_THRESHOLD: Duration = Duration::from_secs(2);
-/// A broker is not ready while a disk call has been blocked for this long.
-const UNREADY_DISK_HANG: Duration = Duration::from_secs(5);

@@ -21,6 +21,7 @@ mod coordinator;
 mod error;
 mod group_consumer;
 mod group_positions;
+mod health_report;
 mod in_flight;
 mod leader_cache;
 mod load_report;
@@ -29,6 +30,7 @@ mod outage;
 mod partition_client;
 mod partitioner;
 mod producer;
+mod reachability_probe;
 mod retry;
 mod sasl_probe;
 mod security;
@@ -57,6 +59,7 @@ pub use group_consumer::{Assignor, GroupConfig, GroupConsumer, GroupProtocol, Re
 pub use group_positions::{
     GroupPosition, decode_assignment, fetch_group_positions, fetch_positions, list_coordinator_groups,
 };
+pub use health_report::HealthReport;
 pub use klamm_sasl::ClientSasl;
 pub use klamm_tls::ClientTls;
 pub use leader_cache::{LeaderCache, PartitionLeader, TopicLeaders};
@@ -66,6 +69,7 @@ pub use outage::OutageCallback;
 pub use partition_client::PartitionClient;
 pub use partitioner::{murmur2, partition_for_key};
 pub use producer::{Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
+pub use reachability_probe::ReachabilityProbe;
 pub use retry::Retry;
 pub use security::ClientSecurity;
 pub use share_consumer::{
