@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::admin;
 use crate::client_properties;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::json_output::{self, JSON};
@@ -24,11 +25,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "server(s) to use for bootstrapping",
         "REQUIRED: The brokers to connect to.",
     ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::ADMIN_CONFIG,
     JSON,
 ];
 

@@ -8,19 +8,11 @@ use crate::failure::{Failure, Outcome};
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, flag, text};
 use crate::terminal::Terminal;
-use crate::{admin, java, properties};
+use crate::{admin, common_options, java, properties};
 
 pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
+    common_options::ADMIN_CONFIG,
     flag("alter", "Create or change a subscription."),
     flag("delete", "Delete a subscription."),
     flag("describe", "Describe one subscription, or all of them."),

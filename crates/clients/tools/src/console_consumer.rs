@@ -16,6 +16,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin;
 use crate::client_properties;
+use crate::common_options;
 use crate::consumer_config;
 use crate::failure::{Failure, Outcome};
 use crate::formatter::{self, Formatter};
@@ -27,11 +28,7 @@ use crate::topic_filter::TopicFilter;
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text("topic", "topic", "The topic to consume."),
-    text(
-        "include",
-        "Java regex (String)",
-        "Topics to consume, as a regular expression.",
-    ),
+    common_options::INCLUDE,
     integer(
         "partition",
         "partition",
@@ -42,23 +39,11 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "consume offset",
         "An offset, 'earliest' or 'latest'. (default: latest)",
     ),
-    text(
-        "consumer-property",
-        "consumer_prop",
-        "Deprecated: use --command-property.",
-    ),
-    text(
-        "command-property",
-        "consumer_prop",
-        "A consumer property, as key=value.",
-    ),
+    common_options::CONSUMER_PROPERTY,
+    common_options::CONSOLE_COMMAND_PROPERTY,
     text("consumer.config", "config file", "Deprecated: use --command-config."),
     text("command-config", "config file", "A properties file for the consumer."),
-    text(
-        "formatter",
-        "class",
-        "The formatter. (default: org.apache.kafka.tools.consumer.DefaultMessageFormatter)",
-    ),
+    common_options::FORMATTER,
     text("property", "prop", "Deprecated: use --formatter-property."),
     text(
         "formatter-property",
@@ -67,20 +52,12 @@ pub(crate) const OPTIONS: &[Opt] = &[
          print.headers, print.value, key.separator, line.separator, headers.separator, null.literal, \
          key.deserializer, value.deserializer, header.deserializer.",
     ),
-    text(
-        "formatter-config",
-        "config file",
-        "A properties file for the formatter.",
-    ),
+    common_options::FORMATTER_CONFIG,
     flag(
         "from-beginning",
         "Start with the earliest record rather than the latest.",
     ),
-    integer(
-        "max-messages",
-        "num_messages",
-        "The number of records to consume before exiting. Unlimited by default.",
-    ),
+    common_options::MAX_MESSAGES,
     long(
         "timeout-ms",
         "timeout_ms",
@@ -90,21 +67,9 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "skip-message-on-error",
         "Skip a record that cannot be formatted instead of exiting.",
     ),
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
-    text(
-        "key-deserializer",
-        "deserializer for keys",
-        "The deserializer class for keys.",
-    ),
-    text(
-        "value-deserializer",
-        "deserializer for values",
-        "The deserializer class for values.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
+    common_options::KEY_DESERIALIZER,
+    common_options::VALUE_DESERIALIZER,
     flag(
         "enable-systest-events",
         "Print lifecycle events of the consumer, for system tests.",

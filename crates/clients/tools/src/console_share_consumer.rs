@@ -11,6 +11,7 @@ use klamm_io::time;
 
 use crate::admin;
 use crate::client_properties;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::formatter::{self, Formatter};
 use crate::group_command::feature_hint;
@@ -22,23 +23,11 @@ use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text("topic", "topic", "REQUIRED: The topic to consume."),
-    text(
-        "consumer-property",
-        "consumer_prop",
-        "Deprecated: use --command-property.",
-    ),
-    text(
-        "command-property",
-        "consumer_prop",
-        "A consumer property, as key=value.",
-    ),
+    common_options::CONSUMER_PROPERTY,
+    common_options::CONSOLE_COMMAND_PROPERTY,
     text("consumer-config", "config file", "Deprecated: use --command-config."),
     text("command-config", "config file", "A properties file for the consumer."),
-    text(
-        "formatter",
-        "class",
-        "The formatter. (default: org.apache.kafka.tools.consumer.DefaultMessageFormatter)",
-    ),
+    common_options::FORMATTER,
     text("property", "prop", "Deprecated: use --formatter-property."),
     text(
         "formatter-property",
@@ -47,16 +36,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
          print.partition, print.headers, print.value, key.separator, line.separator, headers.separator, null.literal, \
          key.deserializer, value.deserializer, header.deserializer.",
     ),
-    text(
-        "formatter-config",
-        "config file",
-        "A properties file for the formatter.",
-    ),
-    integer(
-        "max-messages",
-        "num_messages",
-        "The number of records to consume before exiting. Unlimited by default.",
-    ),
+    common_options::FORMATTER_CONFIG,
+    common_options::MAX_MESSAGES,
     integer(
         "timeout-ms",
         "timeout_ms",
@@ -71,21 +52,9 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "reject-message-on-error",
         "Reject a record that cannot be formatted instead of exiting.",
     ),
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
-    text(
-        "key-deserializer",
-        "deserializer for keys",
-        "The deserializer class for keys.",
-    ),
-    text(
-        "value-deserializer",
-        "deserializer for values",
-        "The deserializer class for values.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
+    common_options::KEY_DESERIALIZER,
+    common_options::VALUE_DESERIALIZER,
     text(
         "group",
         "share group id",

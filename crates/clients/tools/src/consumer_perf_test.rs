@@ -13,20 +13,12 @@ use crate::options::{Opt, Options, ValueKind, flag, integer, long, text};
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
 use crate::topic_filter::{TopicFilter, is_internal};
-use crate::{admin, client_properties, consumer_config, java, properties};
+use crate::{admin, client_properties, common_options, consumer_config, java, properties};
 
 pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
     text("topic", "topic", "The topic to consume."),
-    text(
-        "include",
-        "Java regex (String)",
-        "Topics to consume, as a regular expression.",
-    ),
+    common_options::INCLUDE,
     text(
         "group",
         "gid",
@@ -37,20 +29,12 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "size",
         "The maximum bytes per partition in a fetch. (default: 1048576)",
     ),
-    text(
-        "command-property",
-        "prop1=val1",
-        "A consumer property, as key=value. Overrides the properties file.",
-    ),
+    common_options::PERF_COMMAND_PROPERTY,
     flag(
         "from-latest",
         "Start a partition without a committed offset at its end instead of its beginning.",
     ),
-    integer(
-        "socket-buffer-size",
-        "size",
-        "Accepted for compatibility and ignored: the operating system sizes the socket buffers.",
-    ),
+    common_options::SOCKET_BUFFER_SIZE,
     text("consumer.config", "config file", "Deprecated: use --command-config."),
     text("command-config", "config file", "A properties file for the consumer."),
     flag("print-metrics", "Print the consumer's metrics at the end of the test."),
@@ -70,11 +54,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "interval_ms",
         "The reporting interval in milliseconds. (default: 5000)",
     ),
-    text(
-        "date-format",
-        "date format",
-        "The date format, as a java.text.SimpleDateFormat pattern. (default: yyyy-MM-dd HH:mm:ss:SSS)",
-    ),
+    common_options::DATE_FORMAT,
     flag("hide-header", "Do not print the header line."),
 ];
 

@@ -4,6 +4,7 @@ use klamm_client::EndpointKind;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::admin;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::group_listing;
 use crate::java;
@@ -13,16 +14,8 @@ use crate::properties;
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
+    common_options::ADMIN_CONFIG,
     flag("list", "List the groups."),
     text(
         "group-type",

@@ -15,6 +15,7 @@ mod client_keys;
 mod client_metrics;
 mod client_properties;
 mod cluster;
+mod common_options;
 mod config_overrides;
 mod configs;
 mod console_consumer;

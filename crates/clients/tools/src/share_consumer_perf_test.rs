@@ -10,6 +10,7 @@ use klamm_io::{Clock, time};
 
 use crate::admin;
 use crate::client_properties;
+use crate::common_options;
 use crate::date_format::DateFormat;
 use crate::failure::{Failure, Outcome};
 use crate::java;
@@ -20,24 +21,12 @@ use crate::share_consumer_config;
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
     text("topic", "topic", "REQUIRED: The topic to consume."),
     text("group", "gid", "The share group. (default: perf-share-consumer)"),
     integer("fetch-size", "size", "The maximum bytes per fetch. (default: 1048576)"),
-    text(
-        "command-property",
-        "prop1=val1",
-        "A consumer property, as key=value. Overrides the properties file.",
-    ),
-    integer(
-        "socket-buffer-size",
-        "size",
-        "Accepted for compatibility and ignored: the operating system sizes the socket buffers.",
-    ),
+    common_options::PERF_COMMAND_PROPERTY,
+    common_options::SOCKET_BUFFER_SIZE,
     text("consumer.config", "config file", "Deprecated: use --command-config."),
     text("command-config", "config file", "A properties file for the consumers."),
     flag("print-metrics", "Print request metrics at the end of the test."),
@@ -54,11 +43,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "interval_ms",
         "The interval between progress reports in milliseconds. (default: 5000)",
     ),
-    text(
-        "date-format",
-        "date format",
-        "The date format, as a java.text.SimpleDateFormat pattern. (default: yyyy-MM-dd HH:mm:ss:SSS)",
-    ),
+    common_options::DATE_FORMAT,
     flag("hide-header", "Do not print the header line."),
     integer("threads", "count", "The number of share consumers. (default: 1)"),
     flag("show-consumer-stats", "Also print statistics for each consumer."),

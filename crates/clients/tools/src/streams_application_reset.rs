@@ -10,6 +10,7 @@ use klamm_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbe
 use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin;
+use crate::common_options;
 use crate::date_time;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::exclude;
@@ -60,14 +61,10 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "",
         "Reset to the offset at this duration before the current time. Format: 'PnDTnHnMnS'",
     ),
-    flag("to-earliest", "Reset to the earliest offset."),
-    flag("to-latest", "Reset to the latest offset."),
+    common_options::TO_EARLIEST,
+    common_options::TO_LATEST,
     text("from-file", "", "Reset to the offsets in this CSV file."),
-    long(
-        "shift-by",
-        "number-of-offsets",
-        "Reset to the current offset plus this number, which may be negative.",
-    ),
+    common_options::SHIFT_BY,
     text("config-file", "file name", "Deprecated: use --command-config."),
     text("command-config", "file name", "A properties file for the clients."),
     flag(

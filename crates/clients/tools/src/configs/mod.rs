@@ -11,6 +11,7 @@ use klamm_client::{Admin, ClientError, EndpointKind};
 use klamm_config::{Properties, hide_secrets};
 
 use crate::admin;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::json_output::{self, JSON};
@@ -25,11 +26,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "controller to connect to",
         "The controllers to connect to.",
     ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::ADMIN_CONFIG,
     flag("alter", "Alter the configs of an entity."),
     flag("describe", "Describe the configs of an entity."),
     flag("all", "Describe all configs, including defaults."),

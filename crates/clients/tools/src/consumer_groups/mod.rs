@@ -11,6 +11,7 @@ mod reset;
 use klamm_client::{Admin, EndpointKind};
 
 use crate::admin;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::{TIMEOUT_MS, exclude, report_failure};
 use crate::json_output::{self, JSON};
@@ -49,11 +50,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "timeout (ms)",
         "The maximum time to wait for the group to stabilize. (default: 30000)",
     ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::ADMIN_CONFIG,
     flag(
         "reset-offsets",
         "Reset the offsets of inactive groups. Specify one of --to-datetime, --by-duration, --to-earliest, \
@@ -64,30 +61,14 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("dry-run", "Show the new offsets without applying them."),
     flag("execute", "Execute the reset."),
     flag("export", "Print the new offsets as CSV."),
-    long("to-offset", "offset", "Reset to this offset."),
-    text(
-        "from-file",
-        "path to CSV file",
-        "Reset to the offsets in this CSV file.",
-    ),
-    text(
-        "to-datetime",
-        "datetime",
-        "Reset to the offset at this date and time. Format: 'YYYY-MM-DDThh:mm:ss.sss'",
-    ),
-    text(
-        "by-duration",
-        "duration",
-        "Reset to the offset at this duration before the current time. Format: 'PnDTnHnMnS'",
-    ),
-    flag("to-earliest", "Reset to the earliest offset."),
-    flag("to-latest", "Reset to the latest offset."),
-    flag("to-current", "Reset to the current offset."),
-    long(
-        "shift-by",
-        "number-of-offsets",
-        "Reset to the current offset plus this number, which may be negative.",
-    ),
+    common_options::TO_OFFSET,
+    common_options::FROM_FILE,
+    common_options::TO_DATETIME,
+    common_options::BY_DURATION,
+    common_options::TO_EARLIEST,
+    common_options::TO_LATEST,
+    common_options::TO_CURRENT,
+    common_options::SHIFT_BY,
     flag("members", "Describe the members."),
     flag("verbose", "Describe in more detail."),
     flag("offsets", "Describe the offsets. This is the default."),

@@ -13,6 +13,7 @@ use klamm_client::{Admin, ClientError, EndpointKind};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::admin;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::{
     TIMEOUT_MS, check_available, check_describe, check_execution, column_width, exclude, format_bracketed, format_row,
@@ -25,11 +26,7 @@ use crate::properties;
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
     text("group", "group id", "The share group."),
     text(
         "topic",
@@ -47,11 +44,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "timeout (ms)",
         "The maximum time to wait for a response. (default: 30000)",
     ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::ADMIN_CONFIG,
     flag(
         "reset-offsets",
         "Reset the offsets of an inactive group. Specify --dry-run or --execute, and one of --to-datetime, \
@@ -63,20 +56,12 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("dry-run", "Show the result of a reset or replay without executing it."),
     flag("execute", "Execute the reset or replay."),
     flag("export", "Print the new offsets as CSV."),
-    long("to-offset", "offset", "Reset to this offset."),
-    text(
-        "from-file",
-        "path to CSV file",
-        "Reset to the offsets in this CSV file.",
-    ),
-    text(
-        "to-datetime",
-        "datetime",
-        "Reset to the offset at this date and time. Format: 'YYYY-MM-DDThh:mm:ss.sss'",
-    ),
-    flag("to-earliest", "Reset to the earliest offset."),
-    flag("to-latest", "Reset to the latest offset."),
-    flag("to-current", "Reset to the current offset."),
+    common_options::TO_OFFSET,
+    common_options::FROM_FILE,
+    common_options::TO_DATETIME,
+    common_options::TO_EARLIEST,
+    common_options::TO_LATEST,
+    common_options::TO_CURRENT,
     flag("members", "Describe the members."),
     flag("offsets", "Describe the offsets. This is the default."),
     Opt {

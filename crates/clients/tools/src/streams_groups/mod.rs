@@ -12,6 +12,7 @@ use klamm_client::{Admin, ClientError, EndpointKind};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::admin;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::{
     TIMEOUT_MS, check_available, check_describe, check_execution, column_width, exclude, format_row, parse_states,
@@ -25,11 +26,7 @@ use crate::properties;
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
     text(
         "group",
         "group id",
@@ -51,11 +48,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "timeout (ms)",
         "The maximum time to wait for a response. (default: 30000)",
     ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::ADMIN_CONFIG,
     Opt {
         name: "state",
         value_kind: ValueKind::OptionalText,
@@ -74,30 +67,14 @@ pub(crate) const OPTIONS: &[Opt] = &[
          --by-duration, --to-earliest, --to-latest, --shift-by, --from-file, --to-current, --to-offset. Except with \
          --from-file, also specify --all-input-topics or --input-topic.",
     ),
-    long("to-offset", "offset", "Reset to this offset."),
-    text(
-        "from-file",
-        "path to CSV file",
-        "Reset to the offsets in this CSV file.",
-    ),
-    text(
-        "to-datetime",
-        "datetime",
-        "Reset to the offset at this date and time. Format: 'YYYY-MM-DDThh:mm:ss.sss'",
-    ),
-    text(
-        "by-duration",
-        "duration",
-        "Reset to the offset at this duration before the current time. Format: 'PnDTnHnMnS'",
-    ),
-    flag("to-earliest", "Reset to the earliest offset."),
-    flag("to-latest", "Reset to the latest offset."),
-    flag("to-current", "Reset to the current offset."),
-    long(
-        "shift-by",
-        "number-of-offsets",
-        "Reset to the current offset plus this number, which may be negative.",
-    ),
+    common_options::TO_OFFSET,
+    common_options::FROM_FILE,
+    common_options::TO_DATETIME,
+    common_options::BY_DURATION,
+    common_options::TO_EARLIEST,
+    common_options::TO_LATEST,
+    common_options::TO_CURRENT,
+    common_options::SHIFT_BY,
     text(
         "delete-internal-topic",
         "",

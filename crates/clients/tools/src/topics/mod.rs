@@ -9,6 +9,7 @@ use klamm_types::ErrorCode;
 use serde_json::json;
 
 use crate::admin;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::json_output::{self, JSON};
@@ -19,16 +20,8 @@ use crate::terminal::Terminal;
 use crate::topic_filter::{TopicFilter, is_internal};
 
 pub(crate) const OPTIONS: &[Opt] = &[
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
+    common_options::ADMIN_CONFIG,
     flag("list", "List all topics."),
     flag("create", "Create a topic."),
     flag("delete", "Delete topics."),
