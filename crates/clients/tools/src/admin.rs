@@ -11,13 +11,28 @@ use klamm_sasl::{JaasConfiguration, Mechanism};
 use klamm_tls::{ClientTls, SslSettings};
 
 use crate::failure::Failure;
-use crate::{client_properties, terminal};
+use crate::options::Options;
+use crate::terminal::{self, Terminal};
+use crate::{client_properties, properties};
+
+/// Creates an admin client from `--bootstrap-server` and `--command-config`.
+pub(crate) fn from_options(options: &Options, terminal: &Terminal<'_>) -> Result<Admin, Failure> {
+    let properties = properties::from_option(options, "command-config", terminal)?;
+    let servers = options.value("bootstrap-server")?.unwrap_or_default();
+    connect(&terminal.io, servers, EndpointKind::Brokers, &properties)
+}
 
 /// Creates an admin client for the given servers, configured by the supported keys in `properties`.
 pub(crate) fn connect(io: &Io, servers: &str, kind: EndpointKind, properties: &Properties) -> Result<Admin, Failure> {
     let properties = &client_properties::prepare(io, properties)?;
     let config = client_config(io, servers, kind, properties)?;
     Ok(Admin::new(Client::new(io.clone(), config)))
+}
+
+/// Creates a client for brokers from the result of [`client_properties::prepare`].
+pub(crate) fn broker_client(io: &Io, servers: &str, properties: &Properties) -> Result<Client, Failure> {
+    let config = client_config(io, servers, EndpointKind::Brokers, properties)?;
+    Ok(Client::new(io.clone(), config))
 }
 
 /// Builds a client configuration from the result of [`client_properties::prepare`]. Unsupported keys are ignored.

@@ -1,6 +1,6 @@
 //! `kafka-client-metrics`: manages the subscriptions that select the metrics which clients push to the brokers (KIP-714).
 
-use klamm_client::{Admin, ClientError, EndpointKind, resource_type};
+use klamm_client::{Admin, ClientError, resource_type};
 use serde_json::{Value, json};
 
 use crate::configs::resources::list_resources;
@@ -8,7 +8,7 @@ use crate::failure::{Failure, Outcome};
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, flag, text};
 use crate::terminal::Terminal;
-use crate::{admin, common_options, java, properties};
+use crate::{admin, common_options, java};
 
 pub(crate) const OPTIONS: &[Opt] = &[
     common_options::REQUIRED_BOOTSTRAP_SERVER,
@@ -47,9 +47,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.handle_help_and_version(ABOUT, terminal)?;
     check(&options)?;
     let is_json = json_output::is_requested(&options, &["list", "describe"])?;
-    let properties = properties::from_option(&options, "command-config", terminal)?;
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = admin::from_options(&options, terminal)?;
     let outcome = if is_json {
         return print_json(&admin, &options, terminal).await;
     } else if options.has("alter") {

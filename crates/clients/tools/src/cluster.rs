@@ -143,10 +143,7 @@ async fn execute(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
         }
         file = Some(path);
     }
-    let properties = match file {
-        Some(path) => properties::load(path, terminal)?,
-        None => Default::default(),
-    };
+    let properties = properties::load_optional(file, terminal)?;
     let (servers, kind) = match parsed.value("--bootstrap-controller") {
         Some(servers) => (servers, EndpointKind::Controllers),
         None => (

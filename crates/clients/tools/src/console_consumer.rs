@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientError, ConsumedRecord, EndpointKind, GroupConsumer, PartitionConsumer, StartOffset};
+use klamm_client::{Client, ClientError, ConsumedRecord, GroupConsumer, PartitionConsumer, StartOffset};
 use klamm_config::Properties;
 use klamm_io::time;
 use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -105,10 +105,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let settings = Settings::from_options(&options, &properties, terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let client = Client::new(
-        terminal.io.clone(),
-        admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?,
-    );
+    let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let mut config = consumer_config::from_properties(&properties)?;
     config.reset = match settings.start {
         StartOffset::At(_) => StartOffset::Latest,

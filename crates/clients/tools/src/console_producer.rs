@@ -5,7 +5,7 @@ use std::io::Write;
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_client::{Client, Delivery, EndpointKind, Producer};
+use klamm_client::{Client, Delivery, Producer};
 use klamm_config::Properties;
 use klamm_io::time;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -163,10 +163,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let reader = create_reader(&options, topic, terminal)?;
     let properties = producer_properties(&options, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
-    let client = Client::new(
-        terminal.io.clone(),
-        admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?,
-    );
+    let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let producer = Producer::new(client.clone(), producer_config::from_properties(&properties)?);
     let mut signals = terminal.listen_for_signals()?;
     let mut deliveries = Deliveries::new();

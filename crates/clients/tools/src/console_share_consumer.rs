@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use klamm_client::{AcknowledgeType, AcknowledgementMode, Client, ClientError, EndpointKind, ShareConsumer};
+use klamm_client::{AcknowledgeType, AcknowledgementMode, ClientError, ShareConsumer};
 use klamm_config::Properties;
 use klamm_io::time;
 
@@ -105,8 +105,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     }
     let settings = Settings::from_options(&options, terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let client = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-    let client = Client::new(terminal.io.clone(), client);
+    let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let mut config = share_consumer_config::from_properties(&properties)?;
     config.acknowledgement = AcknowledgementMode::Explicit;
     let mut consumer = ShareConsumer::new(&client, config);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use klamm_client::{Client, ConsumedRecord, EndpointKind, GroupConsumer, RebalanceEvent};
+use klamm_client::{Client, ConsumedRecord, GroupConsumer, RebalanceEvent};
 use klamm_config::Properties;
 use klamm_io::time;
 
@@ -87,8 +87,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let properties = consumer_properties(&options, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let config = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-    let client = Client::new(terminal.io.clone(), config);
+    let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let mut consumer = consumer_config::observed_member(&client, &properties)?;
     if !options.has("hide-header") {
         let times = if settings.is_detailed {

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use klamm_client::{Admin, ClientError, EndpointKind, Target};
+use klamm_client::{Admin, ClientError, Target};
 use klamm_protocol::messages::create_delegation_token_request::CreatableRenewers;
 use klamm_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use klamm_protocol::messages::describe_delegation_token_response::{
@@ -23,10 +23,10 @@ use serde_json::{Value, json};
 
 use crate::admin;
 use crate::failure::{Failure, Outcome};
+use crate::java;
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, ValueKind, flag, text};
 use crate::terminal::Terminal;
-use crate::{java, properties};
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text("bootstrap-server", "", "REQUIRED: The brokers to connect to."),
@@ -96,9 +96,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     )?;
     check(&options)?;
     json_output::is_requested(&options, &["describe"])?;
-    let properties = properties::from_option(&options, "command-config", terminal)?;
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = admin::from_options(&options, terminal)?;
     let outcome = if options.has("create") {
         create(&admin, &options, terminal).await
     } else if options.has("renew") {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, ClientError, EndpointKind, LeaderCache, Target};
+use klamm_client::{Admin, ClientError, LeaderCache, Target};
 use klamm_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -12,7 +12,7 @@ use crate::admin;
 use crate::failure::{Failure, Outcome};
 use crate::options::{Opt, Options, text};
 use crate::terminal::Terminal;
-use crate::{java, json_file, properties};
+use crate::{java, json_file};
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text(
@@ -42,9 +42,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         terminal,
     )?;
     options.require(&["bootstrap-server", "offset-json-file"])?;
-    let properties = properties::from_option(&options, "command-config", terminal)?;
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = admin::from_options(&options, terminal)?;
     let path = options.value("offset-json-file")?.unwrap_or_default();
     let offsets = parse(&json_file::read(path, terminal)?)?;
     terminal.line("Executing records delete operation")?;

@@ -125,10 +125,7 @@ fn command_line_error(text: &str, terminal: &mut Terminal<'_>) -> Failure {
 }
 
 async fn run_cluster_command(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
-    let properties = match parsed.value("--command-config") {
-        Some(path) => properties::load(path, terminal)?,
-        None => Default::default(),
-    };
+    let properties = properties::load_optional(parsed.value("--command-config"), terminal)?;
     let (servers, kind) = match (
         parsed.value("--bootstrap-controller"),
         parsed.value("--bootstrap-server"),

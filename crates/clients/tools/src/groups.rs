@@ -1,6 +1,5 @@
 //! `kafka-groups`: lists groups of all types.
 
-use klamm_client::EndpointKind;
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::admin;
@@ -10,7 +9,6 @@ use crate::group_listing;
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, flag, text};
-use crate::properties;
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -45,9 +43,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         return Err(Failure::usage("Command must include exactly one action: --list."));
     }
     let filter = Filter::from_options(&options)?;
-    let properties = properties::from_option(&options, "command-config", terminal)?;
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = admin::from_options(&options, terminal)?;
     if options.has("json") {
         let mut groups = group_listing::list_groups(&admin, &[], &[]).await?;
         groups.retain(|group| filter.matches(group));

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_client::{Client, ClientError, Delivery, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{ClientError, Delivery, Producer, ProducerConfig, ProducerRecord};
 use klamm_config::Properties;
 use klamm_io::{Monotonic, time};
 
@@ -130,10 +130,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let mut properties = client_properties::prepare(&terminal.io, &properties)?;
     let transactional_id = transactional_id(&parsed, &mut properties, terminal);
     let servers = properties.get("bootstrap.servers").unwrap_or_default().to_owned();
-    let client = Client::new(
-        terminal.io.clone(),
-        admin::client_config(&terminal.io, &servers, EndpointKind::Brokers, &properties)?,
-    );
+    let client = admin::broker_client(&terminal.io, &servers, &properties)?;
     let config = ProducerConfig {
         transactional_id,
         ..producer_config::from_properties(&properties)?
@@ -292,10 +289,10 @@ fn producer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
             ))?;
         }
     }
-    let mut properties = match parsed.value("--command-config").or(parsed.value("--producer.config")) {
-        Some(path) => properties::load(path, terminal)?,
-        None => Properties::new(),
-    };
+    let mut properties = properties::load_optional(
+        parsed.value("--command-config").or(parsed.value("--producer.config")),
+        terminal,
+    )?;
     for pair in parsed
         .values("--producer-props")
         .chain(parsed.values("--command-property"))

@@ -44,7 +44,12 @@ fn parse(bytes: &[u8]) -> Result<Properties, Failure> {
 
 /// Loads the properties file that an option names. Returns empty properties if the option is not given.
 pub(crate) fn from_option(options: &Options, name: &str, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
-    match options.value(name)? {
+    load_optional(options.value(name)?, terminal)
+}
+
+/// Like [`load`], but returns empty properties if there is no path.
+pub(crate) fn load_optional(path: Option<&str>, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
+    match path {
         Some(path) => load(path, terminal),
         None => Ok(Properties::new()),
     }

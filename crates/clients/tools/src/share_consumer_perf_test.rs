@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use klamm_client::{AcquiredRecord, Client, ClientError, EndpointKind, ShareConsumer};
+use klamm_client::{AcquiredRecord, ClientError, ShareConsumer};
 use klamm_config::Properties;
 use klamm_io::{Clock, time};
 
@@ -202,9 +202,8 @@ fn create_consumers(
         };
         let mut properties = properties.clone();
         properties.set("client.id", client_id.clone());
-        let config = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
         // Each consumer has its own connections.
-        let client = Client::new(terminal.io.clone(), config);
+        let client = admin::broker_client(&terminal.io, servers, &properties)?;
         let mut consumer = ShareConsumer::new(&client, share_consumer_config::from_properties(&properties)?);
         consumer.subscribe(vec![topic.to_owned()]);
         consumers.push(MeasuredConsumer {

@@ -150,10 +150,10 @@ fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
              instead.",
         )?;
     }
-    let mut properties = match parsed.value("--command-config").or(parsed.value("--consumer.config")) {
-        Some(path) => properties::load(path, terminal)?,
-        None => Properties::new(),
-    };
+    let mut properties = properties::load_optional(
+        parsed.value("--command-config").or(parsed.value("--consumer.config")),
+        terminal,
+    )?;
     let protocol = parsed.value("--group-protocol").unwrap_or("classic");
     let policy = parsed.value("--reset-policy").unwrap_or("earliest");
     if !["earliest", "latest", "none"].contains(&policy) {

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use klamm_client::{Client, ClientError, Delivery, EndpointKind, Producer, ProducerRecord, RecordMetadata};
+use klamm_client::{ClientError, Delivery, Producer, ProducerRecord, RecordMetadata};
 use klamm_config::Properties;
 use klamm_io::{Monotonic, time};
 use serde_json::{Value, json};
@@ -94,8 +94,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let properties = producer_properties(&parsed, options.acks, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = parsed.value("--bootstrap-server").unwrap_or_default();
-    let client = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-    let client = Client::new(terminal.io.clone(), client);
+    let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let producer = Producer::new(client, producer_config::from_properties(&properties)?);
     let (wall, now) = (terminal.io.clock.wall().0, terminal.io.clock.monotonic());
     let mut run = VerifiableProducer {

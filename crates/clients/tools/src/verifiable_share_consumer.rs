@@ -7,7 +7,6 @@ use klamm_client::{
     AcknowledgeType, AcknowledgementMode, AcknowledgementResult, AcquiredRecord, Admin, Client, ClientError,
     EndpointKind, ShareConsumer, resource_type,
 };
-use klamm_config::Properties;
 use klamm_io::time;
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
@@ -99,10 +98,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         }
         Err(failure) => return Err(failure),
     };
-    let mut properties = match parsed.value("--command-config") {
-        Some(path) => properties::load(path, terminal)?,
-        None => Properties::new(),
-    };
+    let mut properties = properties::load_optional(parsed.value("--command-config"), terminal)?;
     properties.set("group.id", options.group.clone());
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = parsed.value("--bootstrap-server").unwrap_or_default();

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use klamm_balancer::{Cluster, Observer, RunHolder, RunRequest, Settings};
-use klamm_client::{Admin, Client, EndpointKind};
+use klamm_client::Admin;
 use klamm_io::{Monotonic, time};
 use klamm_planner::Goal;
 
@@ -146,8 +146,7 @@ impl Session {
         if !properties.contains("client.id") {
             properties.set("client.id", "klamm-balance");
         }
-        let config = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-        let client = Client::new(terminal.io.clone(), config);
+        let client = admin::broker_client(&terminal.io, servers, &properties)?;
         let cluster = Cluster::for_client(client.clone());
         let Ok(settings) = time::timeout(timeout.unwrap_or(NO_LIMIT), Settings::of_cluster(&cluster)).await else {
             terminal.error_line(format!("Timed out while connecting to {servers}. Nothing was changed."))?;

@@ -2,7 +2,7 @@
 
 mod describe;
 
-use klamm_client::{Admin, ClientError, EndpointKind, new_topic};
+use klamm_client::{Admin, ClientError, new_topic};
 use klamm_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_types::ErrorCode;
@@ -15,7 +15,6 @@ use crate::java;
 use crate::json_output::{self, JSON};
 use crate::lists::{duplicates, join};
 use crate::options::{Opt, Options, flag, integer, text};
-use crate::properties;
 use crate::terminal::Terminal;
 use crate::topic_filter::{TopicFilter, is_internal};
 
@@ -113,9 +112,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     )?;
     check(&options, terminal)?;
     let is_json = json_output::is_requested(&options, &["list", "describe"])?;
-    let properties = properties::from_option(&options, "command-config", terminal)?;
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = admin::from_options(&options, terminal)?;
     let outcome = if options.has("create") {
         create(&admin, &options, terminal).await
     } else if options.has("alter") {
