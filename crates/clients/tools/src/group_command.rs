@@ -1,18 +1,27 @@
-//! Error reporting and table layout shared by the tools for all group types.
+//! The connection, option checks, error reporting and table layout shared by the tools for all group types.
 
 use std::io;
 
-use klamm_client::ClientError;
+use klamm_client::{Admin, ClientError, EndpointKind};
 use klamm_types::ErrorCode;
 
 use crate::failure::{Failure, Outcome};
-use crate::java;
 use crate::options::Options;
 use crate::terminal::Terminal;
+use crate::{admin, java, properties};
 
 /// The placeholder for a cell without a value.
 pub(crate) const MISSING: &str = "-";
-pub(crate) const TIMEOUT_MS: i64 = 30_000;
+const TIMEOUT_MS: i64 = 30_000;
+
+/// Creates an admin client whose calls are limited by `--timeout`.
+pub(crate) fn connect(options: &Options, terminal: &Terminal<'_>) -> Result<Admin, Failure> {
+    let mut properties = properties::from_option(options, "command-config", terminal)?;
+    let timeout_ms: i64 = options.number("timeout")?.unwrap_or(TIMEOUT_MS);
+    properties.set("default.api.timeout.ms", timeout_ms.to_string());
+    let servers = options.value("bootstrap-server")?.unwrap_or_default();
+    admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)
+}
 
 pub(crate) fn or_missing(value: Option<impl ToString>) -> String {
     value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
@@ -56,6 +65,32 @@ pub(crate) fn report_failure(kind: &str, outcome: Outcome, terminal: &mut Termin
     terminal.error_line(trace)?;
     hint.iter().try_for_each(|hint| terminal.error_line(hint))?;
     Ok(true)
+}
+
+/// Prints the result of `--delete`.
+pub(crate) fn report_deletion(
+    kind: &str,
+    deleted: &[String],
+    failed: &[(String, ClientError)],
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    let quoted: Vec<String> = deleted.iter().map(|group| format!("'{group}'")).collect();
+    let deleted = quoted.join(", ");
+    if failed.is_empty() {
+        terminal.line(format!(
+            "Deletion of requested {kind} groups ({deleted}) was successful."
+        ))?;
+        return Ok(());
+    }
+    print_error(terminal, &format!("Deletion of some {kind} groups failed:"))?;
+    for (group, error) in failed {
+        let error = java::format_exception(error);
+        terminal.line(format!("* Group '{group}' could not be deleted due to: {error}"))?;
+    }
+    if !deleted.is_empty() {
+        terminal.line(format!("\nThese {kind} groups were deleted successfully: {deleted}"))?;
+    }
+    Ok(())
 }
 
 /// Returns a hint for UNSUPPORTED_VERSION, which brokers return for a group type whose feature is not enabled.
@@ -122,22 +157,4 @@ pub(crate) fn check_execution(options: &Options, action: &str) -> Outcome {
         ))),
         _ => Ok(()),
     }
-}
-
-/// Parses the `--state` list, ignoring case, and returns the states in Kafka's spelling.
-pub(crate) fn parse_states(options: &Options, known: &[&str]) -> Result<Vec<String>, Failure> {
-    let Some(list) = options.value("state")?.filter(|list| !list.is_empty()) else {
-        return Ok(Vec::new());
-    };
-    let names = list.split(',').map(|name| {
-        let found = known.iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
-        found.map(|name| (*name).to_owned())
-    });
-    let names: Option<Vec<String>> = names.collect();
-    names.ok_or_else(|| {
-        Failure::usage(format!(
-            "Invalid state list '{list}'. Valid states are: {}",
-            known.join(", ")
-        ))
-    })
 }

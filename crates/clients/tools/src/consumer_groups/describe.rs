@@ -8,9 +8,9 @@ use klamm_client::{
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
-use super::requested_groups;
 use crate::failure::Outcome;
 use crate::group_command::{MISSING, or_missing, print_error};
+use crate::group_listing::GroupKind;
 use crate::json_output;
 use crate::lists::join;
 use crate::options::Options;
@@ -19,7 +19,7 @@ use crate::terminal::Terminal;
 
 pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let has_offsets = !options.has("members") && !options.has("state");
-    let requested = requested_groups(admin, options).await?;
+    let requested = GroupKind::Consumer.requested_groups(admin, options).await?;
     // Fetch everything before printing anything.
     let mut groups = BTreeMap::new();
     let mut bar = ProgressBar::new("groups described", requested.len() as u64, terminal);

@@ -8,16 +8,12 @@ mod describe;
 mod list;
 mod reset;
 
-use klamm_client::{Admin, EndpointKind};
-
-use crate::admin;
 use crate::common_options;
 use crate::failure::{Failure, Outcome};
-use crate::group_command::{TIMEOUT_MS, exclude, report_failure};
+use crate::group_command::{connect, exclude, report_failure};
 use crate::json_output::{self, JSON};
 use crate::offset_reset::SCENARIOS;
 use crate::options::{Opt, Options, ValueKind, flag, long, text};
-use crate::properties;
 use crate::terminal::Terminal;
 
 const fn optional_text(name: &'static str, help: &'static str) -> Opt {
@@ -114,11 +110,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 async fn execute(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let mut properties = properties::from_option(options, "command-config", terminal)?;
-    let timeout_ms: i64 = options.number("timeout")?.unwrap_or(TIMEOUT_MS);
-    properties.set("default.api.timeout.ms", timeout_ms.to_string());
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = connect(options, terminal)?;
     if options.has("list") {
         list::list(&admin, options, terminal).await
     } else if options.has("describe") {
@@ -130,15 +122,6 @@ async fn execute(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     } else {
         delete::delete_offsets(&admin, options, terminal).await
     }
-}
-
-/// Returns the IDs of the groups that the command line selects.
-async fn requested_groups(admin: &Admin, options: &Options) -> Result<Vec<String>, Failure> {
-    if !options.has("all-groups") {
-        return Ok(options.values("group").map(str::to_owned).collect());
-    }
-    let listed = list::list_consumer_groups(admin, &[], &[]).await?;
-    Ok(listed.into_iter().map(|group| group.group_id).collect())
 }
 
 fn validate_regex(pattern: &str, terminal: &mut Terminal<'_>) -> Outcome {

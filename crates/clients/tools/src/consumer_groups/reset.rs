@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use klamm_client::{Admin, ClientError};
 use klamm_types::{ErrorCode, TopicPartition};
 
-use super::requested_groups;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::print_error;
+use crate::group_listing::GroupKind;
 use crate::java;
 use crate::offset_reset::{self, ResetPlan, execution_failure};
 use crate::options::Options;
@@ -15,7 +15,7 @@ use crate::terminal::Terminal;
 
 pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let mut plans = Vec::new();
-    for group in requested_groups(admin, options).await? {
+    for group in GroupKind::Consumer.requested_groups(admin, options).await? {
         let state = match admin.describe_group(&group).await {
             Ok(description) => description.state,
             Err(ClientError::Code {

@@ -5,17 +5,16 @@ use std::collections::BTreeMap;
 use klamm_client::{Admin, ClientError};
 use klamm_types::ErrorCode;
 
-use super::describe::requested_groups;
-use super::list_share_groups;
 use crate::failure::Outcome;
-use crate::group_command::{column_width, format_row, print_error};
+use crate::group_command::{column_width, format_row, print_error, report_deletion};
+use crate::group_listing::GroupKind;
 use crate::java;
 use crate::options::Options;
 use crate::terminal::Terminal;
 
 pub(super) async fn delete_groups(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let listed = list_share_groups(admin, &[]).await?;
-    let mut groups = requested_groups(admin, options).await?;
+    let listed = GroupKind::Share.list(admin, &[], &[]).await?;
+    let mut groups = GroupKind::Share.requested_groups(admin, options).await?;
     java::sort_in_hash_order(&mut groups, 16, |group| java::hash_text(group));
     groups.dedup();
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
@@ -37,26 +36,11 @@ pub(super) async fn delete_groups(admin: &Admin, options: &Options, terminal: &m
             None => admin.delete_group(&group).await,
         };
         match outcome {
-            Ok(()) => deleted.push(format!("'{group}'")),
+            Ok(()) => deleted.push(group),
             Err(error) => failed.push((group, error)),
         }
     }
-    let deleted = deleted.join(", ");
-    if failed.is_empty() {
-        terminal.line(format!(
-            "Deletion of requested share groups ({deleted}) was successful."
-        ))?;
-        return Ok(());
-    }
-    print_error(terminal, "Deletion of some share groups failed:")?;
-    for (group, error) in failed {
-        let error = java::format_exception(&error);
-        terminal.line(format!("* Group '{group}' could not be deleted due to: {error}"))?;
-    }
-    if !deleted.is_empty() {
-        terminal.line(format!("\nThese share groups were deleted successfully: {deleted}"))?;
-    }
-    Ok(())
+    report_deletion("share", &deleted, &failed, terminal)
 }
 
 pub(super) async fn delete_offsets(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {

@@ -7,9 +7,9 @@ use klamm_protocol::messages::share_group_describe_response::{Assignment, Descri
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
-use super::list_share_groups;
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::group_command::{column_width, format_row, or_missing, print_error};
+use crate::group_listing::GroupKind;
 use crate::json_output;
 use crate::lists::join;
 use crate::options::Options;
@@ -18,7 +18,7 @@ use crate::terminal::Terminal;
 
 pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let has_offsets = !options.has("members") && !options.has("state");
-    let requested = requested_groups(admin, options).await?;
+    let requested = GroupKind::Share.requested_groups(admin, options).await?;
     // Fetch everything before printing anything.
     let mut groups = BTreeMap::new();
     let mut bar = ProgressBar::new("groups described", requested.len() as u64, terminal);
@@ -93,15 +93,6 @@ fn group_to_json(
         "members": members.collect::<Value>(),
         "offsets": offsets.map(|offsets| offsets.iter().map(offset).collect::<Value>()),
     })
-}
-
-/// Returns the IDs of the groups that the command line selects.
-pub(super) async fn requested_groups(admin: &Admin, options: &Options) -> Result<Vec<String>, Failure> {
-    if !options.has("all-groups") {
-        return Ok(options.values("group").map(str::to_owned).collect());
-    }
-    let listed = list_share_groups(admin, &[]).await?;
-    Ok(listed.into_iter().map(|group| group.group_id).collect())
 }
 
 /// Prints a notice if the group is in a state that the user should know about.

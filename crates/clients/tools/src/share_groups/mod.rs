@@ -9,20 +9,14 @@ mod delete;
 mod describe;
 mod reset;
 
-use klamm_client::{Admin, ClientError, EndpointKind};
-use klamm_protocol::messages::list_groups_response::ListedGroup;
-
-use crate::admin;
 use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::{
-    TIMEOUT_MS, check_available, check_describe, check_execution, column_width, exclude, format_bracketed, format_row,
-    parse_states, report_failure,
+    check_available, check_describe, check_execution, connect, exclude, format_bracketed, report_failure,
 };
-use crate::group_listing;
+use crate::group_listing::GroupKind;
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, ValueKind, flag, long, text};
-use crate::properties;
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -113,13 +107,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 async fn execute(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let mut properties = properties::from_option(options, "command-config", terminal)?;
-    let timeout_ms: i64 = options.number("timeout")?.unwrap_or(TIMEOUT_MS);
-    properties.set("default.api.timeout.ms", timeout_ms.to_string());
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = connect(options, terminal)?;
     if options.has("list") {
-        list(&admin, options, terminal).await
+        GroupKind::Share.print_list(&admin, &STATES, options, terminal).await
     } else if options.has("describe") {
         describe::describe(&admin, options, terminal).await
     } else if options.has("delete") {
@@ -131,27 +121,6 @@ async fn execute(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     } else {
         delete::delete_offsets(&admin, options, terminal).await
     }
-}
-
-async fn list_share_groups(admin: &Admin, states: &[String]) -> Result<Vec<ListedGroup>, ClientError> {
-    group_listing::list_groups(admin, states, &["share".to_owned()]).await
-}
-
-async fn list(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let states = parse_states(options, &STATES)?;
-    let groups = list_share_groups(admin, &states).await?;
-    if options.has("json") {
-        return json_output::print_groups(groups, terminal);
-    }
-    if !options.has("state") {
-        return Ok(groups.iter().try_for_each(|group| terminal.line(&group.group_id))?);
-    }
-    let width = column_width(groups.iter().map(|group| group.group_id.as_str()));
-    terminal.line(format_row(&[("GROUP", width), ("STATE", 0)]))?;
-    for group in &groups {
-        terminal.line(format_row(&[(&group.group_id, width), (&group.group_state, 0)]))?;
-    }
-    Ok(())
 }
 
 fn check(options: &Options) -> Outcome {

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use klamm_client::{Admin, ClientError};
 use klamm_types::{ErrorCode, TopicPartition};
 
-use super::{list_streams_groups, requested_groups};
 use crate::failure::{Failure, Outcome};
 use crate::group_command::print_error;
+use crate::group_listing::GroupKind;
 use crate::java;
 use crate::offset_deletion;
 use crate::offset_reset::execution_failure;
@@ -17,10 +17,10 @@ use crate::streams_topics::{is_internal_topic, source_topics, subtopologies};
 use crate::terminal::Terminal;
 
 pub(super) async fn delete_groups(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let mut groups = requested_groups(admin, options).await?;
+    let mut groups = GroupKind::Streams.requested_groups(admin, options).await?;
     java::sort_in_hash_order(&mut groups, 16, |group| java::hash_text(group));
     groups.dedup();
-    let listed = list_streams_groups(admin, &[]).await?;
+    let listed = GroupKind::Streams.list(admin, &[], &[]).await?;
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     let mut internal_topics = BTreeMap::new();
     for group in groups {

@@ -9,9 +9,10 @@ use klamm_protocol::messages::streams_group_describe_response::{Assignment, Desc
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 
-use super::{requested_groups, topology};
+use super::topology;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::{column_width, format_row, or_missing, print_error};
+use crate::group_listing::GroupKind;
 use crate::java;
 use crate::json_output;
 use crate::lists::join;
@@ -26,7 +27,7 @@ pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Te
     }
     let is_verbose = options.has("verbose");
     let mut is_complete = true;
-    for group in requested_groups(admin, options).await? {
+    for group in GroupKind::Streams.requested_groups(admin, options).await? {
         let with_topology = options.has("topology");
         let described = admin.describe_streams_group(&group, with_topology).await?;
         let coordinator = admin.group_coordinator(&group).await?;
@@ -50,7 +51,7 @@ pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Te
 
 async fn print_json(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let has_offsets = !["members", "state", "topology"].iter().any(|view| options.has(view));
-    let requested = BTreeSet::from_iter(requested_groups(admin, options).await?);
+    let requested = BTreeSet::from_iter(GroupKind::Streams.requested_groups(admin, options).await?);
     let mut groups = Vec::new();
     let mut bar = ProgressBar::new("groups described", requested.len() as u64, terminal);
     for group in requested {

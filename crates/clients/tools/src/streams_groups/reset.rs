@@ -7,9 +7,9 @@ use klamm_client::Admin;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::delete::{fetch_internal_topics, input_offsets};
-use super::requested_groups;
 use crate::failure::{Failure, Outcome};
 use crate::group_command::{format_row, print_error};
+use crate::group_listing::GroupKind;
 use crate::java;
 use crate::offset_reset::{self, ResetPlan, execution_failure, in_java_order};
 use crate::options::Options;
@@ -18,7 +18,7 @@ use crate::terminal::Terminal;
 
 pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let mut plans = Vec::new();
-    for group in requested_groups(admin, options).await? {
+    for group in GroupKind::Streams.requested_groups(admin, options).await? {
         let state = match admin.describe_streams_group(&group, false).await {
             Ok(described) => described.group_state,
             Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => String::new(),
