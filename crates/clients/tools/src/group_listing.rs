@@ -4,7 +4,7 @@ use klamm_client::{Admin, ClientError};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::failure::{Failure, Outcome};
-use crate::group_command::{column_width, format_row};
+use crate::group_table::GroupTable;
 use crate::options::Options;
 use crate::terminal::Terminal;
 use crate::{java, json_output};
@@ -63,12 +63,10 @@ impl GroupKind {
         if !options.has("state") {
             return Ok(groups.iter().try_for_each(|group| terminal.line(&group.group_id))?);
         }
-        let width = column_width(groups.iter().map(|group| group.group_id.as_str()));
-        terminal.line(format_row(&[("GROUP", width), ("STATE", 0)]))?;
-        for group in &groups {
-            terminal.line(format_row(&[(&group.group_id, width), (&group.group_state, 0)]))?;
-        }
-        Ok(())
+        GroupTable::new(groups.as_slice())
+            .fitted("GROUP", |group| group.group_id.as_str())
+            .fixed("STATE", 0, |group| &group.group_state)
+            .print(terminal)
     }
 }
 

@@ -37,6 +37,7 @@ mod formatter;
 mod get_offsets;
 mod group_command;
 mod group_listing;
+mod group_table;
 mod groups;
 mod internal_formatter;
 mod java;

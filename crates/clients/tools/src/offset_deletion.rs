@@ -7,6 +7,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::failure::{Failure, Outcome};
 use crate::group_command::{MISSING, print_error};
+use crate::group_table::GroupTable;
 use crate::java;
 use crate::offset_reset;
 use crate::terminal::Terminal;
@@ -83,34 +84,18 @@ fn report(
         }
         other => print_error(terminal, &format!("Encountered some unknown error: {other}"))?,
     }
-    let width = outcomes
-        .keys()
-        .map(|tp| tp.topic.as_str().len())
-        .max()
-        .unwrap_or(0)
-        .max(15);
-    write!(
-        terminal.out,
-        "\n{:<width$} {:<10} {:<15}",
-        "TOPIC", "PARTITION", "STATUS"
-    )?;
     let mut rows: Vec<_> = outcomes.iter().collect();
     rows.sort_by_key(|(tp, _)| format!("{}{}", tp.topic, tp.partition));
-    for (tp, error) in rows {
-        let partition = match tp.partition.0 {
+    terminal.line("")?;
+    GroupTable::new(rows.as_slice())
+        .at_least("TOPIC", 15, |(tp, _)| tp.topic.as_str())
+        .fixed("PARTITION", 10, |(tp, _)| match tp.partition.0 {
             partition @ 0.. => partition.to_string(),
             _ => MISSING.to_owned(),
-        };
-        let status = match error {
+        })
+        .fixed("STATUS", 15, |(_, error)| match error {
             Some(error) => format!("Error: {}", java::format_exception(error)),
             None => "Successful".to_owned(),
-        };
-        write!(
-            terminal.out,
-            "\n{:<width$} {partition:<10} {status:<15}",
-            tp.topic.as_str()
-        )?;
-    }
-    terminal.line("")?;
-    Ok(())
+        })
+        .print(terminal)
 }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::failure::Outcome;
 use crate::group_command::{MISSING, or_missing, print_error};
 use crate::group_listing::GroupKind;
+use crate::group_table::GroupTable;
 use crate::json_output;
 use crate::lists::join;
 use crate::options::Options;
@@ -64,14 +65,13 @@ fn group_to_json(group: &str, description: &GroupDescription, rows: Option<&[Row
         })
     };
     let offset = |row: &Row| {
-        let offset = row.committed.map(|committed| committed.offset);
         json!({
             "topic": row.partition.topic.as_str(),
             "partition": row.partition.partition.0,
-            "currentOffset": offset,
-            "leaderEpoch": row.committed.and_then(|committed| committed.leader_epoch),
+            "currentOffset": row.offset(),
+            "leaderEpoch": row.leader_epoch(),
             "logEndOffset": row.log_end_offset,
-            "lag": offset.zip(row.log_end_offset).map(|(offset, end)| end - offset),
+            "lag": row.lag(),
             "memberId": (row.consumer_id != MISSING).then_some(&row.consumer_id),
         })
     };
@@ -111,6 +111,20 @@ struct Row {
     consumer_id: String,
     host: String,
     client_id: String,
+}
+
+impl Row {
+    fn offset(&self) -> Option<i64> {
+        self.committed.map(|committed| committed.offset)
+    }
+
+    fn leader_epoch(&self) -> Option<i32> {
+        self.committed?.leader_epoch
+    }
+
+    fn lag(&self) -> Option<i64> {
+        Some(self.log_end_offset? - self.offset()?)
+    }
 }
 
 /// Returns the rows of the offsets table: members with the most partitions first, then unassigned partitions.
@@ -154,54 +168,20 @@ fn print_offsets(
     if !print_state_notice(group, &description.state, rows.len(), terminal)? {
         return Ok(());
     }
-    let width = |length: &dyn Fn(&Row) -> usize| rows.iter().map(length).max().unwrap_or(0).max(15);
-    let group_width = group.len().max(15);
-    let topic_width = width(&|row| row.partition.topic.as_str().len());
-    let consumer_width = width(&|row| row.consumer_id.len());
-    let host_width = width(&|row| row.host.len());
-    let mut print = |columns: [&str; 10]| {
-        let [group, topic, partition, epoch, offset, end, lag, consumer, host, client] = columns;
-        let epoch = if is_verbose {
-            format!("{epoch:<15} ")
-        } else {
-            String::new()
-        };
-        write!(
-            terminal.out,
-            "\n{group:<group_width$} {topic:<topic_width$} {partition:<10} {epoch}{offset:<15} {end:<15} {lag:<15} \
-             {consumer:<consumer_width$} {host:<host_width$} {client}"
-        )
-    };
-    print([
-        "GROUP",
-        "TOPIC",
-        "PARTITION",
-        "LEADER-EPOCH",
-        "CURRENT-OFFSET",
-        "LOG-END-OFFSET",
-        "LAG",
-        "CONSUMER-ID",
-        "HOST",
-        "CLIENT-ID",
-    ])?;
-    for row in rows {
-        let offset = row.committed.map(|committed| committed.offset);
-        let lag = offset.zip(row.log_end_offset).map(|(offset, end)| end - offset);
-        print([
-            group,
-            row.partition.topic.as_str(),
-            &row.partition.partition.to_string(),
-            &or_missing(row.committed.and_then(|committed| committed.leader_epoch)),
-            &or_missing(offset),
-            &or_missing(row.log_end_offset),
-            &or_missing(lag),
-            &row.consumer_id,
-            &row.host,
-            &row.client_id,
-        ])?;
-    }
     terminal.line("")?;
-    Ok(())
+    GroupTable::new(rows)
+        .at_least("GROUP", 15, |_| group)
+        .at_least("TOPIC", 15, |row| row.partition.topic.as_str())
+        .fixed("PARTITION", 10, |row| row.partition.partition)
+        .fixed("LEADER-EPOCH", 15, |row| or_missing(row.leader_epoch()))
+        .only_if(is_verbose)
+        .fixed("CURRENT-OFFSET", 15, |row| or_missing(row.offset()))
+        .fixed("LOG-END-OFFSET", 15, |row| or_missing(row.log_end_offset))
+        .fixed("LAG", 15, |row| or_missing(row.lag()))
+        .at_least("CONSUMER-ID", 15, |row| &row.consumer_id)
+        .at_least("HOST", 15, |row| &row.host)
+        .fixed("CLIENT-ID", 0, |row| &row.client_id)
+        .print(terminal)
 }
 
 fn print_members(
@@ -211,156 +191,58 @@ fn print_members(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     let members = &description.members;
-    let has_table = print_state_notice(group, &description.state, members.len(), terminal)?;
-    let table = if has_table {
-        MemberTable::new(group, members, is_verbose)
-    } else {
-        // Print the header even if there are no rows, with the minimum column widths.
-        MemberTable::new("", &[], is_verbose)
-    };
+    print_state_notice(group, &description.state, members.len(), terminal)?;
+    let instance_id = |member: &MemberDescription| member.instance_id.clone().unwrap_or_default();
+    let any_upgraded = |expected: bool| members.iter().any(|member| member.is_upgraded == Some(expected));
+    let has_both_protocols = any_upgraded(true) && any_upgraded(false);
     terminal.line("")?;
-    table.print(
-        [
-            "GROUP",
-            "CONSUMER-ID",
-            "GROUP-INSTANCE-ID",
-            "HOST",
-            "CLIENT-ID",
-            "#PARTITIONS",
-            "CURRENT-EPOCH",
-            "CURRENT-ASSIGNMENT",
-            "TARGET-EPOCH",
-            "TARGET-ASSIGNMENT",
-            "UPGRADED",
-        ],
-        terminal,
-    )?;
-    for member in members {
-        let columns = [
-            group,
-            &member.id,
-            member.instance_id.as_deref().unwrap_or_default(),
-            &member.host,
-            &member.client_id,
-            &member.assignment.len().to_string(),
-            &or_missing(member.epoch),
-            &format_assignment(&member.assignment),
-            &or_missing(description.assignment_epoch),
-            &format_assignment(&member.target_assignment),
-            &or_missing(member.is_upgraded),
-        ];
-        table.print(columns, terminal)?;
-    }
-    Ok(())
+    GroupTable::new(members.as_slice())
+        .at_least("GROUP", 15, |_| group)
+        .at_least("CONSUMER-ID", 15, |member| &member.id)
+        .at_least("GROUP-INSTANCE-ID", 17, instance_id)
+        .only_if(members.iter().any(|member| !instance_id(member).is_empty()))
+        .at_least("HOST", 15, |member| &member.host)
+        .at_least("CLIENT-ID", 15, |member| &member.client_id)
+        .fixed("#PARTITIONS", 15, |member| member.assignment.len())
+        .fixed("CURRENT-EPOCH", 15, |member| or_missing(member.epoch))
+        .only_if(is_verbose)
+        .at_least("CURRENT-ASSIGNMENT", 20, |member| format_assignment(&member.assignment))
+        .only_if(is_verbose)
+        .fixed("TARGET-EPOCH", 15, |_| or_missing(description.assignment_epoch))
+        .only_if(is_verbose)
+        .at_least("TARGET-ASSIGNMENT", 20, |member| {
+            format_assignment(&member.target_assignment)
+        })
+        .only_if(is_verbose)
+        .fixed("UPGRADED", 0, |member| or_missing(member.is_upgraded))
+        .only_if(is_verbose && has_both_protocols)
+        // Lines have a trailing space unless `--verbose` is given.
+        .fixed("", 0, |_| "")
+        .only_if(!is_verbose)
+        .print(terminal)
 }
-
-/// The columns of the members table and their widths.
-struct MemberTable {
-    widths: [usize; 11],
-    has_instances: bool,
-    is_verbose: bool,
-    /// Whether the group has members of both the classic and the consumer protocol. If so, the table shows which members
-    /// use the consumer protocol.
-    is_mixed: bool,
-}
-
-impl MemberTable {
-    fn new(group: &str, members: &[MemberDescription], is_verbose: bool) -> Self {
-        let width = |minimum: usize, length: &dyn Fn(&MemberDescription) -> usize| {
-            members.iter().map(length).max().unwrap_or(0).max(minimum)
-        };
-        let instance = |member: &MemberDescription| member.instance_id.as_deref().map_or(0, str::len);
-        let upgraded = |expected: bool| members.iter().any(|member| member.is_upgraded == Some(expected));
-        Self {
-            widths: [
-                group.len().max(15),
-                width(15, &|member| member.id.len()),
-                width(17, &instance),
-                width(15, &|member| member.host.len()),
-                width(15, &|member| member.client_id.len()),
-                15,
-                15,
-                width(20, &|member| format_assignment(&member.assignment).len()),
-                15,
-                width(20, &|member| format_assignment(&member.target_assignment).len()),
-                0,
-            ],
-            has_instances: members.iter().any(|member| instance(member) > 0),
-            is_verbose,
-            is_mixed: upgraded(true) && upgraded(false),
-        }
-    }
-
-    fn print(&self, columns: [&str; 11], terminal: &mut Terminal<'_>) -> std::io::Result<()> {
-        let mut row = String::new();
-        for (index, (column, width)) in columns.into_iter().zip(self.widths).enumerate() {
-            let is_shown = match index {
-                INSTANCE_COLUMN => self.has_instances,
-                UPGRADED_COLUMN => self.is_verbose && self.is_mixed,
-                _ => index < FIRST_VERBOSE_COLUMN || self.is_verbose,
-            };
-            if is_shown {
-                row.push_str(&format!("{column:<width$} "));
-            }
-        }
-        // Rows have a trailing space unless `--verbose` is given.
-        let row = if self.is_verbose {
-            row.strip_suffix(' ').unwrap_or(&row)
-        } else {
-            &row
-        };
-        terminal.line(row)
-    }
-}
-
-const INSTANCE_COLUMN: usize = 2;
-const FIRST_VERBOSE_COLUMN: usize = 6;
-const UPGRADED_COLUMN: usize = 10;
 
 fn print_state(group: &str, description: &GroupDescription, is_verbose: bool, terminal: &mut Terminal<'_>) -> Outcome {
     if !print_state_notice(group, &description.state, 1, terminal)? {
         return Ok(());
     }
     let node = &description.coordinator;
-    let coordinator = format!("{}  ({})", node.endpoint, node.id);
-    let coordinator_width = coordinator.len().max(25);
-    let group_width = group.len().max(15);
     let strategy = match description.assignor.as_str() {
         "" => MISSING,
         assignor => assignor,
     };
-    let mut print = |columns: [&str; 7]| {
-        let [group, coordinator, strategy, state, epoch, assignment_epoch, count] = columns;
-        let epochs = if is_verbose {
-            format!("{epoch:<15} {assignment_epoch:<25} ")
-        } else {
-            String::new()
-        };
-        write!(
-            terminal.out,
-            "\n{group:<group_width$} {coordinator:<coordinator_width$} {strategy:<20} {state:<20} {epochs}{count}"
-        )
-    };
-    print([
-        "GROUP",
-        "COORDINATOR (ID)",
-        "ASSIGNMENT-STRATEGY",
-        "STATE",
-        "GROUP-EPOCH",
-        "TARGET-ASSIGNMENT-EPOCH",
-        "#MEMBERS",
-    ])?;
-    print([
-        group,
-        &coordinator,
-        strategy,
-        &description.state,
-        &or_missing(description.epoch),
-        &or_missing(description.assignment_epoch),
-        &description.members.len().to_string(),
-    ])?;
     terminal.line("")?;
-    Ok(())
+    GroupTable::new(std::slice::from_ref(description))
+        .at_least("GROUP", 15, |_| group)
+        .at_least("COORDINATOR (ID)", 25, |_| format!("{}  ({})", node.endpoint, node.id))
+        .fixed("ASSIGNMENT-STRATEGY", 20, |_| strategy)
+        .fixed("STATE", 20, |row| &row.state)
+        .fixed("GROUP-EPOCH", 15, |row| or_missing(row.epoch))
+        .only_if(is_verbose)
+        .fixed("TARGET-ASSIGNMENT-EPOCH", 25, |row| or_missing(row.assignment_epoch))
+        .only_if(is_verbose)
+        .fixed("#MEMBERS", 0, |row| row.members.len())
+        .print(terminal)
 }
 
 /// Formats an assignment as `topic:0,1;other:2`.

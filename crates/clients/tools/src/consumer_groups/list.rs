@@ -4,6 +4,7 @@ use klamm_client::Admin;
 
 use crate::failure::Outcome;
 use crate::group_listing::{GroupKind, parse_names};
+use crate::group_table::GroupTable;
 use crate::json_output;
 use crate::options::Options;
 use crate::terminal::Terminal;
@@ -34,25 +35,12 @@ pub(super) async fn list(admin: &Admin, options: &Options, terminal: &mut Termin
         }
         return Ok(());
     }
-    let width = groups
-        .iter()
-        .map(|group| group.group_id.len())
-        .max()
-        .unwrap_or(0)
-        .max(15)
-        + 10;
-    let row = |group: &str, kind: &str, state: &str| {
-        let mut row = format!("{group:<width$}");
-        for column in [(with_type, kind), (with_state, state)] {
-            if column.0 {
-                row.push_str(&format!(" {:<20}", column.1));
-            }
-        }
-        row
-    };
-    terminal.line(row("GROUP", "TYPE", "STATE"))?;
-    for group in &groups {
-        terminal.line(row(&group.group_id, &group.group_type, &group.group_state))?;
-    }
-    Ok(())
+    let longest_id = groups.iter().map(|group| group.group_id.len()).fold(15, usize::max);
+    GroupTable::new(groups.as_slice())
+        .fixed("GROUP", longest_id + 10, |group| &group.group_id)
+        .fixed("TYPE", 20, |group| &group.group_type)
+        .only_if(with_type)
+        .fixed("STATE", 20, |group| &group.group_state)
+        .only_if(with_state)
+        .print(terminal)
 }

@@ -8,8 +8,9 @@ use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
 use crate::failure::Outcome;
-use crate::group_command::{column_width, format_row, or_missing, print_error};
+use crate::group_command::{or_missing, print_error};
 use crate::group_listing::GroupKind;
+use crate::group_table::GroupTable;
 use crate::json_output;
 use crate::lists::join;
 use crate::options::Options;
@@ -115,30 +116,21 @@ fn print_offsets(
         terminal.line(format!("\nShare group '{group}' has no offset information."))?;
         return Ok(());
     }
-    let (group_width, topic_width) = (
-        column_width([group].into_iter()),
-        column_width(table.keys().map(|tp| tp.topic.as_str())),
-    );
-    let mut print = |[group, topic, partition, epoch, start, lag]: [&str; 6]| {
-        let mut cells = vec![(group, group_width), (topic, topic_width), (partition, 10)];
-        if is_verbose {
-            cells.push((epoch, 13));
-        }
-        cells.extend([(start, 13), (lag, 0)]);
-        write!(terminal.out, "\n{}", format_row(&cells))
-    };
-    print(["GROUP", "TOPIC", "PARTITION", "LEADER-EPOCH", "START-OFFSET", "LAG"])?;
-    for (tp, offset) in table {
-        print([
-            group,
-            tp.topic.as_str(),
-            &tp.partition.to_string(),
-            &or_missing(offset.and_then(|offset| offset.leader_epoch)),
-            &or_missing(offset.map(|offset| offset.start)),
-            &or_missing(offset.and_then(|offset| offset.lag)),
-        ])?;
-    }
-    Ok(terminal.line("")?)
+    let rows = Vec::from_iter(table);
+    terminal.line("")?;
+    GroupTable::new(rows.as_slice())
+        .fitted("GROUP", |_| group)
+        .fitted("TOPIC", |(tp, _)| tp.topic.as_str())
+        .fixed("PARTITION", 10, |(tp, _)| tp.partition)
+        .fixed("LEADER-EPOCH", 13, |(_, offset)| {
+            or_missing(offset.and_then(|offset| offset.leader_epoch))
+        })
+        .only_if(is_verbose)
+        .fixed("START-OFFSET", 13, |(_, offset)| {
+            or_missing(offset.map(|offset| offset.start))
+        })
+        .fixed("LAG", 0, |(_, offset)| or_missing(offset.and_then(|offset| offset.lag)))
+        .print(terminal)
 }
 
 fn print_members(described: &DescribedGroup, is_verbose: bool, terminal: &mut Terminal<'_>) -> Outcome {
@@ -148,43 +140,20 @@ fn print_members(described: &DescribedGroup, is_verbose: bool, terminal: &mut Te
     }
     let mut members: Vec<_> = described.members.iter().collect();
     members.sort_by_key(|member| &member.member_id);
-    let widths = [
-        column_width([described.group_id.as_str()].into_iter()),
-        column_width(members.iter().map(|member| member.member_id.as_str())),
-        column_width(members.iter().map(|member| member.client_host.as_str())),
-        column_width(members.iter().map(|member| member.client_id.as_str())),
-    ];
-    let mut print = |[group, id, host, client, count, epoch, assignment]: [&str; 7]| {
-        let mut cells: Vec<(&str, usize)> = [group, id, host, client].into_iter().zip(widths).collect();
-        cells.push((count, 12));
-        if is_verbose {
-            cells.push((epoch, 13));
-        }
-        cells.push((assignment, 0));
-        write!(terminal.out, "\n{}", format_row(&cells))
-    };
-    print([
-        "GROUP",
-        "CONSUMER-ID",
-        "HOST",
-        "CLIENT-ID",
-        "#PARTITIONS",
-        "MEMBER-EPOCH",
-        "ASSIGNMENT",
-    ])?;
-    for member in members {
-        let assigned = member.assignment.topic_partitions.iter();
-        print([
-            &described.group_id,
-            &member.member_id,
-            &member.client_host,
-            &member.client_id,
-            &assigned.map(|topic| topic.partitions.len()).sum::<usize>().to_string(),
-            &member.member_epoch.to_string(),
-            &format_assignment(&member.assignment),
-        ])?;
-    }
-    Ok(terminal.line("")?)
+    terminal.line("")?;
+    GroupTable::new(members.as_slice())
+        .fitted("GROUP", |_| described.group_id.as_str())
+        .fitted("CONSUMER-ID", |member| member.member_id.as_str())
+        .fitted("HOST", |member| member.client_host.as_str())
+        .fitted("CLIENT-ID", |member| member.client_id.as_str())
+        .fixed("#PARTITIONS", 12, |member| {
+            let topics = member.assignment.topic_partitions.iter();
+            topics.map(|topic| topic.partitions.len()).sum::<usize>()
+        })
+        .fixed("MEMBER-EPOCH", 13, |member| member.member_epoch)
+        .only_if(is_verbose)
+        .fixed("ASSIGNMENT", 0, |member| format_assignment(&member.assignment))
+        .print(terminal)
 }
 
 /// Formats an assignment as `topic:0,1;other:2`.
@@ -207,34 +176,17 @@ fn print_state(
 ) -> Outcome {
     print_state_notice(described, terminal)?;
     let endpoint = &coordinator.endpoint;
-    let coordinator = format!("{endpoint}  ({})", coordinator.id);
-    let group_width = column_width([described.group_id.as_str()].into_iter());
-    let coordinator_width = coordinator.len().max(25);
-    let mut print = |[group, coordinator, state, epoch, assignment_epoch, count]: [&str; 6]| {
-        let mut cells = vec![(group, group_width), (coordinator, coordinator_width), (state, 15)];
-        if is_verbose {
-            cells.extend([(epoch, 12), (assignment_epoch, 17)]);
-        }
-        cells.push((count, 0));
-        write!(terminal.out, "\n{}", format_row(&cells))
-    };
-    print([
-        "GROUP",
-        "COORDINATOR (ID)",
-        "STATE",
-        "GROUP-EPOCH",
-        "ASSIGNMENT-EPOCH",
-        "#MEMBERS",
-    ])?;
-    print([
-        &described.group_id,
-        &coordinator,
-        &described.group_state,
-        &described.group_epoch.to_string(),
-        &described.assignment_epoch.to_string(),
-        &described.members.len().to_string(),
-    ])?;
-    Ok(terminal.line("")?)
+    terminal.line("")?;
+    GroupTable::new(std::slice::from_ref(described))
+        .fitted("GROUP", |row| row.group_id.as_str())
+        .at_least("COORDINATOR (ID)", 25, |_| format!("{endpoint}  ({})", coordinator.id))
+        .fixed("STATE", 15, |row| &row.group_state)
+        .fixed("GROUP-EPOCH", 12, |row| row.group_epoch)
+        .only_if(is_verbose)
+        .fixed("ASSIGNMENT-EPOCH", 17, |row| row.assignment_epoch)
+        .only_if(is_verbose)
+        .fixed("#MEMBERS", 0, |row| row.members.len())
+        .print(terminal)
 }
 
 #[cfg(test)]

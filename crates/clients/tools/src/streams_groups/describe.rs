@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 
 use super::topology;
 use crate::failure::{Failure, Outcome};
-use crate::group_command::{column_width, format_row, or_missing, print_error};
+use crate::group_command::{column_width, or_missing, print_error};
 use crate::group_listing::GroupKind;
+use crate::group_table::GroupTable;
 use crate::java;
 use crate::json_output;
 use crate::lists::join;
@@ -193,87 +194,47 @@ fn active_partitions(described: &DescribedGroup) -> BTreeSet<TopicPartition> {
 }
 
 fn print_offsets(group: &str, rows: &[Row], is_verbose: bool, terminal: &mut Terminal<'_>) -> Outcome {
-    let group_width = column_width([group].into_iter());
-    let topic_width = column_width(rows.iter().map(|row| row.partition.topic.as_str()));
-    let mut print = |[group, topic, partition, current, epoch, end, lag]: [&str; 7]| {
-        let mut cells = vec![(group, group_width), (topic, topic_width), (partition, 10)];
-        if is_verbose {
-            cells.extend([(current, 15), (epoch, 15), (end, 15), (lag, 15)])
-        } else {
-            cells.push((lag, 0))
-        }
-        terminal.line(format_row(&cells))
-    };
-    print([
-        "GROUP",
-        "TOPIC",
-        "PARTITION",
-        "CURRENT-OFFSET",
-        "LEADER-EPOCH",
-        "LOG-END-OFFSET",
-        "OFFSET-LAG",
-    ])?;
-    for row in rows {
-        print([
-            group,
-            row.partition.topic.as_str(),
-            &row.partition.partition.to_string(),
-            &or_missing(row.committed.map(|committed| committed.offset)),
-            &or_missing(row.committed.and_then(|committed| committed.leader_epoch)),
-            &row.log_end_offset.to_string(),
-            &row.lag.to_string(),
-        ])?;
-    }
-    Ok(())
+    GroupTable::new(rows)
+        .fixed("GROUP", column_width([group].into_iter()), |_| group)
+        .fitted("TOPIC", |row| row.partition.topic.as_str())
+        .fixed("PARTITION", 10, |row| row.partition.partition)
+        .fixed("CURRENT-OFFSET", 15, |row| {
+            or_missing(row.committed.map(|committed| committed.offset))
+        })
+        .only_if(is_verbose)
+        .fixed("LEADER-EPOCH", 15, |row| {
+            or_missing(row.committed.and_then(|committed| committed.leader_epoch))
+        })
+        .only_if(is_verbose)
+        .fixed("LOG-END-OFFSET", 15, |row| row.log_end_offset)
+        .only_if(is_verbose)
+        .fixed("OFFSET-LAG", if is_verbose { 15 } else { 0 }, |row| row.lag)
+        .print(terminal)
 }
 
 fn print_members(described: &DescribedGroup, is_verbose: bool, terminal: &mut Terminal<'_>) -> Outcome {
     if !has_table(described) {
         return Ok(());
     }
-    let group_width = column_width([described.group_id.as_str()].into_iter());
-    let member_width = |text: fn(&Member) -> &str| column_width(described.members.iter().map(text));
-    let id_width = member_width(|member| &member.member_id);
-    let process_width = member_width(|member| &member.process_id);
-    let client_width = member_width(|member| &member.client_id);
-    let mut print = |[group, target, topology, id, protocol, epoch, process, client, tasks]: [&str; 9]| {
-        let mut cells = vec![(group, group_width)];
-        // Kafka's tool prints no space between the topology column and the ID column.
-        let topology_and_id = format!("{topology:<15}{id:<id_width$}");
-        if is_verbose {
-            cells.extend([(target, 25), (&topology_and_id, 0), (protocol, 15), (epoch, 15)])
-        } else {
-            cells.push((id, id_width))
-        }
-        cells.extend([(process, process_width), (client, client_width), (tasks, 0)]);
-        terminal.line(format_row(&cells))
-    };
-    print([
-        "GROUP",
-        "TARGET-ASSIGNMENT-EPOCH",
-        "TOPOLOGY-EPOCH",
-        "MEMBER",
-        "MEMBER-PROTOCOL",
-        "MEMBER-EPOCH",
-        "PROCESS",
-        "CLIENT-ID",
-        "ASSIGNMENTS",
-    ])?;
-    for member in &described.members {
-        let target = is_verbose.then(|| format_assignment(&member.target_assignment, "TARGET-"));
-        print([
-            &described.group_id,
-            &described.assignment_epoch.to_string(),
-            &member.topology_epoch.to_string(),
-            &member.member_id,
-            if member.is_classic { "classic" } else { "streams" },
-            &member.member_epoch.to_string(),
-            &member.process_id,
-            &member.client_id,
-            &(format_assignment(&member.assignment, "") + &target.unwrap_or_default()),
-        ])?;
-    }
-    Ok(())
+    let protocol = |member: &Member| if member.is_classic { "classic" } else { "streams" };
+    GroupTable::new(described.members.as_slice())
+        .fitted("GROUP", |_| described.group_id.as_str())
+        .fixed("TARGET-ASSIGNMENT-EPOCH", 25, |_| described.assignment_epoch)
+        .only_if(is_verbose)
+        .fixed("TOPOLOGY-EPOCH", 14, |member| member.topology_epoch)
+        .only_if(is_verbose)
+        .fitted("MEMBER", |member| member.member_id.as_str())
+        .fixed("MEMBER-PROTOCOL", 15, protocol)
+        .only_if(is_verbose)
+        .fixed("MEMBER-EPOCH", 15, |member| member.member_epoch)
+        .only_if(is_verbose)
+        .fitted("PROCESS", |member| member.process_id.as_str())
+        .fitted("CLIENT-ID", |member| member.client_id.as_str())
+        .fixed("ASSIGNMENTS", 0, |member| {
+            let target = is_verbose.then(|| format_assignment(&member.target_assignment, "TARGET-"));
+            format_assignment(&member.assignment, "") + &target.unwrap_or_default()
+        })
+        .print(terminal)
 }
 
 /// Formats an assignment as `ACTIVE: 0:[0,1]; 1:[0]; `.
@@ -306,45 +267,17 @@ fn print_state(
         _ => {}
     }
     let endpoint = &coordinator.endpoint;
-    let coordinator = format!("{endpoint} ({})", coordinator.id);
-    let assignor = described.assignor_name.as_deref().unwrap_or_default();
-    let (group_width, assignor_width) = (
-        column_width([group.as_str()].into_iter()),
-        column_width([assignor].into_iter()),
-    );
-    let coordinator_width = coordinator.len().max(25);
-    let mut print = |[group, coordinator, assignor, state, epoch, target_epoch, count]: [&str; 7]| {
-        let mut cells = vec![
-            (group, group_width),
-            (coordinator, coordinator_width),
-            (assignor, assignor_width),
-            (state, 25),
-        ];
-        if is_verbose {
-            cells.extend([(epoch, 15), (target_epoch, 25)]);
-        }
-        cells.push((count, 0));
-        terminal.line(format_row(&cells))
-    };
-    print([
-        "GROUP",
-        "COORDINATOR (ID)",
-        "ASSIGNOR",
-        "STATE",
-        "GROUP-EPOCH",
-        "TARGET-ASSIGNMENT-EPOCH",
-        "#MEMBERS",
-    ])?;
-    print([
-        group,
-        &coordinator,
-        assignor,
-        &described.group_state,
-        &described.group_epoch.to_string(),
-        &described.assignment_epoch.to_string(),
-        &described.members.len().to_string(),
-    ])?;
-    Ok(())
+    GroupTable::new(std::slice::from_ref(described))
+        .fitted("GROUP", |row| row.group_id.as_str())
+        .at_least("COORDINATOR (ID)", 25, |_| format!("{endpoint} ({})", coordinator.id))
+        .fitted("ASSIGNOR", |row| row.assignor_name.as_deref().unwrap_or_default())
+        .fixed("STATE", 25, |row| &row.group_state)
+        .fixed("GROUP-EPOCH", 15, |row| row.group_epoch)
+        .only_if(is_verbose)
+        .fixed("TARGET-ASSIGNMENT-EPOCH", 25, |row| row.assignment_epoch)
+        .only_if(is_verbose)
+        .fixed("#MEMBERS", 0, |row| row.members.len())
+        .print(terminal)
 }
 
 #[cfg(test)]
