@@ -82,6 +82,12 @@ pub(crate) const OPTIONS: &[Opt] = &[
     text("group", "consumer group id", "The consumer group."),
 ];
 
+/// Deprecated options and their new names.
+const RENAMED: [(&str, &str); 2] = [
+    ("consumer-property", "command-property"),
+    ("consumer.config", "command-config"),
+];
+
 /// The topics to consume, the output format and the stop conditions.
 struct Settings {
     topic: Option<String>,
@@ -145,11 +151,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn check(options: &Options) -> Outcome {
-    if options.has("topic") == options.has("include") {
-        return Err(Failure::usage(
-            "Exactly one of the following arguments is required: [topic], [include]",
-        ));
-    }
+    options.require_exactly_one("topic", "include")?;
     if options.has("partition") {
         if !options.has("topic") {
             return Err(Failure::usage("The topic is required when partition is specified."));
@@ -163,36 +165,12 @@ fn check(options: &Options) -> Outcome {
         return Err(Failure::usage("The partition is required when offset is specified."));
     }
     options.require(&["bootstrap-server"])?;
-    for (old, new) in [
-        ("consumer-property", "command-property"),
-        ("consumer.config", "command-config"),
-    ] {
-        if options.has(old) && options.has(new) {
-            return Err(Failure::usage(format!(
-                "Options --{old} and --{new} cannot be specified together."
-            )));
-        }
-    }
-    Ok(())
+    options.reject_both_names(&RENAMED)
 }
 
 fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result<Properties, Failure> {
-    for (old, new) in [
-        ("consumer-property", "command-property"),
-        ("consumer.config", "command-config"),
-    ] {
-        if options.has(old) {
-            terminal.line(format!(
-                "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
-            ))?;
-        }
-    }
-    let file = if options.has("consumer.config") {
-        "consumer.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    options.warn_deprecated(&RENAMED, terminal)?;
+    let mut properties = properties::from_command_config(options, "consumer.config", terminal)?;
     let pairs = options
         .values("consumer-property")
         .chain(options.values("command-property"));

@@ -153,30 +153,12 @@ fn check(options: &Options) -> Outcome {
             "At most one of --reject and --release may be specified.",
         ));
     }
-    for (old, new) in RENAMED {
-        if options.has(old) && options.has(new) {
-            return Err(Failure::usage(format!(
-                "Options --{old} and --{new} cannot be specified together."
-            )));
-        }
-    }
-    Ok(())
+    options.reject_both_names(&RENAMED)
 }
 
 fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result<Properties, Failure> {
-    for (old, new) in RENAMED {
-        if options.has(old) {
-            terminal.line(format!(
-                "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
-            ))?;
-        }
-    }
-    let file = if options.has("consumer-config") {
-        "consumer-config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    options.warn_deprecated(&RENAMED, terminal)?;
+    let mut properties = properties::from_command_config(options, "consumer-config", terminal)?;
     let in_file = properties.get("group.id").map(str::to_owned);
     let mut pairs = Properties::new();
     let given = options.values("consumer-property");

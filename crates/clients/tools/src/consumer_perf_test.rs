@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
-use klamm_client::{Client, ConsumedRecord, GroupConsumer, RebalanceEvent};
+use klamm_client::{Client, GroupConsumer, RebalanceEvent};
 use klamm_config::Properties;
 use klamm_io::time;
 
-use crate::date_format::DateFormat;
+use crate::consumer_perf::{POLL_TIMEOUT, PerfSettings, megabytes, payload_bytes, print_metric_table};
 use crate::failure::{Failure, Outcome};
 use crate::options::{Opt, Options, ValueKind, flag, integer, long, text};
 use crate::progress_bar::ProgressBar;
@@ -60,14 +59,6 @@ pub(crate) const OPTIONS: &[Opt] = &[
 
 const ABOUT: &str = "This tool is used to verify the consumer performance.";
 
-struct Settings {
-    records: u64,
-    timeout: Duration,
-    interval_ms: i64,
-    format: DateFormat,
-    is_detailed: bool,
-}
-
 /// The counters of the test at one point in time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sample {
@@ -82,8 +73,9 @@ struct Sample {
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let options = Options::parse_with_usage_errors(OPTIONS, args)?;
     options.handle_help_and_version(ABOUT, terminal)?;
-    check(&options, terminal)?;
-    let settings = Settings::from_options(&options)?;
+    options.require(&["bootstrap-server"])?;
+    options.require_exactly_one("topic", "include")?;
+    let settings = PerfSettings::from_options::<i64>(&options, terminal)?;
     let properties = consumer_properties(&options, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
@@ -135,49 +127,8 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     })
 }
 
-fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    options.require(&["bootstrap-server"])?;
-    for (one, other) in [("topic", "include"), ("messages", "num-records")] {
-        if options.has(one) == options.has(other) {
-            return Err(Failure::usage(format!(
-                "Exactly one of the following arguments is required: [{one}], [{other}]"
-            )));
-        }
-    }
-    options.exclude("consumer.config", &["command-config"])?;
-    for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")] {
-        if options.has(old) {
-            terminal.line(format!("Warning: --{old} is deprecated. Use --{new} instead."))?;
-        }
-    }
-    Ok(())
-}
-
-impl Settings {
-    fn from_options(options: &Options) -> Result<Self, Failure> {
-        let records = options.number::<i64>("messages")?.or(options.number("num-records")?);
-        let interval_ms = options.number("reporting-interval")?.unwrap_or(5_000);
-        if interval_ms <= 0 {
-            return Err(Failure::message("Reporting interval must be greater than 0."));
-        }
-        let pattern = options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS");
-        Ok(Self {
-            records: u64::try_from(records.unwrap_or(0)).unwrap_or(0),
-            timeout: Duration::from_millis(options.number("timeout")?.unwrap_or(10_000)),
-            interval_ms,
-            format: DateFormat::new(pattern, TimeZone::system())?,
-            is_detailed: options.has("show-detailed-stats"),
-        })
-    }
-}
-
 fn consumer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
-    let file = if options.has("consumer.config") {
-        "consumer.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    let mut properties = properties::from_command_config(options, "consumer.config", terminal)?;
     properties::add_pairs(&mut properties, options.values("command-property"));
     let random_group = || format!("perf-consumer-{}", terminal.io.random.below(100_000));
     properties.set(
@@ -223,7 +174,7 @@ async fn topics(client: &Client, options: &Options, properties: &Properties) -> 
 async fn consume(
     consumer: &mut GroupConsumer,
     start: Sample,
-    settings: &Settings,
+    settings: &PerfSettings,
     terminal: &mut Terminal<'_>,
 ) -> Result<Sample, Failure> {
     let clock = terminal.io.clock.clone();
@@ -258,7 +209,7 @@ async fn consume(
         total.records += records.len() as u64;
         total.bytes += records.iter().map(payload_bytes).sum::<u64>();
         bar.advance(records.len() as u64, terminal)?;
-        if settings.is_detailed && total.at - reported.at >= settings.interval_ms {
+        if settings.is_detailed && settings.is_report_due(total.at - reported.at) {
             bar.clear();
             terminal.line(format!(
                 "{}, 0, {}",
@@ -272,23 +223,8 @@ async fn consume(
     Ok(total)
 }
 
-fn payload_bytes(record: &ConsumedRecord) -> u64 {
-    record
-        .key
-        .iter()
-        .chain(&record.value)
-        .map(|bytes| bytes.len() as u64)
-        .sum()
-}
-
-fn print_summary(start: Sample, end: Sample, settings: &Settings, terminal: &mut Terminal<'_>) -> Outcome {
-    if end.records < settings.records {
-        terminal.line(format!(
-            "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the \
-             --timeout option to increase the timeout.",
-            settings.timeout.as_millis()
-        ))?;
-    }
+fn print_summary(start: Sample, end: Sample, settings: &PerfSettings, terminal: &mut Terminal<'_>) -> Outcome {
+    settings.warn_if_incomplete(end.records, terminal)?;
     if !settings.is_detailed {
         let (from, to) = (settings.format.format(start.at), settings.format.format(end.at));
         terminal.line(format!("{from}, {to}, {}", format_stats(start, end)))?;
@@ -298,7 +234,6 @@ fn print_summary(start: Sample, end: Sample, settings: &Settings, terminal: &mut
 
 /// Formats the totals of `end` and the rates since `start`, both with and without the time spent in rebalances.
 fn format_stats(start: Sample, end: Sample) -> String {
-    let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let (size, count) = (megabytes(end.bytes - start.bytes), (end.records - start.records) as f64);
     let (elapsed_ms, rebalance_ms) = (end.at - start.at, end.rebalance_ms - start.rebalance_ms);
     let fetch_ms = elapsed_ms - rebalance_ms;
@@ -337,16 +272,9 @@ fn print_metrics(start: Sample, end: Sample, client_id: &str, terminal: &mut Ter
         ("consumer-fetch-manager-metrics:records-consumed-total", records),
     ];
     let rows = metrics.map(|(name, value)| (format!("{name}:{{client-id={client_id}}}"), value));
-    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    terminal.line(format!("\n{:<width$}   Value", "Metric Name"))?;
-    for (name, value) in rows {
-        terminal.line(format!("{name:<width$} : {value:.3}"))?;
-    }
-    Ok(())
+    print_metric_table(&rows, terminal)
 }
 
-/// The poll timeout of Kafka's tool.
-const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -60,16 +60,9 @@ enum Deserializer {
 
 /// Creates the formatter from the options, which both console consumers share.
 pub(crate) fn from_options(options: &Options, terminal: &mut Terminal<'_>) -> Result<Formatter, Failure> {
-    if options.has("property") && options.has("formatter-property") {
-        return Err(Failure::usage(
-            "Options --property and --formatter-property cannot be specified together.",
-        ));
-    }
-    if options.has("property") {
-        terminal.line(
-            "Option --property is deprecated and will be removed in a future version. Use --formatter-property instead.",
-        )?;
-    }
+    let renamed = [("property", "formatter-property")];
+    options.reject_both_names(&renamed)?;
+    options.warn_deprecated(&renamed, terminal)?;
     let mut properties = properties::from_option(options, "formatter-config", terminal)?;
     for (option, key) in [
         ("key-deserializer", "key.deserializer"),

@@ -23,6 +23,7 @@ mod console_producer;
 mod console_share_consumer;
 mod consumer_config;
 mod consumer_groups;
+mod consumer_perf;
 mod consumer_perf_test;
 mod coordinator_record;
 mod date_format;

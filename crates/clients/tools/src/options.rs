@@ -224,6 +224,35 @@ impl Options {
         }
     }
 
+    pub(crate) fn require_exactly_one(&self, one: &str, other: &str) -> Outcome {
+        if self.has(one) == self.has(other) {
+            return Err(Failure::usage(format!(
+                "Exactly one of the following arguments is required: [{one}], [{other}]"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Rejects a command line that has both the deprecated and the new name of an option.
+    pub(crate) fn reject_both_names(&self, renamed: &[(&str, &str)]) -> Outcome {
+        match renamed.iter().find(|(old, new)| self.has(old) && self.has(new)) {
+            None => Ok(()),
+            Some((old, new)) => Err(Failure::usage(format!(
+                "Options --{old} and --{new} cannot be specified together."
+            ))),
+        }
+    }
+
+    /// Prints a warning for each option that is given by its deprecated name.
+    pub(crate) fn warn_deprecated(&self, renamed: &[(&str, &str)], terminal: &mut Terminal<'_>) -> Outcome {
+        for (old, new) in renamed.iter().filter(|(old, _)| self.has(old)) {
+            terminal.line(format!(
+                "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
+            ))?;
+        }
+        Ok(())
+    }
+
     /// Rejects a command line that combines the option `used` with any of the options in `others`.
     pub(crate) fn exclude(&self, used: &str, others: &[&str]) -> Outcome {
         if !self.has(used) {

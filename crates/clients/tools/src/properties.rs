@@ -47,6 +47,15 @@ pub(crate) fn from_option(options: &Options, name: &str, terminal: &Terminal<'_>
     load_optional(options.value(name)?, terminal)
 }
 
+/// Loads the file of `--command-config`, or of the deprecated option `old` if that is given.
+pub(crate) fn from_command_config(
+    options: &Options,
+    old: &str,
+    terminal: &Terminal<'_>,
+) -> Result<Properties, Failure> {
+    from_option(options, if options.has(old) { old } else { "command-config" }, terminal)
+}
+
 /// Like [`load`], but returns empty properties if there is no path.
 pub(crate) fn load_optional(path: Option<&str>, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
     match path {

@@ -1,9 +1,8 @@
 //! `kafka-share-consumer-perf-test`: measures the maximum throughput of share group consumers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
+use futures_util::future::try_join_all;
 use klamm_client::{AcquiredRecord, ClientError, ShareConsumer};
 use klamm_config::Properties;
 use klamm_io::{Clock, time};
@@ -11,6 +10,7 @@ use klamm_io::{Clock, time};
 use crate::admin;
 use crate::client_properties;
 use crate::common_options;
+use crate::consumer_perf::{POLL_TIMEOUT, PerfSettings, megabytes, payload_bytes, print_metric_table};
 use crate::date_format::DateFormat;
 use crate::failure::{Failure, Outcome};
 use crate::java;
@@ -51,14 +51,6 @@ pub(crate) const OPTIONS: &[Opt] = &[
 
 const ABOUT: &str = "This tool is used to verify the share consumer performance.";
 
-struct Settings {
-    records: u64,
-    timeout: Duration,
-    interval: Duration,
-    format: DateFormat,
-    shows_progress: bool,
-}
-
 /// The records and bytes consumed so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Count {
@@ -85,8 +77,8 @@ struct MeasuredConsumer {
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let options = Options::parse_with_usage_errors(OPTIONS, args)?;
     options.handle_help_and_version(ABOUT, terminal)?;
-    check(&options, terminal)?;
-    let settings = Settings::from_options(&options)?;
+    options.require(&["topic", "bootstrap-server"])?;
+    let settings = PerfSettings::from_options::<u64>(&options, terminal)?;
     let properties = consumer_properties(&options, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     if !options.has("hide-header") {
@@ -113,68 +105,23 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     }
 }
 
-fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    options.require(&["topic", "bootstrap-server"])?;
-    if options.has("messages") == options.has("num-records") {
-        return Err(Failure::usage(
-            "Exactly one of the following arguments is required: [messages], [num-records]",
-        ));
-    }
-    options.exclude("consumer.config", &["command-config"])?;
-    if options.has("messages") {
-        terminal.line("Warning: --messages is deprecated. Use --num-records instead.")?;
-    }
-    if options.has("consumer.config") {
-        terminal.line("Warning: --consumer.config is deprecated. Use --command-config instead.")?;
-    }
-    Ok(())
-}
-
-impl Settings {
-    fn from_options(options: &Options) -> Result<Self, Failure> {
-        let records = match options.number::<i64>("messages")? {
-            Some(records) => records,
-            None => options.number("num-records")?.unwrap_or(0),
-        };
-        let ms = |name: &str, default: u64| Ok::<_, Failure>(options.number::<u64>(name)?.unwrap_or(default));
-        let interval = ms("reporting-interval", 5_000)?;
-        if interval == 0 {
-            return Err(Failure::message("Reporting interval must be greater than 0."));
-        }
-        let pattern = options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS");
-        Ok(Self {
-            records: u64::try_from(records).unwrap_or(0),
-            timeout: Duration::from_millis(ms("timeout", 10_000)?),
-            interval: Duration::from_millis(interval),
-            format: DateFormat::new(pattern, TimeZone::system())?,
-            shows_progress: options.has("show-detailed-stats"),
-        })
-    }
-
-    /// Formats a report line with the total megabytes, and the megabytes and records per second.
-    fn format_stats(&self, total: Count, period: Period, since: Count) -> String {
-        let seconds = (period.to - period.from) as f64 / 1000.0;
-        let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-        format!(
-            "{}, {}, {:.4}, {:.4}, {:.4}, {}, {}",
-            self.format.format(period.from),
-            self.format.format(period.to),
-            megabytes(total.bytes),
-            megabytes(total.bytes - since.bytes) / seconds,
-            (total.records - since.records) as f64 / seconds,
-            total.records,
-            period.to - period.from
-        )
-    }
+/// Formats a report line with the total megabytes, and the megabytes and records per second.
+fn format_stats(dates: &DateFormat, total: Count, period: Period, since: Count) -> String {
+    let seconds = (period.to - period.from) as f64 / 1000.0;
+    format!(
+        "{}, {}, {:.4}, {:.4}, {:.4}, {}, {}",
+        dates.format(period.from),
+        dates.format(period.to),
+        megabytes(total.bytes),
+        megabytes(total.bytes - since.bytes) / seconds,
+        (total.records - since.records) as f64 / seconds,
+        total.records,
+        period.to - period.from
+    )
 }
 
 fn consumer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
-    let file = if options.has("consumer.config") {
-        "consumer.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    let mut properties = properties::from_command_config(options, "consumer.config", terminal)?;
     properties::add_pairs(&mut properties, options.values("command-property"));
     properties.set("group.id", options.value("group")?.unwrap_or("perf-share-consumer"));
     let fetch_size: i32 = options.number("fetch-size")?.unwrap_or(1 << 20);
@@ -219,7 +166,7 @@ fn create_consumers(
 
 async fn measure(
     consumers: &mut [MeasuredConsumer],
-    settings: &Settings,
+    settings: &PerfSettings,
     options: &Options,
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
@@ -232,24 +179,18 @@ async fn measure(
     };
     if options.has("show-consumer-stats") {
         for (number, measured) in (1..).zip(consumers.iter()) {
-            let stats = settings.format_stats(measured.count, period, Count::default());
+            let stats = format_stats(&settings.format, measured.count, period, Count::default());
             let client_id = &measured.client_id;
             terminal.line(format!(
                 "Share consumer {number} having client id {client_id} consumption metrics- {stats}"
             ))?;
         }
     }
-    if count.records < settings.records {
-        terminal.line(format!(
-            "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the \
-             --timeout option to increase the timeout.",
-            settings.timeout.as_millis()
-        ))?;
-    }
+    settings.warn_if_incomplete(count.records, terminal)?;
     for measured in consumers.iter_mut() {
         measured.consumer.commit().await?;
     }
-    terminal.line(settings.format_stats(count, period, Count::default()))?;
+    terminal.line(format_stats(&settings.format, count, period, Count::default()))?;
     if options.has("print-metrics") {
         print_metrics(consumers, period, terminal)?;
     }
@@ -259,7 +200,7 @@ async fn measure(
 /// Polls all consumers concurrently until enough records are consumed, or until no record arrives within the timeout.
 async fn consume(
     consumers: &mut [MeasuredConsumer],
-    settings: &Settings,
+    settings: &PerfSettings,
     clock: &dyn Clock,
     terminal: &mut Terminal<'_>,
 ) -> Result<Count, Failure> {
@@ -283,12 +224,12 @@ async fn consume(
                 from: measured.reported_at,
                 to: clock.wall().0,
             };
-            if u128::try_from(period.to - period.from).unwrap_or(0) < settings.interval.as_millis() {
+            if !settings.is_report_due(period.to - period.from) {
                 continue;
             }
-            if settings.shows_progress {
+            if settings.is_detailed {
                 bar.clear();
-                let stats = settings.format_stats(measured.count, period, measured.reported);
+                let stats = format_stats(&settings.format, measured.count, period, measured.reported);
                 terminal.line(format!("{stats} for share consumer {}", index + 1))?;
             }
             (measured.reported, measured.reported_at) = (measured.count, period.to);
@@ -299,41 +240,18 @@ async fn consume(
 
 /// Polls each consumer once, concurrently. Returns the index and the records of each consumer that received any.
 async fn poll(consumers: &mut [MeasuredConsumer]) -> Result<Vec<(usize, Vec<AcquiredRecord>)>, ClientError> {
-    let mut polls: Vec<_> = (consumers.iter_mut())
-        .map(|measured| Box::pin(measured.consumer.poll(POLL_TIMEOUT)))
-        .collect();
-    let mut polled: BTreeMap<usize, Vec<AcquiredRecord>> = BTreeMap::new();
-    let mut pending: Vec<usize> = (0..polls.len()).collect();
-    std::future::poll_fn(|cx| {
-        let mut failure = None;
-        pending.retain(|index| match polls[*index].as_mut().poll(cx) {
-            std::task::Poll::Pending => true,
-            std::task::Poll::Ready(Ok(records)) => {
-                polled.insert(*index, records);
-                false
-            }
-            std::task::Poll::Ready(Err(error)) => {
-                failure = Some(error);
-                false
-            }
-        });
-        match failure {
-            Some(error) => std::task::Poll::Ready(Err(error)),
-            None if pending.is_empty() => std::task::Poll::Ready(Ok(())),
-            None => std::task::Poll::Pending,
-        }
-    })
-    .await?;
-    Ok(polled.into_iter().filter(|(_, records)| !records.is_empty()).collect())
+    let polls = consumers
+        .iter_mut()
+        .map(|measured| measured.consumer.poll(POLL_TIMEOUT));
+    let polled = try_join_all(polls).await?.into_iter().enumerate();
+    Ok(polled.filter(|(_, records)| !records.is_empty()).collect())
 }
 
 impl Count {
     fn from_records(records: &[AcquiredRecord]) -> Self {
-        let size = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        let sizes = records.iter().map(|r| size(&r.record.key) + size(&r.record.value));
         Self {
             records: records.len() as u64,
-            bytes: sizes.sum(),
+            bytes: records.iter().map(|acquired| payload_bytes(&acquired.record)).sum(),
         }
     }
 
@@ -357,34 +275,23 @@ fn print_metrics(consumers: &[MeasuredConsumer], period: Period, terminal: &mut 
         rows.extend(stats.map(|(name, value)| {
             let client_id = &measured.client_id;
             let name = format!("consumer-share-fetch-manager-metrics:{name}:{{client-id={client_id}}}");
-            (name, format!("{value:.3}"))
+            (name, value)
         }));
     }
-    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    terminal.line(format!("\n{:<width$}   Value", "Metric Name"))?;
-    for (name, value) in rows {
-        terminal.line(format!("{name:<width$} : {value}"))?;
-    }
-    Ok(())
+    print_metric_table(&rows, terminal)
 }
 
-/// The poll timeout of Kafka's tool.
-const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
+    use jiff::tz::TimeZone;
+
     use super::*;
 
     #[test]
     fn report_line_matches_kafka() {
-        let settings = Settings {
-            records: 100,
-            timeout: Duration::ZERO,
-            interval: Duration::ZERO,
-            format: DateFormat::new("yyyy-MM-dd HH:mm:ss:SSS", TimeZone::UTC).unwrap(),
-            shows_progress: false,
-        };
+        let dates = DateFormat::new("yyyy-MM-dd HH:mm:ss:SSS", TimeZone::UTC).unwrap();
         let total = Count {
             records: 100,
             bytes: 3 << 20,
@@ -395,7 +302,7 @@ mod tests {
         };
         let period = Period { from: 0, to: 2_000 };
         assert_eq!(
-            settings.format_stats(total, period, since),
+            format_stats(&dates, total, period, since),
             "1970-01-01 00:00:00:000, 1970-01-01 00:00:02:000, 3.0000, 1.0000, 25.0000, 100, 2000"
         );
     }
