@@ -80,7 +80,7 @@ fn replace(io: &Io, path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Only root may change the owner, and other users may select only their own groups.
     let _ = chown(path, Some(old.uid()), Some(old.gid())).or_else(|_| chown(path, None, Some(old.gid())));
     // A file system without modes rejects the call. On any other, the file then stays owner-only.
-    let _ = chmod(path, Mode::from_raw_mode(old.mode()));
+    let _ = chmod(path, Mode::from_raw_mode(old.mode() as _));
     Ok(())
 }
 
