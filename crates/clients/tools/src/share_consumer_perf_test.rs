@@ -53,7 +53,7 @@ const ABOUT: &str = "This tool is used to verify the share consumer performance.
 
 /// The records and bytes consumed so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Count {
+struct Consumption {
     records: u64,
     bytes: u64,
 }
@@ -69,8 +69,8 @@ struct Period {
 struct MeasuredConsumer {
     client_id: String,
     consumer: ShareConsumer,
-    count: Count,
-    reported: Count,
+    count: Consumption,
+    reported: Consumption,
     reported_at: i64,
 }
 
@@ -106,7 +106,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 /// Formats a report line with the total megabytes, and the megabytes and records per second.
-fn format_stats(dates: &DateFormat, total: Count, period: Period, since: Count) -> String {
+fn format_stats(dates: &DateFormat, total: Consumption, period: Period, since: Consumption) -> String {
     let seconds = (period.to - period.from) as f64 / 1000.0;
     format!(
         "{}, {}, {:.4}, {:.4}, {:.4}, {}, {}",
@@ -156,8 +156,8 @@ fn create_consumers(
         consumers.push(MeasuredConsumer {
             client_id,
             consumer,
-            count: Count::default(),
-            reported: Count::default(),
+            count: Consumption::default(),
+            reported: Consumption::default(),
             reported_at: 0,
         });
     }
@@ -179,7 +179,7 @@ async fn measure(
     };
     if options.has("show-consumer-stats") {
         for (number, measured) in (1..).zip(consumers.iter()) {
-            let stats = format_stats(&settings.format, measured.count, period, Count::default());
+            let stats = format_stats(&settings.format, measured.count, period, Consumption::default());
             let client_id = &measured.client_id;
             terminal.line(format!(
                 "Share consumer {number} having client id {client_id} consumption metrics- {stats}"
@@ -190,7 +190,7 @@ async fn measure(
     for measured in consumers.iter_mut() {
         measured.consumer.commit().await?;
     }
-    terminal.line(format_stats(&settings.format, count, period, Count::default()))?;
+    terminal.line(format_stats(&settings.format, count, period, Consumption::default()))?;
     if options.has("print-metrics") {
         print_metrics(consumers, period, terminal)?;
     }
@@ -203,8 +203,8 @@ async fn consume(
     settings: &PerfSettings,
     clock: &dyn Clock,
     terminal: &mut Terminal<'_>,
-) -> Result<Count, Failure> {
-    let mut total = Count::default();
+) -> Result<Consumption, Failure> {
+    let mut total = Consumption::default();
     let mut last_record = clock.monotonic();
     consumers
         .iter_mut()
@@ -216,7 +216,7 @@ async fn consume(
             let Some(measured) = consumers.get_mut(index) else {
                 continue;
             };
-            let polled = Count::from_records(&records);
+            let polled = Consumption::from_records(&records);
             measured.count.add(polled);
             total.add(polled);
             bar.advance(polled.records, terminal)?;
@@ -247,7 +247,7 @@ async fn poll(consumers: &mut [MeasuredConsumer]) -> Result<Vec<(usize, Vec<Acqu
     Ok(polled.filter(|(_, records)| !records.is_empty()).collect())
 }
 
-impl Count {
+impl Consumption {
     fn from_records(records: &[AcquiredRecord]) -> Self {
         Self {
             records: records.len() as u64,
@@ -292,11 +292,11 @@ mod tests {
     #[test]
     fn report_line_matches_kafka() {
         let dates = DateFormat::new("yyyy-MM-dd HH:mm:ss:SSS", TimeZone::UTC).unwrap();
-        let total = Count {
+        let total = Consumption {
             records: 100,
             bytes: 3 << 20,
         };
-        let since = Count {
+        let since = Consumption {
             records: 50,
             bytes: 1 << 20,
         };

@@ -31,11 +31,11 @@ struct Command {
 struct Argument {
     name: &'static str,
     help: &'static str,
-    count: Count,
+    count: ArgumentCount,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Count {
+enum ArgumentCount {
     One,
     AtMostOne,
     AtLeastOne,
@@ -109,10 +109,10 @@ impl Commands {
         let count = command.argument.as_ref().map(|argument| argument.count);
         let arguments_max = match count {
             None => 0,
-            Some(Count::One | Count::AtMostOne) => 1,
-            Some(Count::AtLeastOne | Count::Any) => usize::MAX,
+            Some(ArgumentCount::One | ArgumentCount::AtMostOne) => 1,
+            Some(ArgumentCount::AtLeastOne | ArgumentCount::Any) => usize::MAX,
         };
-        if matches!(count, Some(Count::One | Count::AtLeastOne)) && arguments.is_empty() {
+        if matches!(count, Some(ArgumentCount::One | ArgumentCount::AtLeastOne)) && arguments.is_empty() {
             return Err("too few arguments".to_owned());
         }
         unknown.extend(arguments.drain(arguments_max.min(arguments.len())..));
@@ -187,10 +187,10 @@ impl Argument {
     fn usage(&self) -> String {
         let name = self.name;
         match self.count {
-            Count::One => name.to_owned(),
-            Count::AtMostOne => format!("[{name}]"),
-            Count::AtLeastOne => format!("{name} [{name} ...]"),
-            Count::Any => format!("[{name} [{name} ...]]"),
+            ArgumentCount::One => name.to_owned(),
+            ArgumentCount::AtMostOne => format!("[{name}]"),
+            ArgumentCount::AtLeastOne => format!("{name} [{name} ...]"),
+            ArgumentCount::Any => format!("[{name} [{name} ...]]"),
         }
     }
 
@@ -319,7 +319,7 @@ fn print_history(history: &[String], count: Option<&str>, out: &mut dyn Write) -
     Ok(())
 }
 
-const fn argument(name: &'static str, count: Count, help: &'static str) -> Option<Argument> {
+const fn argument(name: &'static str, count: ArgumentCount, help: &'static str) -> Option<Argument> {
     Some(Argument { name, help, count })
 }
 
@@ -338,46 +338,50 @@ const COMMANDS: &[Command] = &[
         "cat",
         false,
         "Show the contents of metadata files.",
-        argument("targets", Count::AtLeastOne, "The metadata files to display."),
+        argument("targets", ArgumentCount::AtLeastOne, "The metadata files to display."),
     ),
     command(
         "cd",
         true,
         "Set the current working directory.",
-        argument("target", Count::AtMostOne, "The directory to change to."),
+        argument("target", ArgumentCount::AtMostOne, "The directory to change to."),
     ),
     command("exit", true, "Exit the metadata shell.", None),
     command(
         "find",
         false,
         "Search for nodes in the directory hierarchy.",
-        argument("paths", Count::Any, "The paths to start at."),
+        argument("paths", ArgumentCount::Any, "The paths to start at."),
     ),
     command("help", true, "Display this help message.", None),
     command(
         HISTORY,
         true,
         "Print command history.",
-        argument("numEntriesToShow", Count::AtMostOne, "The number of entries to show."),
+        argument(
+            "numEntriesToShow",
+            ArgumentCount::AtMostOne,
+            "The number of entries to show.",
+        ),
     ),
     command(
         "ls",
         false,
         "List metadata nodes.",
-        argument("targets", Count::Any, "The metadata node paths to list."),
+        argument("targets", ArgumentCount::Any, "The metadata node paths to list."),
     ),
     command(
         "man",
         true,
         "Show the help text for a specific command.",
-        argument("cmd", Count::One, "The command to get help text for."),
+        argument("cmd", ArgumentCount::One, "The command to get help text for."),
     ),
     command("pwd", true, "Print the current working directory.", None),
     command(
         "tree",
         false,
         "Show the contents of metadata nodes in a tree structure.",
-        argument("targets", Count::AtLeastOne, "The metadata nodes to display."),
+        argument("targets", ArgumentCount::AtLeastOne, "The metadata nodes to display."),
     ),
 ];
 /// The name of the `history` command, which takes a number as its argument.
