@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_io::time;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_records::{Batch, Batches, DecompressionLimits, Record, TimestampType};
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
+use crate::fetch::{fetch_partition, fetch_topic};
 use crate::in_flight::InFlight;
 use crate::leader_cache::LeaderCache;
 use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, ListedOffsets};
@@ -255,11 +256,8 @@ impl PartitionConsumer {
                 .entry(tp.topic.clone())
                 .or_default()
                 .push(FetchPartition {
-                    partition: tp.partition.0,
                     current_leader_epoch: leader.epoch,
-                    fetch_offset: offset,
-                    partition_max_bytes: self.config.partition_bytes_max,
-                    ..FetchPartition::default()
+                    ..fetch_partition(tp.partition.0, offset, self.config.partition_bytes_max)
                 });
         }
         for (node, topics) in by_node {
@@ -285,11 +283,9 @@ impl PartitionConsumer {
             let offset = |p: &FetchPartition| (TopicPartition::new(topic, p.partition), p.fetch_offset);
             fetch_offsets.extend(partitions.iter().map(offset));
         }
-        let topics = topics.into_iter().map(|(name, partitions)| FetchTopic {
-            topic: name.to_string(),
-            topic_id: self.leader_cache.topic(&name).map(|t| t.id).unwrap_or_default(),
-            partitions,
-            ..FetchTopic::default()
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            let topic_id = self.leader_cache.topic(&name).map(|t| t.id).unwrap_or_default();
+            fetch_topic(&name, topic_id, partitions)
         });
         let request = FetchRequest {
             max_wait_ms: i32::try_from(self.config.wait.as_millis()).unwrap_or(i32::MAX),

@@ -19,6 +19,7 @@ mod connector;
 mod consumer;
 mod coordinator;
 mod error;
+mod fetch;
 mod group_consumer;
 mod group_positions;
 mod in_flight;
@@ -53,6 +54,7 @@ pub use consumer::{
 };
 pub use coordinator::CoordinatorKey;
 pub use error::ClientError;
+pub use fetch::{fetch_partition, fetch_topic, fetched_bytes, fetched_partition};
 pub use group_consumer::{Assignor, GroupConfig, GroupConsumer, GroupProtocol, RebalanceEvent};
 pub use group_positions::{
     GroupPosition, decode_assignment, fetch_group_positions, fetch_positions, list_coordinator_groups,

@@ -6,12 +6,13 @@
 //! metadata nor retries.
 
 use klamm_protocol::Records;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::messages::produce_response::PartitionProduceResponse;
 use klamm_types::{ErrorCode, Uuid};
 
+use crate::fetch::{fetch_partition, fetch_topic, fetched_partition};
 use crate::{BrokerSender, ClientError, IsolationLevel};
 
 /// A client that produces to and fetches from one partition through its known leader.
@@ -62,30 +63,18 @@ impl<B: BrokerSender> PartitionClient<'_, B> {
         bytes_max: i32,
         isolation: IsolationLevel,
     ) -> Result<PartitionData, ClientError> {
-        let partition = FetchPartition {
-            partition: self.partition,
-            fetch_offset: offset,
-            partition_max_bytes: bytes_max,
-            ..Default::default()
-        };
-        let topic = FetchTopic {
-            topic: self.topic.to_owned(),
-            topic_id: self.topic_id,
-            partitions: vec![partition],
-            ..Default::default()
-        };
+        let partition = fetch_partition(self.partition, offset, bytes_max);
         let request = FetchRequest {
             max_bytes: bytes_max,
             isolation_level: isolation as i8,
-            topics: vec![topic],
+            topics: vec![fetch_topic(self.topic, self.topic_id, vec![partition])],
             ..Default::default()
         };
         let response = self.brokers.send_request(self.leader, &request, i16::MAX).await?;
         ClientError::check(response.error_code, None)?;
-        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         // The partition may be missing from the response, because a broker returns no partitions when it throttles the
         // client.
-        let data = data.ok_or(ClientError::Code {
+        let data = fetched_partition(response).ok_or(ClientError::Code {
             code: ErrorCode::THROTTLING_QUOTA_EXCEEDED,
             message: None,
         })?;

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use klamm_protocol::Request;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use klamm_records::{Batch, Batches, DecompressionLimits, TimestampType};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
+use crate::fetch::{fetch_partition, fetch_topic, fetched_bytes};
 use crate::leader_cache::LeaderCache;
 use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use crate::{Client, ClientError, IsolationLevel, Target};
@@ -283,7 +284,7 @@ impl Search<'_> {
     /// Returns the timestamp of the first unread record in `data`. The search advances past batches that contain no unread
     /// record.
     fn find_first_record(&mut self, data: &PartitionData) -> Result<Option<i64>, ()> {
-        let bytes = data.records.as_ref().map_or(&[][..], |records| records.bytes());
+        let bytes = fetched_bytes(data);
         for batch in Batches::new(bytes) {
             let batch = batch.map_err(drop)?;
             if batch.last_offset().0 < self.next {
@@ -339,19 +340,12 @@ fn take_round<'a>(searches: &mut VecDeque<Search<'a>>) -> Vec<Search<'a>> {
 
 fn fetch_request(round: &[Search<'_>]) -> FetchRequest {
     let topics = round.chunk_by(|a, b| a.position.partition.topic == b.position.partition.topic);
-    let topics = topics.map(|searches| FetchTopic {
-        topic: searches[0].position.partition.topic.to_string(),
-        topic_id: searches[0].position.topic_id,
-        partitions: searches
-            .iter()
-            .map(|search| FetchPartition {
-                partition: search.position.partition.partition.0,
-                fetch_offset: search.next,
-                partition_max_bytes: search.bytes_max,
-                ..FetchPartition::default()
-            })
-            .collect(),
-        ..FetchTopic::default()
+    let partition =
+        |search: &Search<'_>| fetch_partition(search.position.partition.partition.0, search.next, search.bytes_max);
+    let topics = topics.map(|searches| {
+        let first = &searches[0].position;
+        let partitions = searches.iter().map(partition).collect();
+        fetch_topic(&first.partition.topic, first.topic_id, partitions)
     });
     FetchRequest {
         max_bytes: RESPONSE_BYTES_MAX,

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::{Admin, ClientError, EndpointKind, IsolationLevel, LATEST_TIMESTAMP, Target};
+use klamm_client::{
+    Admin, ClientError, EndpointKind, IsolationLevel, LATEST_TIMESTAMP, Target, fetch_partition, fetched_bytes,
+};
 use klamm_config::Properties;
 use klamm_io::Monotonic;
-use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_records::{Batch, Batches};
@@ -267,11 +268,8 @@ impl Verification {
                 ..Default::default()
             });
             topic.partitions.push(FetchPartition {
-                partition: partition.id.partition.0,
-                fetch_offset: partition.offset,
                 log_start_offset: 0,
-                partition_max_bytes: self.fetch_size,
-                ..Default::default()
+                ..fetch_partition(partition.id.partition.0, partition.offset, self.fetch_size)
             });
         }
         let request = FetchRequest {
@@ -298,7 +296,7 @@ fn compare(replicas: &[i32], fetched: &ReplicaData) -> Comparison {
         let Some(partition) = fetched.get(replica) else {
             return comparison;
         };
-        let records = partition.records.as_ref().map_or(&[][..], Records::bytes);
+        let records = fetched_bytes(partition);
         all.push((*replica, partition.high_watermark, Batches::new(records)));
     }
     loop {

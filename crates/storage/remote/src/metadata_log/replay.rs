@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use klamm_client::{ClientError, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
+use klamm_client::{ClientError, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, fetch_partition, fetch_topic, fetched_bytes};
 use klamm_io::time;
-use klamm_protocol::Records;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_remote_metadata::{ReplayPosition, TOPIC};
 use klamm_types::{ErrorCode, NodeId, Offset, Uuid};
@@ -83,22 +82,15 @@ impl Replay {
 
     fn request(&self, positions: &[(usize, ReplayPosition)]) -> FetchRequest {
         let partition = |(index, position): &(usize, ReplayPosition)| FetchPartition {
-            partition: *index as i32,
-            fetch_offset: position.next_offset.0,
             last_fetched_epoch: position.last_epoch.0,
-            partition_max_bytes: PARTITION_BYTES_MAX,
-            ..FetchPartition::default()
+            ..fetch_partition(*index as i32, position.next_offset.0, PARTITION_BYTES_MAX)
         };
+        let partitions = positions.iter().map(partition).collect();
         FetchRequest {
             max_wait_ms: FETCH_WAIT_MS,
             min_bytes: 1,
             max_bytes: RESPONSE_BYTES_MAX,
-            topics: vec![FetchTopic {
-                topic: TOPIC.to_owned(),
-                topic_id: self.topic_id,
-                partitions: positions.iter().map(partition).collect(),
-                ..FetchTopic::default()
-            }],
+            topics: vec![fetch_topic(TOPIC, self.topic_id, partitions)],
             ..FetchRequest::default()
         }
     }
@@ -109,7 +101,7 @@ impl Replay {
             ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => return self.restart(index, position).await,
             code => return Err(unavailable(index, code)),
         }
-        let (log, bytes) = (&self.log, data.records.as_ref().map_or(&[][..], Records::bytes));
+        let (log, bytes) = (&self.log, fetched_bytes(data));
         if Offset(data.log_start_offset) > log.progress(index).log_start_offset {
             // The next startup could not replay the removed records.
             log.change(|state| {

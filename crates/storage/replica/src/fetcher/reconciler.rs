@@ -9,12 +9,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::Connection;
+use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes};
 use klamm_config::keys;
 use klamm_io::{LogRateLimiter, Monotonic, Tasks, time};
 use klamm_log::{CleanedSegment, LogConfig, LogError, PartitionLog, Reconciliation, ReconciliationStep};
-use klamm_protocol::Records;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -306,21 +305,14 @@ impl<'a> Attempt<'a> {
         }
         let name = self.partition.name();
         let identity = self.fetchers.replica_request(&self.connection);
+        let wanted = FetchPartition {
+            current_leader_epoch: self.leader_epoch.0,
+            log_start_offset: position.log_start.0,
+            ..fetch_partition(name.partition.0, offset.0, max_bytes)
+        };
         let request = FetchRequest {
             max_bytes,
-            topics: vec![FetchTopic {
-                topic: name.topic.to_string(),
-                topic_id: self.partition.topic_id(),
-                partitions: vec![FetchPartition {
-                    partition: name.partition.0,
-                    current_leader_epoch: self.leader_epoch.0,
-                    fetch_offset: offset.0,
-                    log_start_offset: position.log_start.0,
-                    partition_max_bytes: max_bytes,
-                    ..FetchPartition::default()
-                }],
-                ..FetchTopic::default()
-            }],
+            topics: vec![fetch_topic(&name.topic, self.partition.topic_id(), vec![wanted])],
             ..identity.map_err(|failure| {
                 failure
                     .message(self.leader)
@@ -345,7 +337,7 @@ impl<'a> Attempt<'a> {
         self.committed = self.committed.max(Offset(data.high_watermark));
         self.last_fetch = config.map(|config| (sent_at, config));
         self.release_fetcher()?;
-        let records = data.records.as_ref().map_or(&[][..], Records::bytes);
+        let records = fetched_bytes(data);
         self.fetchers
             .count_fetched(self.partition, FetcherKind::Regular, records.len() as u64);
         Ok(records.to_vec())

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use klamm_client::Connection;
+use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes, fetched_partition};
 use klamm_config::keys;
 use klamm_io::{LogRateLimiter, time};
 use klamm_log::{Corruption, LogError, OpenTransactions, PartitionLog, Repair};
-use klamm_protocol::Records;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_types::{ErrorCode, NodeId, Offset};
 
 use super::Cleaner;
@@ -298,32 +297,22 @@ impl SegmentRepairer {
         end: Offset,
     ) -> Result<Vec<u8>, RepairError> {
         let max_bytes = self.context.config().get(keys::REPLICA_FETCH_MAX_BYTES);
+        let wanted = fetch_partition(partition.name().partition.0, from.0, max_bytes);
         let request = FetchRequest {
             max_wait_ms: 0,
             max_bytes,
-            topics: vec![FetchTopic {
-                topic: partition.name().topic.to_string(),
-                topic_id: partition.topic_id(),
-                partitions: vec![FetchPartition {
-                    partition: partition.name().partition.0,
-                    fetch_offset: from.0,
-                    partition_max_bytes: max_bytes,
-                    ..FetchPartition::default()
-                }],
-                ..FetchTopic::default()
-            }],
+            topics: vec![fetch_topic(&partition.name().topic, partition.topic_id(), vec![wanted])],
             ..FetchRequest::default()
         };
         let response = connection.send_with_extra_timeout(&request, RESPONSE_TIMEOUT).await;
         let response = response.map_err(|e| e.to_string())?;
-        let topic = response.responses.into_iter().next();
-        let data = topic.and_then(|topic| topic.partitions.into_iter().next());
-        let data = data.ok_or_else(|| ErrorCode(response.error_code).to_string())?;
+        let request_error = ErrorCode(response.error_code);
+        let data = fetched_partition(response).ok_or_else(|| request_error.to_string())?;
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
             code => return Err(code.to_string()),
         }
-        let records = data.records.as_ref().map_or(&[][..], Records::bytes).to_vec();
+        let records = fetched_bytes(&data).to_vec();
         let has_all = data.high_watermark >= end.0;
         if records.is_empty() && !has_all {
             Err(format!("the replica's high watermark is only {}", data.high_watermark))

@@ -10,11 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::Connection;
+use klamm_client::{Connection, fetch_partition, fetch_topic, fetched_bytes, fetched_partition};
 use klamm_io::{Disk, TaskKind, Tasks, time};
 use klamm_log::{DirName, LogTail, partition_metadata};
-use klamm_protocol::Records;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_records::{BatchHeader, Batches};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
@@ -239,29 +238,21 @@ impl LeaderLog<'_> {
     }
 
     async fn fetch(&self, offset: Offset, max_bytes: i32) -> Option<PartitionData> {
+        let wanted = FetchPartition {
+            current_leader_epoch: self.leader_epoch.0,
+            ..fetch_partition(self.name.partition.0, offset.0, max_bytes)
+        };
         let request = FetchRequest {
-            topics: vec![FetchTopic {
-                topic: self.name.topic.to_string(),
-                topic_id: self.topic_id,
-                partitions: vec![FetchPartition {
-                    partition: self.name.partition.0,
-                    current_leader_epoch: self.leader_epoch.0,
-                    fetch_offset: offset.0,
-                    partition_max_bytes: max_bytes,
-                    ..FetchPartition::default()
-                }],
-                ..FetchTopic::default()
-            }],
+            topics: vec![fetch_topic(&self.name.topic, self.topic_id, vec![wanted])],
             ..FetchRequest::default()
         };
-        let response = self.connection.send(&request).await.ok()?;
-        response.responses.into_iter().next()?.partitions.into_iter().next()
+        fetched_partition(self.connection.send(&request).await.ok()?)
     }
 }
 
 /// Returns the fetched batches. An error response has none.
 fn batches(data: &PartitionData) -> Batches<'_> {
-    Batches::new(data.records.as_ref().map_or(&[][..], Records::bytes))
+    Batches::new(fetched_bytes(data))
 }
 
 const INTERVAL: Duration = Duration::from_secs(10);
