@@ -25,6 +25,7 @@ const LEVELS: &[(&str, u8, bool)] = &[
     ("klamm-machine", 2, true),
     ("klamm-metadata", 2, true),
     ("klamm-remote-metadata", 2, true),
+    ("klamm-http-client", 3, false),
     ("klamm-oauth", 3, false),
     ("klamm-audit", 3, true),
     ("klamm-controller", 3, true),
@@ -60,6 +61,7 @@ const SAME_LEVEL: &[(&str, &str)] = &[
     ("klamm-io", "klamm-types"),
     ("klamm-records", "klamm-protocol"),
     ("klamm-sasl", "klamm-config"),
+    ("klamm-oauth", "klamm-http-client"),
 ];
 
 /// The dependencies forbidden in pure crates, because they provide clocks, files, sockets, threads or randomness.

@@ -9,8 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
 use hyper::{StatusCode, Uri};
 use klamm_config::{HostPort, KubernetesKind, KubernetesObject, Properties};
+use klamm_http_client::HttpClient;
 use klamm_io::{Backoff, Io, ProcessEnvironment};
-use klamm_oauth::HttpClient;
 use klamm_tls::SslSettings;
 use serde_json::Value;
 
@@ -102,7 +102,7 @@ impl ApiClient {
             environment: ProcessEnvironment::default(),
             ..io.clone()
         };
-        HttpClient::without_retries(&io, uri, SslSettings::new(&tls), REQUEST_TIMEOUT)
+        HttpClient::new(&io, uri, SslSettings::new(&tls), REQUEST_TIMEOUT)
     }
 }
 

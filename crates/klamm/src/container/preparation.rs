@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use klamm_config::{HostPort, NodeConfig, Properties, parse_voters};
 use klamm_http::{HttpListener, Monitoring};
+use klamm_http_client::HttpClient;
 use klamm_io::{Io, ProcessEnvironment, block_on, time};
 use klamm_lifecycle::LocalSource;
-use klamm_oauth::HttpClient;
 use klamm_quorum::{Founding, FoundingPeer};
 use klamm_tls::SslSettings;
 
@@ -93,7 +93,7 @@ async fn scrape(io: &Io, address: HostPort) -> Result<String, String> {
     let uri = format!("http://{address}/metrics")
         .parse()
         .map_err(|_| format!("{address} is not a valid address"))?;
-    let client = HttpClient::without_retries(io, uri, SslSettings::new(&Properties::new()), SCRAPE_TIMEOUT);
+    let client = HttpClient::new(io, uri, SslSettings::new(&Properties::new()), SCRAPE_TIMEOUT);
     let response = client.get_up_to(None, METRICS_BYTES_MAX).await?;
     if !response.status().is_success() {
         return Err(format!("{address} responds with {}", response.status()));

@@ -11,7 +11,6 @@ mod http;
 mod key_set;
 mod location;
 mod node;
-mod proxy;
 mod retriever;
 mod settings;
 mod signed;
@@ -22,9 +21,7 @@ mod validator;
 mod verification_keys;
 
 pub use error::OAuthError;
-pub use http::HttpClient;
 pub use key_set::KeySet;
 pub use node::NodeOAuth;
-pub use proxy::{Proxy, open_tunnel};
 pub use token_source::{Token, TokenSource};
 pub use validator::TokenValidator;

@@ -9,13 +9,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
 use klamm_config::{Key, Password, UNSECURED_LOGIN_HANDLER, keys};
+use klamm_http_client::{Form, HttpClient};
 use klamm_io::Io;
 use serde_json::Value;
 
 use crate::allowlist::allowed_location;
 use crate::assertion::{Assertion, read_text};
 use crate::error::OAuthError;
-use crate::http::{Form, HttpClient};
+use crate::http::ProviderClient;
 use crate::location::Location;
 use crate::settings::{Settings, required};
 use crate::unsecured::{UnsecuredLogin, option};
@@ -24,7 +25,7 @@ use crate::validator::tls_settings;
 #[derive(Clone, Debug)]
 pub(crate) enum Retriever {
     File(Arc<Path>),
-    Endpoint { client: Box<HttpClient>, grant: Grant },
+    Endpoint { client: Box<ProviderClient>, grant: Grant },
     Unsecured(UnsecuredLogin),
 }
 
@@ -69,12 +70,15 @@ impl Retriever {
                     let ms = ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
                     Ok::<_, OAuthError>(ms.map_or(TIMEOUT, Duration::from_millis))
                 };
-                let client = HttpClient {
+                let http = HttpClient {
                     io: io.clone(),
                     uri,
                     tls: tls_settings(&io.environment, options),
                     connect_timeout: timeout(keys::SASL_LOGIN_CONNECT_TIMEOUT_MS)?,
                     read_timeout: timeout(keys::SASL_LOGIN_READ_TIMEOUT_MS)?,
+                };
+                let client = ProviderClient {
+                    http,
                     backoff: settings.duration(keys::SASL_LOGIN_RETRY_BACKOFF_MS)?,
                     backoff_max: settings.duration(keys::SASL_LOGIN_RETRY_BACKOFF_MAX_MS)?,
                 };
@@ -93,7 +97,7 @@ impl Retriever {
             Self::Endpoint { client, grant } => {
                 let response = client.fetch(Some(&grant.form(io).await?)).await?;
                 extract_token(&response).ok_or_else(|| {
-                    let endpoint = client.endpoint();
+                    let endpoint = client.http.endpoint();
                     OAuthError::new(format!(
                         "{endpoint}: The token endpoint response did not contain a valid JWT."
                     ))

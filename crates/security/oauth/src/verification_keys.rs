@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use klamm_config::keys;
+use klamm_http_client::HttpClient;
 use klamm_io::{Io, OpenMode, TaskKind, time};
 use klamm_tls::SslSettings;
 use tokio::sync::Notify;
 
 use crate::allowlist::allowed_location;
 use crate::error::OAuthError;
-use crate::http::HttpClient;
+use crate::http::ProviderClient;
 use crate::key_set::KeySet;
 use crate::location::Location;
 use crate::settings::Settings;
@@ -42,7 +43,7 @@ struct KeySource {
 #[derive(Debug)]
 enum Endpoint {
     File(Arc<Path>),
-    Http(Box<HttpClient>),
+    Http(Box<ProviderClient>),
 }
 
 impl VerificationKeys {
@@ -112,12 +113,8 @@ impl KeySource {
                 return Err(OAuthError::new(format!("{name} value must be positive")));
             }
             Location::Http(uri) => {
-                let client = HttpClient {
-                    io: io.clone(),
-                    uri,
-                    tls,
-                    connect_timeout: TIMEOUT,
-                    read_timeout: TIMEOUT,
+                let client = ProviderClient {
+                    http: HttpClient::new(io, uri, tls, TIMEOUT),
                     backoff: settings.duration(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS)?,
                     backoff_max: settings.duration(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS)?,
                 };
@@ -136,7 +133,7 @@ impl KeySource {
     async fn read(&mut self) -> Result<KeySet, OAuthError> {
         let (text, source_name) = match &self.location {
             Endpoint::File(path) => (read_file(&self.io, path).await?, path.display().to_string()),
-            Endpoint::Http(client) => (client.fetch(None).await?.to_vec(), client.endpoint()),
+            Endpoint::Http(client) => (client.fetch(None).await?.to_vec(), client.http.endpoint()),
         };
         let keys = KeySet::parse(&text).map_err(|reason| OAuthError::new(format!("{source_name}: {reason}")))?;
         for key in keys.skipped.iter().filter(|key| !self.skipped.contains(key)) {

@@ -1,4 +1,4 @@
-//! The HTTP/1.1 client for object stores, with a pool of idle connections.
+//! Sends the requests of the `object_store` crate, with a pool of idle connections.
 //!
 //! A request is retried after a broken connection, an incomplete response, throttling or a server error. All requests of an
 //! object store can be repeated. The caller limits the total time.
@@ -15,8 +15,8 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
 use hyper::{Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use klamm_config::Properties;
-use klamm_io::{Backoff, ConnectOptions, Io, Monotonic, Stream, TaskKind};
-use klamm_oauth::{Proxy, open_tunnel};
+use klamm_http_client::{Origin, USER_AGENT_VALUE};
+use klamm_io::{Backoff, ConnectOptions, Io, Monotonic, TaskKind};
 use klamm_tls::{ClientTls, SslSettings};
 use object_store::ClientOptions;
 use object_store::client::{
@@ -44,15 +44,6 @@ struct Pool {
 
 type Sender = SendRequest<HttpRequestBody>;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Origin {
-    has_tls: bool,
-    host: String,
-    port: u16,
-    /// The host and the port of the proxy.
-    proxy: Option<(String, u16)>,
-}
-
 impl Connector {
     pub(crate) fn new(io: &Io) -> Self {
         let pool = Pool {
@@ -69,19 +60,14 @@ impl Connector {
     /// Converts a request with an absolute URL to the form that its connection needs.
     fn prepare(&self, mut request: HttpRequest) -> Result<(Origin, HttpRequest), String> {
         let uri = request.uri().clone();
-        let (has_tls, default_port) = match uri.scheme_str() {
-            Some("https") => (true, 443),
-            Some("http") if self.options.allows_plaintext => (false, 80),
+        match uri.scheme_str() {
+            Some("https") => {}
+            Some("http") if self.options.allows_plaintext => {}
             _ => return Err("the endpoint's URL must start with https://".to_owned()),
-        };
+        }
         let authority = uri.authority().ok_or("the endpoint's URL has no host")?;
-        let proxy = self.options.proxy(&self.pool.io.environment, has_tls, authority.host());
-        let origin = Origin {
-            has_tls,
-            host: authority.host().to_owned(),
-            port: authority.port_u16().unwrap_or(default_port),
-            proxy: proxy.map(|Proxy { host, port }| (host, port)),
-        };
+        let environment = &self.pool.io.environment;
+        let origin = Origin::new(&uri, |has_tls, host| self.options.proxy(environment, has_tls, host));
         // A signer that covers the header has already set it.
         let host = HeaderValue::from_str(authority.as_str()).map_err(|error| error.to_string())?;
         request.headers_mut().entry(HOST).or_insert(host);
@@ -99,7 +85,7 @@ impl Connector {
         {
             request.headers_mut().remove(AUTHORIZATION);
         }
-        if has_tls || origin.proxy.is_none() {
+        if !origin.needs_absolute_url() {
             *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
         Ok((origin, request))
@@ -168,25 +154,15 @@ impl Pool {
     }
 
     async fn connect(&self, origin: &Origin) -> Result<Sender, String> {
-        let Origin {
-            has_tls,
-            host,
-            port,
-            proxy,
-        } = origin;
-        let mut stream = match proxy {
-            Some((host, port)) => self.connect_to(host, *port).await?,
-            None => self.connect_to(host, *port).await?,
-        };
-        if *has_tls {
-            if proxy.is_some() {
-                open_tunnel(&mut stream, &format!("{host}:{port}"), USER_AGENT_VALUE).await?;
-            }
-            let (config, name) = (self.tls().await?.config(), host.trim_matches(['[', ']']));
-            let secured = Box::pin(stream.connect_tls(config, name)).await;
+        let connected = origin.connect(&self.io, &ConnectOptions::default()).await;
+        let mut stream = connected.map_err(|reason| format!("cannot connect to {origin}: {reason}"))?;
+        if origin.has_tls() {
+            let tls = self.tls().await?;
+            let secured = origin.start_tls(stream, tls).await;
             stream = secured.map_err(|error| {
                 format!(
-                    "the TLS handshake with {host} failed: {error}. For a private CA, set SSL_CERT_FILE to its PEM file"
+                    "the TLS handshake with {origin} failed: {error}. For a private CA, \
+                     set SSL_CERT_FILE to its PEM file"
                 )
             })?;
         }
@@ -197,13 +173,6 @@ impl Pool {
             .tasks
             .spawn(TaskKind::Client, async move { drop(connection.await) });
         Ok(sender)
-    }
-
-    async fn connect_to(&self, host: &str, port: u16) -> Result<Stream, String> {
-        let failed = |error| format!("cannot connect to {host}:{port}: {error}");
-        let addresses = self.io.net.resolve(host, port).await.map_err(failed)?;
-        let connected = self.io.net.connect_any(&addresses, &ConnectOptions::default()).await;
-        connected.map_err(failed)
     }
 
     async fn tls(&self) -> Result<ClientTls, String> {
@@ -222,7 +191,6 @@ impl Pool {
     }
 }
 
-const USER_AGENT_VALUE: &str = concat!("Klamm/", env!("CARGO_PKG_VERSION"));
 const RETRIES: usize = 3;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);

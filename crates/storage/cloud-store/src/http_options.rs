@@ -2,8 +2,8 @@
 
 use hyper::Uri;
 use hyper::header::HeaderValue;
+use klamm_http_client::Proxy;
 use klamm_io::ProcessEnvironment;
-use klamm_oauth::Proxy;
 use object_store::{ClientConfigKey, ClientOptions};
 
 #[derive(Clone, Debug, Default)]

@@ -11,9 +11,9 @@ use axum::http::{HeaderValue, StatusCode, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use klamm_config::{NodeConfig, Properties, keys};
+use klamm_http_client::HttpClient;
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::{Io, Monotonic, time};
-use klamm_oauth::HttpClient;
 use klamm_tls::SslSettings;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -179,7 +179,7 @@ impl SchemaRegistry {
         let invalid_token = |_| LookupError::Unavailable("the bearer token contains invalid characters".to_owned());
         let authorization = authorization.map_err(invalid_token)?;
         // The caller's shorter timeout covers the connection and the response together.
-        let client = HttpClient::without_retries(&self.io, uri, self.tls.clone(), 2 * REQUEST_TIMEOUT);
+        let client = HttpClient::new(&self.io, uri, self.tls.clone(), 2 * REQUEST_TIMEOUT);
         let response = client.get(authorization.as_ref()).await;
         let response = response.map_err(LookupError::Unavailable)?;
         parse_response(response.status(), response.body())

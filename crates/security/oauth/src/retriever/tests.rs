@@ -150,15 +150,10 @@ fn only_a_request_without_a_secret_follows_redirects() {
         let moved = "HTTP/1.1 301 Moved Permanently\r\nlocation: /keys/\r\ncontent-length: 0\r\n\r\n";
         let keys = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
         let mut requests = start_provider(&simulation, Box::leak(Box::new([moved, keys, moved])));
-        let client = HttpClient {
-            io: simulation.host("client").io(),
-            uri: "http://id/keys".parse().unwrap(),
-            tls: SslSettings::new(&Properties::new()),
-            connect_timeout: TIMEOUT,
-            read_timeout: TIMEOUT,
-            backoff: Duration::ZERO,
-            backoff_max: Duration::ZERO,
-        };
+        let io = simulation.host("client").io();
+        let uri = "http://id/keys".parse().unwrap();
+        let tls = SslSettings::new(&Properties::new());
+        let client = ProviderClient::without_retries(HttpClient::new(&io, uri, tls, TIMEOUT));
         assert_eq!(client.fetch(None).await.as_deref(), Ok(b"{}".as_slice()));
         for path in ["/keys", "/keys/"] {
             let request = requests.recv().await.unwrap();

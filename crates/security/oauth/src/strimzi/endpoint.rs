@@ -10,19 +10,20 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use klamm_config::Properties;
+use klamm_http_client::{Form, HttpClient};
 use klamm_io::{Io, time};
 use klamm_tls::SslSettings;
 use serde_json::Value;
 
 use super::options::Options;
 use crate::error::OAuthError;
-use crate::http::{Form, HttpClient};
+use crate::http::ProviderClient;
 use crate::location::Location;
 use crate::verification_keys::read_file;
 
 #[derive(Debug)]
 pub(super) struct Endpoint {
-    client: HttpClient,
+    client: ProviderClient,
     credentials: Credentials,
     retries: u32,
     retry_backoff: Duration,
@@ -50,10 +51,10 @@ impl Endpoint {
                 .map(|seconds| Duration::from_secs(seconds.into()))
         };
         Ok(Self {
-            client: HttpClient {
+            client: ProviderClient::without_retries(HttpClient {
                 connect_timeout: timeout("oauth.connect.timeout.seconds")?,
-                ..HttpClient::without_retries(io, uri, tls_settings(options), timeout("oauth.read.timeout.seconds")?)
-            },
+                ..HttpClient::new(io, uri, tls_settings(options), timeout("oauth.read.timeout.seconds")?)
+            }),
             credentials: Credentials::load(options)?,
             retries: options.number("oauth.http.retries", 0, 0)?,
             retry_backoff: Duration::from_millis(options.number("oauth.http.retry.pause.millis", 0, 0)?.into()),
@@ -65,7 +66,7 @@ impl Endpoint {
         match &self.credentials {
             Credentials::Header(header) => Ok(header.clone()),
             Credentials::TokenFile(path) => {
-                let token = read_file(&self.client.io, path).await?;
+                let token = read_file(&self.client.http.io, path).await?;
                 bearer_header(String::from_utf8_lossy(&token).trim()).map(Some)
             }
         }
@@ -92,7 +93,7 @@ impl Endpoint {
         match (authorization, form) {
             (authorization, Some(body)) => self.client.fetch(Some(&Form { authorization, body })).await,
             (None, None) => self.client.fetch(None).await,
-            (Some(authorization), None) => match self.client.get(Some(&authorization)).await {
+            (Some(authorization), None) => match self.client.http.get(Some(&authorization)).await {
                 Ok(response) if response.status() == StatusCode::OK => Ok(response.into_body()),
                 Ok(response) => Err(self.error(&format!("the response status is {}", response.status()))),
                 Err(reason) => Err(self.error(&reason)),
@@ -101,7 +102,7 @@ impl Endpoint {
     }
 
     pub(super) fn error(&self, reason: &str) -> OAuthError {
-        OAuthError::new(format!("{}: {reason}", self.client.endpoint()))
+        OAuthError::new(format!("{}: {reason}", self.client.http.endpoint()))
     }
 }
 

@@ -1,10 +1,14 @@
-//! Selects the HTTP proxy for an identity provider from Java's system properties, and opens tunnels through it.
+//! Selects the HTTP proxy from Java's system properties, and opens tunnels through it.
+
+use std::fmt;
 
 use bytes::BytesMut;
 use klamm_io::{Part, ProcessEnvironment, Stream};
 
+use crate::USER_AGENT_VALUE;
+
 /// The address of an HTTP proxy.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Proxy {
     pub host: String,
     pub port: u16,
@@ -42,6 +46,18 @@ impl Proxy {
     }
 }
 
+impl fmt::Display for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Unlike a URL, a system property may have an IPv6 address without brackets.
+        let Self { host, port } = self;
+        if host.contains(':') && !host.starts_with('[') {
+            write!(f, "[{host}]:{port}")
+        } else {
+            write!(f, "{host}:{port}")
+        }
+    }
+}
+
 /// Returns whether connections to `host` bypass the proxy. Loopback addresses bypass the proxy unless `http.nonProxyHosts`
 /// is set to an empty string.
 fn is_excluded(non_proxy_hosts: Option<&str>, host: &str) -> bool {
@@ -64,8 +80,9 @@ fn is_excluded(non_proxy_hosts: Option<&str>, host: &str) -> bool {
 }
 
 /// Requests a tunnel to `authority` (`host:port`) on a connection to a proxy (RFC 9110, section 9.3.6).
-pub async fn open_tunnel(stream: &mut Stream, authority: &str, user_agent: &str) -> Result<(), String> {
-    let request = format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\nUser-Agent: {user_agent}\r\n\r\n");
+pub(crate) async fn open_tunnel(stream: &mut Stream, authority: &str) -> Result<(), String> {
+    let request =
+        format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\nUser-Agent: {USER_AGENT_VALUE}\r\n\r\n");
     let sent = stream.send(&[Part::Bytes(request.as_bytes())]).await;
     sent.map_err(|error| error.to_string())?;
     // A TLS server sends nothing before it receives the ClientHello, so these reads cannot consume any bytes beyond the
@@ -100,6 +117,14 @@ const RESPONSE_BYTES_MAX: usize = 16 * 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_ipv6_address_is_printed_in_brackets() {
+        for (host, expected) in [("::1", "[::1]:80"), ("[::1]", "[::1]:80"), ("p", "p:80")] {
+            let host = host.to_owned();
+            assert_eq!(Proxy { host, port: 80 }.to_string(), expected);
+        }
+    }
 
     #[test]
     fn the_proxy_is_selected_as_in_a_jvm() {
