@@ -88,7 +88,8 @@ impl Authenticator {
         self.handshake(&mut channel).await?;
         let mut random = [0; 24];
         self.io.random.fill(&mut random);
-        let (sasl, host) = (self.sasl.clone(), self.host.clone());
+        let sasl = self.sasl.clone();
+        let host = self.host.clone();
         let start_exchange = move || {
             sasl.start(klamm_sasl::nonce(random), |kerberos| {
                 klamm_gssapi::initiate(kerberos, &host)

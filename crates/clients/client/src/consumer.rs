@@ -295,7 +295,8 @@ impl PartitionConsumer {
             topics: topics.collect(),
             ..FetchRequest::default()
         };
-        let (client, wait) = (self.client.clone(), self.config.wait);
+        let client = self.client.clone();
+        let wait = self.config.wait;
         self.busy_nodes.insert(node);
         self.fetches.push(async move {
             let response = async {

@@ -42,7 +42,8 @@ impl LeaderCache {
                     });
                 }
             }
-            let (id, error) = (topic.topic_id, ErrorCode(topic.error_code));
+            let id = topic.topic_id;
+            let error = ErrorCode(topic.error_code);
             self.topics.insert(name.clone(), TopicLeaders { id, error, leaders });
         }
     }

@@ -217,7 +217,8 @@ impl Sender {
     }
 
     fn enqueue(&mut self, partition: TopicPartition, entry: BufferedRecord) {
-        let (created, size) = (self.now(), entry.record.size_bytes());
+        let created = self.now();
+        let size = entry.record.size_bytes();
         // As in Kafka (KIP-794), the sticky partition changes after `batch.size` bytes, however many batches they took.
         if entry.record.partition.is_none()
             && entry.record.key.is_none()

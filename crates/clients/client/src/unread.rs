@@ -133,7 +133,8 @@ pub async fn find_unread<B: BrokerSender>(
 ) -> Result<UnreadByPosition, ClientError> {
     let partitions: BTreeSet<&TopicPartition> = positions.iter().map(|position| &position.partition).collect();
     let ends = list_at_leader(brokers, leader, &partitions, LATEST_TIMESTAMP, UNCOMMITTED).await?;
-    let (mut result, mut searches) = (UnreadByPosition::new(), VecDeque::new());
+    let mut result = UnreadByPosition::new();
+    let mut searches = VecDeque::new();
     for position in positions {
         let end = ends.get(&position.partition).copied();
         let end = end.unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));

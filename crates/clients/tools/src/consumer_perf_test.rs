@@ -254,7 +254,9 @@ fn per_second(amount: f64, ms: i64) -> f64 {
 
 /// Prints the subset of the Java client's metrics that the tool measures.
 fn print_metrics(start: Sample, end: Sample, client_id: &str, terminal: &mut Terminal<'_>) -> Outcome {
-    let (bytes, records, elapsed_ms) = (end.bytes as f64, end.records as f64, end.at - start.at);
+    let bytes = end.bytes as f64;
+    let records = end.records as f64;
+    let elapsed_ms = end.at - start.at;
     let metrics = [
         (
             "consumer-coordinator-metrics:rebalance-latency-total",

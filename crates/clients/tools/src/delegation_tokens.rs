@@ -203,7 +203,8 @@ async fn create(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -
 }
 
 async fn renew(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let (hmac, renew_period_ms) = (parse_hmac(options)?, parse_period(options, "renew-time-period")?);
+    let hmac = parse_hmac(options)?;
+    let renew_period_ms = parse_period(options, "renew-time-period")?;
     let formatted = STANDARD.encode(&hmac);
     terminal.line(format!(
         "Calling renew token operation with hmac :{formatted} , renew-time-period :{renew_period_ms}"
@@ -222,7 +223,8 @@ async fn renew(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) ->
 }
 
 async fn expire(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let (hmac, expiry_time_period_ms) = (parse_hmac(options)?, parse_period(options, "expiry-time-period")?);
+    let hmac = parse_hmac(options)?;
+    let expiry_time_period_ms = parse_period(options, "expiry-time-period")?;
     let formatted = STANDARD.encode(&hmac);
     terminal.line(format!(
         "Calling expire token operation with hmac :{formatted} , expire-time-period :{expiry_time_period_ms}"

@@ -157,7 +157,8 @@ impl Verification {
     async fn new(admin: &Admin, options: &Options) -> Result<Self, Failure> {
         let filter = TopicFilter::new(options.value("topics-include")?.unwrap_or(".*"))?;
         let start_timestamp = options.number("time")?.unwrap_or(LATEST_TIMESTAMP);
-        let (mut topics, mut partitions) = (BTreeMap::new(), Vec::new());
+        let mut topics = BTreeMap::new();
+        let mut partitions = Vec::new();
         for topic in admin.list_topics().await? {
             let name = topic.name.unwrap_or_default();
             if !filter.matches(&name)? {
@@ -305,7 +306,8 @@ fn compare(replicas: &[i32], fetched: &ReplicaData) -> Comparison {
             let Some(Ok(batch)) = batches.next() else {
                 return comparison;
             };
-            let (last_offset, crc) = (batch.header().last_offset().0, batch.header().crc());
+            let last_offset = batch.header().last_offset().0;
+            let crc = batch.header().crc();
             if last_offset >= *high_watermark {
                 return comparison;
             }

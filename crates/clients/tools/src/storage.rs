@@ -277,7 +277,8 @@ fn report_step(step: FormatStep<'_>, progress: &mut Progress, terminal: &mut Ter
             done,
             total,
         } => {
-            let (kind, path) = (directory.kind.description(), directory.path.display());
+            let kind = directory.kind.description();
+            let path = directory.path.display();
             let line = format!(
                 "Formatting {kind} {path} with metadata.version {}.",
                 metadata_version.name()

@@ -316,7 +316,8 @@ impl ShareConsumer {
             .entry(leader)
             .or_default()
             .prepare_fetch(&mut request, partitions);
-        let (client, wait) = (self.client.clone(), self.config.wait);
+        let client = self.client.clone();
+        let wait = self.config.wait;
         self.requests.push(async move {
             let response = async {
                 let connection = client.connection(Target::Node(leader)).await?;

@@ -29,7 +29,8 @@ pub struct ClusterView {
 
 impl ClusterView {
     pub(crate) async fn find(client: &Client) -> Result<Self, UnknownView> {
-        let (clock, mut backoff) = (&client.io().clock, client.backoff());
+        let clock = &client.io().clock;
+        let mut backoff = client.backoff();
         let retry_until = clock.monotonic().plus(client.config().call_timeout);
         loop {
             // The caller's client may be pinned, or connected to a broker that has stopped responding.

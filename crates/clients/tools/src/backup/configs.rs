@@ -155,7 +155,9 @@ pub(super) async fn import(
 ) -> Outcome {
     let running = running_brokers(&importer.admin).await?;
     for entry in entries {
-        let (resource_type, name, subject) = (type_id(entry.kind), entry.name.as_str(), entry.subject());
+        let resource_type = type_id(entry.kind);
+        let name = entry.name.as_str();
+        let subject = entry.subject();
         let change = format!("set the configs of {subject}");
         if entry.kind == ConfigKind::Broker && !running.contains(&entry.name) {
             journal.failed(section, &change, "the cluster has no such running broker")?;
@@ -194,7 +196,8 @@ pub(super) async fn apply(
 ) -> Result<bool, Failure> {
     let ConfigComparison { subject, current, .. } = comparison;
     let scope = scope_of(comparison.resource_type);
-    let (mut changes, mut differs) = (Vec::new(), false);
+    let mut changes = Vec::new();
+    let mut differs = false;
     for (key, value) in comparison.wanted {
         let existing = current.get(key);
         let visible = existing.and_then(Option::as_deref);

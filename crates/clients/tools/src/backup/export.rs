@@ -87,7 +87,8 @@ async fn read_cluster(
         read_section(admin, section, &existing, &mut backup)
             .await
             .map_err(|error| {
-                let (name, reason) = (section.name(), java::error_message(&error));
+                let name = section.name();
+                let reason = java::error_message(&error);
                 Failure::message(printable(&format!(
                     "Cannot export the {name}: {}. No backup was written. To export the other sections, use --only.",
                     reason.trim_end_matches('.')

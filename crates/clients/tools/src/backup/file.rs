@@ -153,7 +153,8 @@ impl Backup {
     }
 
     pub(super) fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
-        let (cluster_id, exported_at) = (Value::from(&*self.cluster_id), Value::from(&*self.exported_at));
+        let cluster_id = Value::from(&*self.cluster_id);
+        let exported_at = Value::from(&*self.exported_at);
         let header = format!(
             "{{\n  \"version\": {},\n  \"cluster_id\": {cluster_id},\n  \"exported_at\": {exported_at}",
             self.version

@@ -41,7 +41,8 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
         let consumed = entry.partitions.iter().filter(|(_, offset)| **offset > 0);
         pending.extend(consumed.map(|(index, _)| TopicPartition::new(&entry.topic, *index)));
     }
-    let (now, mut unavailable) = (admin.client.io().clock.wall().0, 0_usize);
+    let now = admin.client.io().clock.wall().0;
+    let mut unavailable = 0_usize;
     let uploaded_ends = read_uploaded_ends(admin, &pending).await;
     // The first lookup finds no record in a busy partition, whose newest one is above the high watermark.
     for timestamp in [MAX_TIMESTAMP, now, (now - REPLICATION_LAG_MS).max(0)] {
@@ -74,7 +75,8 @@ pub(super) async fn export(admin: &Admin, backup: &mut Backup) {
 
 /// Returns the offset up to which each partition is known to be in the bucket.
 async fn read_uploaded_ends(admin: &Admin, partitions: &BTreeSet<TopicPartition>) -> BTreeMap<TopicPartition, i64> {
-    let (mut ends, mut unknown) = (BTreeMap::new(), BTreeSet::new());
+    let mut ends = BTreeMap::new();
+    let mut unknown = BTreeSet::new();
     let uploads = list_offsets(admin, partitions, LATEST_TIERED_TIMESTAMP).await;
     for (partition, last) in uploads.unwrap_or_default() {
         let Ok(last) = last else { continue };

@@ -87,7 +87,8 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.handle_help_and_version(ABOUT, terminal)?;
     let file = super::file_operand(&options)?;
     let file = file.ok_or_else(|| Failure::usage("Give the file to import, or - for standard input"))?;
-    let (admin, is_dry_run) = (super::connect(&options, terminal)?, options.has("dry-run"));
+    let admin = super::connect(&options, terminal)?;
+    let is_dry_run = options.has("dry-run");
     let import = ImportOptions {
         is_dry_run,
         is_unverified: options.has("unverified"),
@@ -201,7 +202,8 @@ fn read(file: &str, terminal: &mut Terminal<'_>) -> io::Result<Vec<u8>> {
     if file != STANDARD_STREAM {
         return read_file(&terminal.io, Path::new(file));
     }
-    let (mut bytes, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    let mut bytes = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     loop {
         let count = terminal.input.read(&mut buffer)?;
         if count == 0 {

@@ -157,7 +157,8 @@ pub(super) async fn read_topics(admin: &Admin, view: Option<&ClusterView>) -> Re
         Some(_) => admin.reassignments(None).await?,
         None => BTreeMap::new(),
     };
-    let (mut scan, mut topics) = (TopicScan::new(admin), Topics::new());
+    let mut scan = TopicScan::new(admin);
+    let mut topics = Topics::new();
     while let Some(page) = scan.next_page().await? {
         for slice in page {
             let Some(first) = slice.partitions.iter().min_by_key(|partition| partition.index) else {

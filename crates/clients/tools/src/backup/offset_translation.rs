@@ -57,7 +57,8 @@ impl<'a> OffsetTranslator<'a> {
             let indexes = entry.partitions.keys().filter(|index| **index < count);
             wanted.extend(indexes.map(|index| TopicPartition::new(&entry.topic, *index)));
         }
-        let (mut fingerprints, mut queries) = (BTreeMap::new(), Vec::new());
+        let mut fingerprints = BTreeMap::new();
+        let mut queries = Vec::new();
         for fingerprint in &backup.fingerprints {
             let partition = TopicPartition::new(&fingerprint.topic, fingerprint.partition);
             if wanted.contains(&partition) && !importer.options.assumes_same_records {

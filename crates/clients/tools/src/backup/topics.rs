@@ -59,7 +59,8 @@ pub(super) async fn import(
     backup: &Backup,
     journal: &mut Journal<'_, '_>,
 ) -> Result<PartitionCounts, Failure> {
-    let (mut planned, mut missing) = (PartitionCounts::new(), Vec::new());
+    let mut planned = PartitionCounts::new();
+    let mut missing = Vec::new();
     // An exported tiered topic has records in a bucket, whose offsets producers would reuse in an empty topic.
     let expects_restore = !backup.exported_at.is_empty() && !importer.options.creates_tiered_topics;
     let topics: Vec<_> = backup
@@ -216,7 +217,8 @@ async fn create(
             .iter()
             .map(|result| (result.name.as_str(), result))
             .collect();
-        let (count, mut retried_error) = (request.topics.len(), None);
+        let count = request.topics.len();
+        let mut retried_error = None;
         for topic in std::mem::take(&mut request.topics) {
             let result = results.get(topic.name.as_str()).ok_or(ClientError::Closed)?;
             let result = ClientError::check(result.error_code, result.error_message.as_deref());

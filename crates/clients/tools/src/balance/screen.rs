@@ -282,7 +282,8 @@ fn first_rows<const N: usize>(
     rows: impl ExactSizeIterator<Item = [String; N]>,
     is_verbose: bool,
 ) -> Vec<String> {
-    let (total, shown) = (rows.len(), if is_verbose { usize::MAX } else { LINES_MAX });
+    let total = rows.len();
+    let shown = if is_verbose { usize::MAX } else { LINES_MAX };
     let mut lines = table(head, rows.take(shown));
     lines.extend((total > shown).then(|| describe_omitted(total - shown)));
     lines

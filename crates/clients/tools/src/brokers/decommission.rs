@@ -251,7 +251,8 @@ async fn unregister_stopped(
 ) -> Result<BTreeSet<i32>, Failure> {
     let mut running = BTreeSet::new();
     for id in brokers.iter().copied() {
-        let (broker, replicas) = (observation.snapshot.broker(id), observation.snapshot.replicas_on(id));
+        let broker = observation.snapshot.broker(id);
+        let replicas = observation.snapshot.replicas_on(id);
         if broker.is_some_and(|broker| !broker.is_leaving) {
             return Err(Failure::message(format!(
                 "The decommissioning of broker {id} was cancelled."

@@ -92,7 +92,8 @@ pub(super) async fn end(session: &mut Session, brokers: &BTreeSet<i32>, terminal
         .filter(is_absent)
         .find(|broker| snapshot.replicas_on(broker.id) > 0)
     {
-        let (id, state) = (absent.id, absent.state_label());
+        let id = absent.id;
+        let state = absent.state_label();
         terminal.line(format!(
             "Run klamm balance apply --goals leaders when broker {id} ({state}) is back in service."
         ))?;

@@ -222,7 +222,8 @@ pub(super) async fn describe_users_and_clients(
         let infos: Vec<String> = infos
             .map(|info| format!("{}=iterations={}", mechanism_name(info.mechanism), info.iterations))
             .collect();
-        let (user, infos) = (result.user, infos.join(", "));
+        let user = result.user;
+        let infos = infos.join(", ");
         terminal.line(format!(
             "SCRAM credential configs for user-principal '{user}' are {infos}"
         ))?;

@@ -144,7 +144,9 @@ fn format_config(config: &DescribeConfigsResourceResult) -> String {
         format!("{}:{}={}", source_name(s.source), s.name, text(&s.value))
     };
     let synonyms: Vec<String> = config.synonyms.iter().map(synonym).collect();
-    let (name, value, is_sensitive) = (&config.name, text(&config.value), config.is_sensitive);
+    let name = &config.name;
+    let value = text(&config.value);
+    let is_sensitive = config.is_sensitive;
     format!(
         "  {name}={value} sensitive={is_sensitive} synonyms={{{}}}",
         synonyms.join(", ")

@@ -96,7 +96,9 @@ impl Commands {
             return Ok(Invocation::Empty);
         };
         let command = self.find_command(name)?;
-        let (mut arguments, mut unknown, mut is_after_options) = (Vec::new(), Vec::new(), false);
+        let mut arguments = Vec::new();
+        let mut unknown = Vec::new();
+        let mut is_after_options = false;
         for word in words {
             match word {
                 _ if is_after_options || !is_option(word) => arguments.push(word),

@@ -98,7 +98,8 @@ impl Component {
 /// Converts a glob to a regular expression. Returns `None` if the glob is a literal name or is malformed.
 fn glob_to_regex(glob: &str) -> Option<String> {
     let mut out = "^".to_owned();
-    let (mut is_literal, mut is_in_group) = (true, false);
+    let mut is_literal = true;
+    let mut is_in_group = false;
     let mut chars = glob.chars();
     while let Some(c) = chars.next() {
         match c {

@@ -74,7 +74,8 @@ impl EarlyExit {
 
 /// Parses arguments like argparse4j: options can appear anywhere, be abbreviated, and take their value after `=`.
 fn parse(args: &[String]) -> Result<ParsedArgs, EarlyExit> {
-    let (mut source, mut command) = (None, Vec::new());
+    let mut source = None;
+    let mut command = Vec::new();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         if arg == "--" {

@@ -122,7 +122,8 @@ fn readline_failure(error: ReadlineError) -> Failure {
 /// Splits a line into words at whitespace that is not quoted or escaped. Trailing whitespace yields an empty last word.
 fn split(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
-    let (mut quote, mut chars) = (None, line.trim_start().chars());
+    let mut quote = None;
+    let mut chars = line.trim_start().chars();
     while let Some(c) = chars.next() {
         let Some(word) = words.last_mut() else { break };
         match c {

@@ -287,7 +287,8 @@ async fn describe(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_
 }
 
 async fn describe_producers(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
-    let (partition, broker) = (parse_partition(parsed), parsed.number("--broker-id"));
+    let partition = parse_partition(parsed);
+    let broker = parsed.number("--broker-id");
     let location = broker.map_or("leader".to_owned(), |id: i32| format!("broker {id}"));
     let context = format!("Failed to describe producers for partition {partition} on {location}");
     let described = transaction_admin::describe_producers(admin, &[partition], broker).await;
