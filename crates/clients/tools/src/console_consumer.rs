@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientError, ConsumedRecord, EndpointKind, GroupConsumer, PartitionConsumer, StartOffset};
+use klamm_client::{Client, ClientError, ConsumedRecord, GroupConsumer, PartitionConsumer, StartOffset};
 use klamm_config::Properties;
 use klamm_io::time;
 use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -16,6 +16,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin;
 use crate::client_properties;
+use crate::common_options;
 use crate::consumer_config;
 use crate::failure::{Failure, Outcome};
 use crate::formatter::{self, Formatter};
@@ -27,11 +28,7 @@ use crate::topic_filter::TopicFilter;
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text("topic", "topic", "The topic to consume."),
-    text(
-        "include",
-        "Java regex (String)",
-        "Topics to consume, as a regular expression.",
-    ),
+    common_options::INCLUDE,
     integer(
         "partition",
         "partition",
@@ -42,23 +39,11 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "consume offset",
         "An offset, 'earliest' or 'latest'. (default: latest)",
     ),
-    text(
-        "consumer-property",
-        "consumer_prop",
-        "Deprecated: use --command-property.",
-    ),
-    text(
-        "command-property",
-        "consumer_prop",
-        "A consumer property, as key=value.",
-    ),
+    common_options::CONSUMER_PROPERTY,
+    common_options::CONSOLE_COMMAND_PROPERTY,
     text("consumer.config", "config file", "Deprecated: use --command-config."),
     text("command-config", "config file", "A properties file for the consumer."),
-    text(
-        "formatter",
-        "class",
-        "The formatter. (default: org.apache.kafka.tools.consumer.DefaultMessageFormatter)",
-    ),
+    common_options::FORMATTER,
     text("property", "prop", "Deprecated: use --formatter-property."),
     text(
         "formatter-property",
@@ -67,20 +52,12 @@ pub(crate) const OPTIONS: &[Opt] = &[
          print.headers, print.value, key.separator, line.separator, headers.separator, null.literal, \
          key.deserializer, value.deserializer, header.deserializer.",
     ),
-    text(
-        "formatter-config",
-        "config file",
-        "A properties file for the formatter.",
-    ),
+    common_options::FORMATTER_CONFIG,
     flag(
         "from-beginning",
         "Start with the earliest record rather than the latest.",
     ),
-    integer(
-        "max-messages",
-        "num_messages",
-        "The number of records to consume before exiting. Unlimited by default.",
-    ),
+    common_options::MAX_MESSAGES,
     long(
         "timeout-ms",
         "timeout_ms",
@@ -90,21 +67,9 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "skip-message-on-error",
         "Skip a record that cannot be formatted instead of exiting.",
     ),
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
-    text(
-        "key-deserializer",
-        "deserializer for keys",
-        "The deserializer class for keys.",
-    ),
-    text(
-        "value-deserializer",
-        "deserializer for values",
-        "The deserializer class for values.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
+    common_options::KEY_DESERIALIZER,
+    common_options::VALUE_DESERIALIZER,
     flag(
         "enable-systest-events",
         "Print lifecycle events of the consumer, for system tests.",
@@ -115,6 +80,12 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "read_committed or read_uncommitted. (default: read_uncommitted)",
     ),
     text("group", "consumer group id", "The consumer group."),
+];
+
+/// Deprecated options and their new names.
+const RENAMED: [(&str, &str); 2] = [
+    ("consumer-property", "command-property"),
+    ("consumer.config", "command-config"),
 ];
 
 /// The topics to consume, the output format and the stop conditions.
@@ -140,10 +111,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let settings = Settings::from_options(&options, &properties, terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let client = Client::new(
-        terminal.io.clone(),
-        admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?,
-    );
+    let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let mut config = consumer_config::from_properties(&properties)?;
     config.reset = match settings.start {
         StartOffset::At(_) => StartOffset::Latest,
@@ -183,11 +151,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn check(options: &Options) -> Outcome {
-    if options.has("topic") == options.has("include") {
-        return Err(Failure::usage(
-            "Exactly one of the following arguments is required: [topic], [include]",
-        ));
-    }
+    options.require_exactly_one("topic", "include")?;
     if options.has("partition") {
         if !options.has("topic") {
             return Err(Failure::usage("The topic is required when partition is specified."));
@@ -201,36 +165,12 @@ fn check(options: &Options) -> Outcome {
         return Err(Failure::usage("The partition is required when offset is specified."));
     }
     options.require(&["bootstrap-server"])?;
-    for (old, new) in [
-        ("consumer-property", "command-property"),
-        ("consumer.config", "command-config"),
-    ] {
-        if options.has(old) && options.has(new) {
-            return Err(Failure::usage(format!(
-                "Options --{old} and --{new} cannot be specified together."
-            )));
-        }
-    }
-    Ok(())
+    options.reject_both_names(&RENAMED)
 }
 
 fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result<Properties, Failure> {
-    for (old, new) in [
-        ("consumer-property", "command-property"),
-        ("consumer.config", "command-config"),
-    ] {
-        if options.has(old) {
-            terminal.line(format!(
-                "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
-            ))?;
-        }
-    }
-    let file = if options.has("consumer.config") {
-        "consumer.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    options.warn_deprecated(&RENAMED, terminal)?;
+    let mut properties = properties::from_command_config(options, "consumer.config", terminal)?;
     let pairs = options
         .values("consumer-property")
         .chain(options.values("command-property"));

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use klamm_client::{AcknowledgeType, AcknowledgementMode, Client, ClientError, EndpointKind, ShareConsumer};
+use klamm_client::{AcknowledgeType, AcknowledgementMode, ClientError, ShareConsumer};
 use klamm_config::Properties;
 use klamm_io::time;
 
 use crate::admin;
 use crate::client_properties;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::formatter::{self, Formatter};
 use crate::group_command::feature_hint;
@@ -22,23 +23,11 @@ use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text("topic", "topic", "REQUIRED: The topic to consume."),
-    text(
-        "consumer-property",
-        "consumer_prop",
-        "Deprecated: use --command-property.",
-    ),
-    text(
-        "command-property",
-        "consumer_prop",
-        "A consumer property, as key=value.",
-    ),
+    common_options::CONSUMER_PROPERTY,
+    common_options::CONSOLE_COMMAND_PROPERTY,
     text("consumer-config", "config file", "Deprecated: use --command-config."),
     text("command-config", "config file", "A properties file for the consumer."),
-    text(
-        "formatter",
-        "class",
-        "The formatter. (default: org.apache.kafka.tools.consumer.DefaultMessageFormatter)",
-    ),
+    common_options::FORMATTER,
     text("property", "prop", "Deprecated: use --formatter-property."),
     text(
         "formatter-property",
@@ -47,16 +36,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
          print.partition, print.headers, print.value, key.separator, line.separator, headers.separator, null.literal, \
          key.deserializer, value.deserializer, header.deserializer.",
     ),
-    text(
-        "formatter-config",
-        "config file",
-        "A properties file for the formatter.",
-    ),
-    integer(
-        "max-messages",
-        "num_messages",
-        "The number of records to consume before exiting. Unlimited by default.",
-    ),
+    common_options::FORMATTER_CONFIG,
+    common_options::MAX_MESSAGES,
     integer(
         "timeout-ms",
         "timeout_ms",
@@ -71,21 +52,9 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "reject-message-on-error",
         "Reject a record that cannot be formatted instead of exiting.",
     ),
-    text(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The brokers to connect to.",
-    ),
-    text(
-        "key-deserializer",
-        "deserializer for keys",
-        "The deserializer class for keys.",
-    ),
-    text(
-        "value-deserializer",
-        "deserializer for values",
-        "The deserializer class for values.",
-    ),
+    common_options::REQUIRED_BOOTSTRAP_SERVER,
+    common_options::KEY_DESERIALIZER,
+    common_options::VALUE_DESERIALIZER,
     text(
         "group",
         "share group id",
@@ -136,8 +105,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     }
     let settings = Settings::from_options(&options, terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let client = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-    let client = Client::new(terminal.io.clone(), client);
+    let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let mut config = share_consumer_config::from_properties(&properties)?;
     config.acknowledgement = AcknowledgementMode::Explicit;
     let mut consumer = ShareConsumer::new(&client, config);
@@ -185,30 +153,12 @@ fn check(options: &Options) -> Outcome {
             "At most one of --reject and --release may be specified.",
         ));
     }
-    for (old, new) in RENAMED {
-        if options.has(old) && options.has(new) {
-            return Err(Failure::usage(format!(
-                "Options --{old} and --{new} cannot be specified together."
-            )));
-        }
-    }
-    Ok(())
+    options.reject_both_names(&RENAMED)
 }
 
 fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result<Properties, Failure> {
-    for (old, new) in RENAMED {
-        if options.has(old) {
-            terminal.line(format!(
-                "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
-            ))?;
-        }
-    }
-    let file = if options.has("consumer-config") {
-        "consumer-config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    options.warn_deprecated(&RENAMED, terminal)?;
+    let mut properties = properties::from_command_config(options, "consumer-config", terminal)?;
     let in_file = properties.get("group.id").map(str::to_owned);
     let mut pairs = Properties::new();
     let given = options.values("consumer-property");

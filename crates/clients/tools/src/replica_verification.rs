@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::{Admin, ClientError, EndpointKind, IsolationLevel, LATEST_TIMESTAMP, Target};
+use klamm_client::{
+    Admin, ClientError, EndpointKind, IsolationLevel, LATEST_TIMESTAMP, Target, fetch_partition, fetched_bytes,
+};
 use klamm_config::Properties;
 use klamm_io::Monotonic;
-use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use klamm_records::{Batch, Batches};
@@ -156,7 +157,8 @@ impl Verification {
     async fn new(admin: &Admin, options: &Options) -> Result<Self, Failure> {
         let filter = TopicFilter::new(options.value("topics-include")?.unwrap_or(".*"))?;
         let start_timestamp = options.number("time")?.unwrap_or(LATEST_TIMESTAMP);
-        let (mut topics, mut partitions) = (BTreeMap::new(), Vec::new());
+        let mut topics = BTreeMap::new();
+        let mut partitions = Vec::new();
         for topic in admin.list_topics().await? {
             let name = topic.name.unwrap_or_default();
             if !filter.matches(&name)? {
@@ -267,11 +269,8 @@ impl Verification {
                 ..Default::default()
             });
             topic.partitions.push(FetchPartition {
-                partition: partition.id.partition.0,
-                fetch_offset: partition.offset,
                 log_start_offset: 0,
-                partition_max_bytes: self.fetch_size,
-                ..Default::default()
+                ..fetch_partition(partition.id.partition.0, partition.offset, self.fetch_size)
             });
         }
         let request = FetchRequest {
@@ -298,7 +297,7 @@ fn compare(replicas: &[i32], fetched: &ReplicaData) -> Comparison {
         let Some(partition) = fetched.get(replica) else {
             return comparison;
         };
-        let records = partition.records.as_ref().map_or(&[][..], Records::bytes);
+        let records = fetched_bytes(partition);
         all.push((*replica, partition.high_watermark, Batches::new(records)));
     }
     loop {
@@ -307,7 +306,8 @@ fn compare(replicas: &[i32], fetched: &ReplicaData) -> Comparison {
             let Some(Ok(batch)) = batches.next() else {
                 return comparison;
             };
-            let (last_offset, crc) = (batch.header().last_offset().0, batch.header().crc());
+            let last_offset = batch.header().last_offset().0;
+            let crc = batch.header().crc();
             if last_offset >= *high_watermark {
                 return comparison;
             }

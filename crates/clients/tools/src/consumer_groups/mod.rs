@@ -8,15 +8,12 @@ mod describe;
 mod list;
 mod reset;
 
-use klamm_client::{Admin, EndpointKind};
-
-use crate::admin;
+use crate::common_options;
 use crate::failure::{Failure, Outcome};
-use crate::group_command::{TIMEOUT_MS, exclude, report_failure};
+use crate::group_command::{connect, exclude, report_failure};
 use crate::json_output::{self, JSON};
 use crate::offset_reset::SCENARIOS;
 use crate::options::{Opt, Options, ValueKind, flag, long, text};
-use crate::properties;
 use crate::terminal::Terminal;
 
 const fn optional_text(name: &'static str, help: &'static str) -> Opt {
@@ -49,11 +46,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "timeout (ms)",
         "The maximum time to wait for the group to stabilize. (default: 30000)",
     ),
-    text(
-        "command-config",
-        "command config property file",
-        "A properties file for the admin client.",
-    ),
+    common_options::ADMIN_CONFIG,
     flag(
         "reset-offsets",
         "Reset the offsets of inactive groups. Specify one of --to-datetime, --by-duration, --to-earliest, \
@@ -64,30 +57,14 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("dry-run", "Show the new offsets without applying them."),
     flag("execute", "Execute the reset."),
     flag("export", "Print the new offsets as CSV."),
-    long("to-offset", "offset", "Reset to this offset."),
-    text(
-        "from-file",
-        "path to CSV file",
-        "Reset to the offsets in this CSV file.",
-    ),
-    text(
-        "to-datetime",
-        "datetime",
-        "Reset to the offset at this date and time. Format: 'YYYY-MM-DDThh:mm:ss.sss'",
-    ),
-    text(
-        "by-duration",
-        "duration",
-        "Reset to the offset at this duration before the current time. Format: 'PnDTnHnMnS'",
-    ),
-    flag("to-earliest", "Reset to the earliest offset."),
-    flag("to-latest", "Reset to the latest offset."),
-    flag("to-current", "Reset to the current offset."),
-    long(
-        "shift-by",
-        "number-of-offsets",
-        "Reset to the current offset plus this number, which may be negative.",
-    ),
+    common_options::TO_OFFSET,
+    common_options::FROM_FILE,
+    common_options::TO_DATETIME,
+    common_options::BY_DURATION,
+    common_options::TO_EARLIEST,
+    common_options::TO_LATEST,
+    common_options::TO_CURRENT,
+    common_options::SHIFT_BY,
     flag("members", "Describe the members."),
     flag("verbose", "Describe in more detail."),
     flag("offsets", "Describe the offsets. This is the default."),
@@ -133,11 +110,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 async fn execute(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let mut properties = properties::from_option(options, "command-config", terminal)?;
-    let timeout_ms: i64 = options.number("timeout")?.unwrap_or(TIMEOUT_MS);
-    properties.set("default.api.timeout.ms", timeout_ms.to_string());
-    let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
+    let admin = connect(options, terminal)?;
     if options.has("list") {
         list::list(&admin, options, terminal).await
     } else if options.has("describe") {
@@ -149,15 +122,6 @@ async fn execute(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     } else {
         delete::delete_offsets(&admin, options, terminal).await
     }
-}
-
-/// Returns the IDs of the groups that the command line selects.
-async fn requested_groups(admin: &Admin, options: &Options) -> Result<Vec<String>, Failure> {
-    if !options.has("all-groups") {
-        return Ok(options.values("group").map(str::to_owned).collect());
-    }
-    let listed = list::list_consumer_groups(admin, &[], &[]).await?;
-    Ok(listed.into_iter().map(|group| group.group_id).collect())
 }
 
 fn validate_regex(pattern: &str, terminal: &mut Terminal<'_>) -> Outcome {
