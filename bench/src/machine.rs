@@ -87,7 +87,7 @@ fn describe_hardware() -> String {
 /// Returns the commit of the measured binary, which can be older than the harness.
 fn describe_commit() -> String {
     // The benchmark's own output does not count as an uncommitted change.
-    let excluded = [report::RESULTS, report::PAGE, report::README].map(|path| format!(":!{path}"));
+    let excluded: Vec<String> = report::output_paths().map(|path| format!(":!{path}")).collect();
     let mut status = vec!["status", "--porcelain", "--untracked-files=no", "--"];
     status.extend(excluded.iter().map(String::as_str));
     let is_clean = first_output_line("git", &status).is_empty();

@@ -1,7 +1,7 @@
 //! Benchmarks Klamm against Apache Kafka in one run on one machine.
 //!
 //! Results are compared as ratios, because absolute numbers mostly reflect the machine. [`report`] stores the runs
-//! and generates docs/performance.md. The harness starts the servers that it measures and stops no other process.
+//! and generates the documents. The harness starts the servers that it measures and stops no other process.
 
 // The harness measures the real machine and never runs in the simulator.
 #![allow(clippy::disallowed_methods)]
@@ -70,7 +70,7 @@ struct Arguments {
     /// Repeat at most this many runs per workload because of steal time [default: 5, or 0 with --short]
     #[arg(long, value_name = "COUNT")]
     retries: Option<usize>,
-    /// Measure nothing; regenerate the tables in docs/performance.md and the README from bench/results.jsonl
+    /// Measure nothing; regenerate the tables and charts of the documents from bench/results.jsonl
     #[arg(long, conflicts_with_all = ["short", "only", "faults", "server", "retries"])]
     render: bool,
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 
 use super::stored::StoredRun;
-use super::tables::{HEADLINES, Headline, Row, Table, Target};
+use super::tables::{Row, Table, Target};
 use crate::machine::Environment;
 
-const KAFKA: &str = "kafka";
-const KLAMM: &str = "klamm";
-/// If the ratio of Klamm's result to Kafka's is above this limit or below its inverse, the row is published only with an
-/// explanation.
+pub(super) const KAFKA: &str = "kafka";
+pub(super) const KLAMM: &str = "klamm";
+/// If the ratio of Klamm's result to Kafka's is above this limit or below its inverse, a row that favors Klamm is
+/// published only with an explanation.
 const UNEXPLAINED_RATIO_MAX: f64 = 20.0;
 const END_MARKER: &str = "<!-- end generated -->";
 const MISSING: &str = "–";
@@ -36,10 +36,16 @@ impl<'a> Measurement<'a> {
             .collect()
     }
 
-    /// Returns whether docs/performance.md may show the row, which requires that the ratio of Klamm's result to Kafka's is
-    /// either moderate or explained on that page.
+    /// Returns whether bench/results.md may show the row. An extreme ratio in Klamm's favor needs an explanation there.
     pub(super) fn is_publishable(&self) -> bool {
-        self.row.cause.is_some() || !self.ratio().is_some_and(is_extreme)
+        self.row.cause.is_some() || self.is_kafka_ahead() || !self.ratio().is_some_and(is_extreme)
+    }
+
+    /// Returns whether both servers were measured and Kafka has the better median.
+    pub(super) fn is_kafka_ahead(&self) -> bool {
+        let is_rate = self.row.metric_title.ends_with("/s");
+        let medians = median(&self.kafka).zip(median(&self.klamm));
+        medians.is_some_and(|(kafka, klamm)| if is_rate { kafka > klamm } else { kafka < klamm })
     }
 
     /// Returns whether `run` contributes a value to this table row.
@@ -94,12 +100,16 @@ impl<'a> Measurement<'a> {
         }
     }
 
+    /// Formats Kafka's and Klamm's values as two adjacent cells.
+    pub(super) fn format_ranges(&self) -> String {
+        format!("{} | {}", format_range(&self.kafka), format_range(&self.klamm))
+    }
+
     fn format_row(&self) -> String {
         let cells = [
             self.row.workload_title.to_owned(),
             self.row.metric_title.to_owned(),
-            format_range(&self.kafka),
-            format_range(&self.klamm),
+            self.format_ranges(),
             self.format_ratio(),
             self.format_target(),
         ];
@@ -161,16 +171,6 @@ fn format_steal_time(measurements: &[Measurement<'_>], runs: &[StoredRun]) -> St
     format!("- Steal time: {}\n", shares.join(", "))
 }
 
-/// Formats the README's table of headline results, which shows the median of each metric.
-pub(super) fn format_headlines(runs: &[StoredRun]) -> String {
-    let mut text = "| measurement (median) | Kafka | Klamm |\n|---|---|---|\n".to_owned();
-    for headline in HEADLINES {
-        let [kafka, klamm] = [KAFKA, KLAMM].map(|server| format_median(headline, server, runs));
-        text += &format!("| {} | {kafka} | {klamm} |\n", headline.title);
-    }
-    text
-}
-
 /// Replaces the lines between `<!-- generated: NAME -->` and the next end marker.
 pub(super) fn replace_block(document: &str, name: &str, block: &str) -> Result<String> {
     let marker = format!("<!-- generated: {name} -->\n");
@@ -216,14 +216,7 @@ fn format_environment(environment: &Environment) -> String {
     )
 }
 
-fn format_median(headline: &Headline, server: &str, runs: &[StoredRun]) -> String {
-    match median(&sorted_values(runs, server, headline.workload, headline.metric)) {
-        Some(value) => format!("{} {}", format_number(value), headline.unit),
-        None => MISSING.to_owned(),
-    }
-}
-
-fn sorted_values(runs: &[StoredRun], server: &str, workload: &str, metric: &str) -> Vec<f64> {
+pub(super) fn sorted_values(runs: &[StoredRun], server: &str, workload: &str, metric: &str) -> Vec<f64> {
     let runs = runs
         .iter()
         .filter(|run| run.server == server && run.workload == workload);
@@ -237,7 +230,7 @@ fn is_extreme(ratio: f64) -> bool {
 }
 
 /// Returns the median of sorted values, or the lower middle value for an even count.
-fn median(values: &[f64]) -> Option<f64> {
+pub(super) fn median(values: &[f64]) -> Option<f64> {
     values.get(values.len().saturating_sub(1) / 2).copied()
 }
 
@@ -255,7 +248,7 @@ fn format_range(values: &[f64]) -> String {
 
 /// Formats a number with about three significant digits. A number with a longer integer part keeps all its integer digits
 /// and gets thousands separators.
-fn format_number(value: f64) -> String {
+pub(super) fn format_number(value: f64) -> String {
     let decimals = match value.abs() {
         size if size >= 100.0 || size == 0.0 => 0,
         size if size >= 10.0 => 1,
@@ -308,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn an_extreme_ratio_is_published_only_with_its_cause() {
+    fn an_extreme_advantage_is_published_only_with_its_cause() {
         let check = |cause, klamm: f64, expected: Option<&str>| {
             let row = row(Target::None, cause);
             let measurement = measurement(&row, &[100.0], &[klamm]);
@@ -317,7 +310,7 @@ mod tests {
         };
         check(None, 2000.0, Some("20.0"));
         check(None, 2100.0, None);
-        check(None, 4.0, None);
+        check(None, 4.0, Some("1/25.0"));
         check(Some("linger"), 4.0, Some("[1/25.0](#linger)"));
         check(Some("linger"), 50.0, Some("0.500"));
     }

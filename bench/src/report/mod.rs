@@ -1,9 +1,11 @@
-//! Stores benchmark runs in bench/results.jsonl, and generates the tables of docs/performance.md and the README from them.
+//! Stores benchmark runs in bench/results.jsonl, and generates the tables and charts of the documents from them.
 //!
-//! The file holds exactly the runs that the page shows. The prose around the tables is never changed.
+//! The file holds exactly the runs that bench/results.md shows. The prose around the tables is never changed.
 
 mod markdown;
 mod stored;
+mod summary;
+mod svg;
 mod tables;
 
 use std::fs;
@@ -18,11 +20,21 @@ use markdown::Measurement;
 use stored::StoredRun;
 use tables::{TABLES, Table};
 
-pub(crate) const RESULTS: &str = "bench/results.jsonl";
-pub(crate) const PAGE: &str = "docs/performance.md";
-pub(crate) const README: &str = "README.md";
+const RESULTS: &str = "bench/results.jsonl";
+pub(crate) const PAGE: &str = "bench/results.md";
+const SUMMARY_PAGE: &str = "docs/performance.md";
+const FAILOVER_PAGE: &str = "docs/operating/failover.md";
+const README: &str = "README.md";
 
-/// Writes all runs of this invocation and their tables under `target`, including the rows that docs/performance.md would
+/// Returns the tracked files that a benchmark run may rewrite.
+pub(crate) fn output_paths() -> impl Iterator<Item = &'static str> {
+    let charts = summary::CHARTS.iter().map(|chart| chart.path);
+    [RESULTS, PAGE, SUMMARY_PAGE, FAILOVER_PAGE, README]
+        .into_iter()
+        .chain(charts)
+}
+
+/// Writes all runs of this invocation and their tables under `target`, including the rows that bench/results.md would
 /// omit. Returns the path of the file with the tables.
 pub(crate) fn write_local_report(journal: &Journal, environment: &Environment) -> Result<PathBuf> {
     let runs = journal.runs.iter().map(|run| StoredRun::new(run, environment));
@@ -41,7 +53,7 @@ pub(crate) fn write_local_report(journal: &Journal, environment: &Environment) -
 }
 
 /// Replaces the stored runs of each workload that completed, keeps the stored runs of all other workloads, and regenerates
-/// docs/performance.md and the README.
+/// the documents.
 pub(crate) fn publish(journal: &Journal, environment: &Environment) -> Result<()> {
     let mut runs = load_runs()?;
     let new_runs = journal.complete_runs().map(|run| StoredRun::new(run, environment));
@@ -62,11 +74,30 @@ fn save(runs: &[StoredRun]) -> Result<()> {
     let root = layout::project();
     let runs = &shown_runs(runs);
     write(&root.join(RESULTS), &stored::format(runs)?)?;
-    write(&root.join(PAGE), &render_page(runs)?)?;
-    write(&root.join(README), &render_readme(runs)?)
+    for (path, text) in render_documents(runs)? {
+        write(&root.join(path), &text)?;
+    }
+    Ok(())
 }
 
-/// Returns the runs that contribute to a table row in docs/performance.md.
+/// Returns the path and the new contents of each file that shows results.
+fn render_documents(runs: &[StoredRun]) -> Result<Vec<(&'static str, String)>> {
+    let headlines = summary::format_comparison(summary::README_HEADLINES, runs);
+    let mut documents = vec![
+        (PAGE, render_page(runs)?),
+        (SUMMARY_PAGE, render_summary(runs)?),
+        (README, replace_blocks(README, &[("benchmark", headlines)])?),
+    ];
+    let outages = summary::format_gray_failures(runs);
+    if !outages.is_empty() {
+        let page = replace_blocks(FAILOVER_PAGE, &[(summary::GRAY_FAILURES, outages)])?;
+        documents.push((FAILOVER_PAGE, page));
+    }
+    documents.extend(summary::CHARTS.iter().map(|chart| (chart.path, svg::draw(chart, runs))));
+    Ok(documents)
+}
+
+/// Returns the runs that contribute to a table row in bench/results.md.
 fn shown_runs(runs: &[StoredRun]) -> Vec<StoredRun> {
     let rows: Vec<Measurement<'_>> = TABLES.iter().flat_map(|table| shown_rows(table, runs)).collect();
     let shown = runs.iter().filter(|run| rows.iter().any(|row| row.includes(run)));
@@ -80,17 +111,31 @@ fn shown_rows<'a>(table: &'a Table, runs: &[StoredRun]) -> Vec<Measurement<'a>> 
 }
 
 fn render_page(runs: &[StoredRun]) -> Result<String> {
-    let environment = markdown::format_main_environment(runs);
-    let mut page = markdown::replace_block(&read(PAGE)?, "environment", &environment).context(PAGE)?;
+    let mut blocks = vec![("environment", markdown::format_main_environment(runs))];
     for table in TABLES {
         let block = markdown::format_table(table, &shown_rows(table, runs), runs);
-        page = markdown::replace_block(&page, table.selection, &block).context(PAGE)?;
+        blocks.push((table.selection, block));
     }
-    Ok(page)
+    replace_blocks(PAGE, &blocks)
 }
 
-fn render_readme(runs: &[StoredRun]) -> Result<String> {
-    markdown::replace_block(&read(README)?, "benchmark", &markdown::format_headlines(runs)).context(README)
+fn render_summary(runs: &[StoredRun]) -> Result<String> {
+    let blocks = [
+        ("environment", markdown::format_main_environment(runs)),
+        ("node", summary::format_comparison(summary::NODE_HEADLINES, runs)),
+        ("cluster", summary::format_cluster(runs)),
+        ("kafka-ahead", summary::format_kafka_ahead(runs)),
+    ];
+    replace_blocks(SUMMARY_PAGE, &blocks)
+}
+
+/// Reads a document, and returns its text with the named blocks replaced.
+fn replace_blocks(path: &'static str, blocks: &[(&str, String)]) -> Result<String> {
+    let mut text = read(path)?;
+    for (name, block) in blocks {
+        text = markdown::replace_block(&text, name, block).context(path)?;
+    }
+    Ok(text)
 }
 
 fn read(path: &str) -> Result<String> {
@@ -111,8 +156,8 @@ mod tests {
     #[test]
     fn the_documents_match_the_stored_runs() {
         let runs = load_runs().unwrap();
-        for (path, rendered) in [(PAGE, render_page(&runs)), (README, render_readme(&runs))] {
-            let is_current = rendered.unwrap() == read(path).unwrap();
+        for (path, rendered) in render_documents(&runs).unwrap() {
+            let is_current = rendered == read(path).unwrap();
             assert!(is_current, "{path} is stale; {REMEDY}");
         }
     }

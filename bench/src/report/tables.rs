@@ -1,6 +1,6 @@
-//! The rows of the tables in docs/performance.md, with Klamm's targets.
+//! The rows of the tables in bench/results.md, with Klamm's targets.
 
-/// One results table in docs/performance.md.
+/// One results table in bench/results.md.
 #[derive(Debug)]
 pub(super) struct Table {
     /// The `--only` argument that runs the workloads of this table. It is also the name of the table's marker in the
@@ -17,11 +17,12 @@ pub(super) struct Row {
     pub(super) workload_title: &'static str,
     /// The metric's name in the stored runs.
     pub(super) metric: &'static str,
-    /// The displayed description of the metric, which ends with the metric's unit.
+    /// The displayed description of the metric, which ends with the metric's unit. A higher value is better if the unit
+    /// ends with `/s`, and a lower value otherwise.
     pub(super) metric_title: &'static str,
     pub(super) target: Target,
     /// The anchor of the heading that explains a very large or very small ratio between Klamm and Kafka. A row with an
-    /// extreme ratio and no anchor is omitted from docs/performance.md.
+    /// extreme ratio and no anchor is omitted from bench/results.md, unless Kafka is ahead.
     pub(super) cause: Option<&'static str>,
 }
 
@@ -35,15 +36,6 @@ pub(super) enum Target {
     AtMost(f64),
     /// The metric is reported without a target.
     None,
-}
-
-/// A result from docs/performance.md that is also shown in the README.
-#[derive(Debug)]
-pub(super) struct Headline {
-    pub(super) workload: &'static str,
-    pub(super) metric: &'static str,
-    pub(super) title: &'static str,
-    pub(super) unit: &'static str,
 }
 
 /// Defines tables as `SELECTION { WORKLOAD TITLE { METRIC TITLE TARGET [because ANCHOR]; … } … }`.
@@ -68,20 +60,6 @@ macro_rules! tables {
         },)+]
     };
 }
-
-macro_rules! headlines {
-    ($($workload:literal $metric:ident $title:literal $unit:literal;)+) => {
-        &[$(Headline { workload: $workload, metric: stringify!($metric), title: $title, unit: $unit },)+]
-    };
-}
-
-pub(super) const HEADLINES: &[Headline] = headlines! {
-    "produce" MB_s "produce throughput, one node, 64 KiB batches" "MB/s";
-    "fetch" MB_s "fetch throughput from the page cache, one node" "MB/s";
-    "e2e" p99_ms "end-to-end p99 latency at 1,000 records/s, one node" "ms";
-    "start" idle_rss_mib "resident memory when idle" "MiB";
-    "broker-killed" gap_ms "longest write outage after `kill -9` of one of three brokers" "ms";
-};
 
 pub(super) const TABLES: &[Table] = tables! {
     "produce,fetch,small,e2e,conns" {
