@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::{ConnectOptions, Io, Net, OsRandom, Random, RealDisk, block_on, time};
 use klamm_log::MetaProperties;
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::dev::{Address, development_defaults, display_program_name, is_in_use, shell_quote};
 use crate::dev_bucket::DevBucket;
@@ -100,7 +100,7 @@ pub(crate) fn run(
 /// Runs one node of a cluster. The node exits when its parent process exits.
 pub(crate) fn run_member(file: &Path, to_stdout: bool) -> anyhow::Result<()> {
     // Use SIGKILL, because a graceful stop would wait for a quorum that is also exiting. The next start recovers the logs.
-    set_parent_process_death_signal(Some(Signal::KILL))?;
+    klamm_io::platform::kill_on_parent_exit()?;
     let properties = Properties::parse(&std::fs::read(file)?)?;
     let config = NodeConfig::from_properties(&properties, &[])?;
     let log = Path::new(&config.metadata_log_dir()).join("klamm.log");

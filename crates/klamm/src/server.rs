@@ -83,7 +83,7 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
         tracing::warn!(error = %e, "cannot raise the file descriptor limit");
     }
     // Disable transparent huge pages. A node's data is small and scattered, so huge pages would be resident but mostly empty.
-    if let Err(e) = rustix::thread::disable_transparent_huge_pages(true) {
+    if let Err(e) = klamm_io::platform::disable_transparent_huge_pages() {
         tracing::debug!(error = %e, "cannot disable transparent huge pages");
     }
     let io = Io::real(ThreadCounts::disk(&config))?;
@@ -226,5 +226,5 @@ pub(crate) fn format_missing_directories(
 const EARLY_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Signals within this interval count as one, because a shell and an init process may each forward the same signal.
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
-/// The number of SIGXFSZ on Linux.
+/// The number of SIGXFSZ on Linux and macOS.
 const FILE_SIZE_EXCEEDED: SignalKind = SignalKind::from_raw(25);

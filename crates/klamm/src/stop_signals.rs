@@ -2,9 +2,8 @@
 
 use std::future::pending;
 use std::io;
-use std::path::Path;
 
-use klamm_io::{Disk, RealDisk};
+use klamm_io::platform::is_hangup_ignored;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 #[derive(Debug)]
@@ -50,12 +49,4 @@ impl StopSignals {
             _ = hung_up => {}
         }
     }
-}
-
-fn is_hangup_ignored() -> bool {
-    let status = RealDisk.read(Path::new("/proc/self/status")).unwrap_or_default();
-    let status = String::from_utf8_lossy(&status);
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & 1 != 0)
 }

@@ -45,7 +45,7 @@ impl Io {
             metrics,
             cpu_count: crate::real::cpu_count::detect(&environment)?,
             environment,
-            memory_limit: crate::real::cgroup::memory_limit(),
+            memory_limit: crate::platform::memory_limit(),
         })
     }
 

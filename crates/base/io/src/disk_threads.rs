@@ -24,6 +24,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics::{Collect, Metric, Metrics, Sample};
+use crate::platform::lower_priority;
 use crate::real::allocator::release_free_memory;
 use crate::real::exhaustion::log_spawn_failure;
 
@@ -470,11 +471,6 @@ thread_local! {
     static IS_INLINE_SYNC_ALLOWED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Lowers the scheduling priority of the calling thread. If that is not permitted, the priority stays unchanged.
-fn lower_priority() {
-    let _ = rustix::process::setpriority_process(None, LOW_PRIORITY_NICENESS);
-}
-
 /// The number of quorum threads: one writes the metadata log and one reads committed records.
 const QUORUM_THREADS: usize = 2;
 /// The number of search threads. The number is small because a single search can saturate a disk.
@@ -484,7 +480,5 @@ const REMOTE_CALL_THREADS: usize = 4;
 const REMOTE_CALLS_QUEUED_MAX: usize = 64;
 /// The maximum number of cold read threads, enough to saturate a disk.
 const COLD_READ_THREADS_MAX: usize = 4;
-/// The nice value of low-priority threads. It gives a thread about a tenth of the normal scheduler weight.
-const LOW_PRIORITY_NICENESS: i32 = 10;
 /// How long a thread must be idle before it releases the memory that its jobs have freed.
 const RELEASE_DELAY: Duration = Duration::from_millis(1500);

@@ -15,6 +15,7 @@ pub mod metrics;
 pub mod net;
 mod network_threads;
 pub mod object_store;
+pub mod platform;
 mod poll_coalescing;
 mod process_environment;
 mod random;

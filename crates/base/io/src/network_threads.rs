@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 
 use crate::idle_clock::{IdleClock, IdleTime};
 use crate::metrics::{Counter, Metrics};
+use crate::platform::set_time_slice;
 use crate::real::exhaustion::{LogExhaustion, log_spawn_failure};
-use crate::real::syscalls::set_time_slice;
 use crate::tasks::{TaskHandle, TaskKind, TaskOutput, Tasks};
 use crate::thread_handle::ThreadHandle;
 use crate::thread_selector::{ThreadLoad, ThreadSelector};

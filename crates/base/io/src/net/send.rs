@@ -10,12 +10,13 @@ use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
-use rustix::net::{SendAncillaryBuffer, SendFlags};
+use rustix::net::SendAncillaryBuffer;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::file_read_error::{classify_sendfile_error, read_region};
 use crate::FileHandle;
+use crate::platform::{SEND_FLAGS, SEND_MORE, SENDFILE_BYTES_MAX, send_file};
 
 /// A flag that shows whether a long send is making progress. Every system call that sends bytes sets it.
 #[derive(Debug, Default)]
@@ -257,7 +258,7 @@ fn next_step(bytes: &[u8]) -> &[u8] {
 async fn send_slices(socket: Destination<'_>, mut slices: &mut [IoSlice<'_>], more: bool) -> io::Result<()> {
     let mut flags = SEND_FLAGS;
     if more {
-        flags |= SendFlags::MORE;
+        flags |= SEND_MORE;
     }
     while !slices.is_empty() {
         let sent = when_writable(socket, || {
@@ -279,8 +280,7 @@ async fn send_region(
     let end = position.checked_add(len).ok_or(ErrorKind::InvalidInput)?;
     while position < end {
         let step = (end - position).min(SENDFILE_BYTES_MAX) as usize;
-        // The kernel advances `position` by the number of bytes that it sent.
-        let send = || rustix::fs::sendfile(socket.socket, descriptor, Some(&mut position), step);
+        let send = || send_file(socket.socket, descriptor, &mut position, step);
         let sent = when_writable(socket, send).await;
         match sent.map_err(|error| classify_sendfile_error(file, position, error))? {
             // The file was truncated after a header declared its length, so the frame cannot be completed.
@@ -314,13 +314,9 @@ fn retry_on_eintr<T>(mut call: impl FnMut() -> rustix::io::Result<T>) -> io::Res
     }
 }
 
-const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL.union(SendFlags::DONTWAIT);
-
 /// The largest region that is copied. Above this size, `sendfile` is cheaper.
 const COPIED_REGION_BYTES_MAX: u64 = 32 * 1024;
 /// The maximum number of slices per system call. The kernel limit is 1,024.
 const PIECES_MAX: usize = 256;
 /// The maximum number of bytes per `send` call, and the number of gathered bytes that triggers a flush.
 const SEND_BYTES_MAX: usize = 256 * 1024;
-/// The maximum number of bytes per `sendfile` call.
-const SENDFILE_BYTES_MAX: u64 = 256 * 1024;

@@ -6,11 +6,12 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::{AddressFamily, sockopt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::address_policy::unmap_ipv4;
 use super::{ConnectOptions, ListenOptions};
+use crate::platform;
 use crate::real::exhaustion::LogExhaustion;
 
 /// A socket that is bound but not listening.
@@ -91,8 +92,7 @@ fn bind(address: SocketAddr, options: &ListenOptions) -> io::Result<OwnedFd> {
     } else {
         AddressFamily::INET
     };
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket: OwnedFd = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
+    let socket = platform::create_tcp_socket(family)?;
     if address.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED) {
         sockopt::set_ipv6_v6only(&socket, false)?;
     }
@@ -148,12 +148,11 @@ pub(super) async fn connect(address: SocketAddr, options: &ConnectOptions) -> io
     Ok(stream)
 }
 
-/// Sets `TCP_USER_TIMEOUT`, which limits both retransmissions and keepalive probes. The socket must be connected, because
-/// the option would also shorten the connection setup timeout.
+/// The socket must be connected, because the timeout would otherwise also shorten the connection setup timeout.
 fn set_dead_peer_timeout(stream: &TcpStream, timeout: Duration) -> Result<(), Errno> {
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX))
+    platform::set_acknowledgement_timeout(stream, timeout)
 }
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);

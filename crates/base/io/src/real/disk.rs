@@ -11,14 +11,12 @@ use std::time::{Duration, SystemTime};
 
 use klamm_types::Timestamp;
 use rustix::buffer::spare_capacity;
-use rustix::fs::Advice;
 use rustix::process::{Resource, Rlimit};
 
 use super::exhaustion::LogExhaustion;
-use super::{page_cache, syscalls};
 use crate::disk::check_size;
 use crate::disk_threads::debug_assert_may_sync;
-use crate::{DirEntry, Disk, File, FileHandle, Lock, OpenMode, Space};
+use crate::{DirEntry, Disk, File, FileHandle, Lock, OpenMode, Space, platform};
 
 #[derive(Debug, Default)]
 pub struct RealDisk;
@@ -130,7 +128,7 @@ impl Disk for RealDisk {
 
     fn sync_file_system(&self, dir: &Path) -> io::Result<()> {
         debug_assert_may_sync();
-        Ok(rustix::fs::syncfs(fs::File::open(dir).log_exhaustion()?)?)
+        platform::sync_file_system(&fs::File::open(dir).log_exhaustion()?)
     }
 
     fn space(&self, dir: &Path) -> io::Result<Space> {
@@ -147,7 +145,7 @@ impl Disk for RealDisk {
     }
 
     fn dirty_bytes_max(&self) -> u64 {
-        page_cache::dirty_bytes_max()
+        platform::dirty_bytes_max()
     }
 
     fn lock(&self, path: &Path) -> io::Result<Lock> {
@@ -157,7 +155,7 @@ impl Disk for RealDisk {
             .create(true)
             .truncate(false)
             .open(path)?;
-        syscalls::lock_whole_file(&file)?;
+        platform::lock_whole_file(&file)?;
         Ok(Box::new(file))
     }
 }
@@ -208,12 +206,7 @@ impl File for RealFile {
     }
 
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
-        let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
-        let len = range.end.saturating_sub(range.start);
-        match rustix::fs::fallocate(&self.0, flags, range.start, len).map_err(io::Error::from) {
-            Err(e) if crate::is_out_of_space(&e) => Err(e),
-            _ => Ok(()),
-        }
+        platform::allocate(&self.0, range)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -240,38 +233,27 @@ impl File for RealFile {
     }
 
     fn start_writeback(&self, range: Range<u64>) {
-        let _ = syscalls::sync_file_range(&self.0, &range, libc::SYNC_FILE_RANGE_WRITE);
+        platform::start_writeback(&self.0, range);
     }
 
     fn wait_for_writeback(&self, range: Range<u64>) -> io::Result<()> {
-        match syscalls::sync_file_range(&self.0, &range, libc::SYNC_FILE_RANGE_WAIT_BEFORE) {
-            // These errors mean that the kernel, the sandbox or the file system does not support the call.
-            Err(e)
-                if matches!(
-                    e.raw_os_error(),
-                    Some(libc::ENOSYS | libc::EINVAL | libc::ESPIPE | libc::EPERM | libc::EOPNOTSUPP)
-                ) =>
-            {
-                Ok(())
-            }
-            written => written,
-        }
+        platform::wait_for_writeback(&self.0, range)
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
-        page_cache::is_cached(&self.0, range)
+        platform::is_cached(&self.0, range)
     }
 
     fn will_need(&self, range: Range<u64>) {
-        let _ = rustix::fs::fadvise(&self.0, range.start, length(&range), Advice::WillNeed);
+        platform::will_need(&self.0, range);
     }
 
     fn advise_sequential(&self) {
-        let _ = rustix::fs::fadvise(&self.0, 0, None, Advice::Sequential);
+        platform::advise_sequential(&self.0);
     }
 
     fn dont_need(&self, range: Range<u64>) {
-        let _ = rustix::fs::fadvise(&self.0, range.start, length(&range), Advice::DontNeed);
+        platform::dont_need(&self.0, range);
     }
 
     fn file_descriptor(&self) -> Option<BorrowedFd<'_>> {
@@ -279,13 +261,14 @@ impl File for RealFile {
     }
 }
 
-/// Raises the soft limit on open files to the hard limit and returns it. The default soft limit is low for the sake of
+/// Raises the soft limit on open files as far as possible and returns it. The default soft limit is low for the sake of
 /// programs that use `select`.
 pub fn raise_open_files_limit() -> io::Result<usize> {
     let limit = rustix::process::getrlimit(Resource::Nofile);
-    if limit.current != limit.maximum {
+    let highest = platform::highest_open_files_limit(limit);
+    if limit.current != highest {
         let raised = Rlimit {
-            current: limit.maximum,
+            current: highest,
             ..limit
         };
         rustix::process::setrlimit(Resource::Nofile, raised)?;
@@ -316,11 +299,7 @@ fn modified(file: &fs::Metadata) -> Timestamp {
     )
 }
 
-fn length(range: &Range<u64>) -> Option<std::num::NonZeroU64> {
-    std::num::NonZeroU64::new(range.end.saturating_sub(range.start))
-}
-
 /// Read and write permission for the owner only.
 const OWNER_ONLY: u32 = 0o600;
-/// The maximum number of slices per `pwritev` call on Linux.
+/// The maximum number of slices per `pwritev` call on Linux and macOS.
 const PIECES_MAX: usize = 1024;

@@ -1,16 +1,13 @@
 //! The real implementations, backed by the operating system.
 
 pub(crate) mod allocator;
-pub(crate) mod cgroup;
 mod clock;
 pub(crate) mod cpu_count;
 mod disk;
 pub(crate) mod exhaustion;
-mod page_cache;
 mod process_metrics;
 mod random;
 mod service_manager;
-pub(crate) mod syscalls;
 pub(crate) mod thread;
 
 pub use allocator::Allocator;

@@ -1,11 +1,10 @@
 //! Reports a node's state to systemd, with the protocol of `sd_notify(3)`: one datagram to the socket in `NOTIFY_SOCKET`.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use crate::ProcessEnvironment;
+use crate::{ProcessEnvironment, platform};
 
 /// A state that a service of `Type=notify` reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +20,7 @@ impl ServiceState {
             return Ok(());
         };
         let address = match path.strip_prefix('@') {
-            Some(name) => SocketAddr::from_abstract_name(name)?,
+            Some(name) => platform::abstract_socket_address(name)?,
             None => SocketAddr::from_pathname(path)?,
         };
         let message = match self {

@@ -11,6 +11,7 @@ use std::ops::Range;
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::{cgroup, syscalls};
+use crate::platform::unix;
 
 /// The distance between probed bytes. Each probe is a system call, so probing every page would be too expensive.
 const PROBE_STEP: usize = 64 * 1024;
@@ -18,7 +19,7 @@ const PROBE_STEP: usize = 64 * 1024;
 const DEFAULT_DIRTY_BYTES_MAX: u64 = 1 << 30;
 
 /// Returns whether reading `range` will not block on the disk. Bytes past the end of the file count as cached.
-pub(super) fn is_cached(file: &File, range: Range<u64>) -> bool {
+pub(crate) fn is_cached(file: &File, range: Range<u64>) -> bool {
     if range.is_empty() {
         return true;
     }
@@ -34,7 +35,7 @@ pub(super) fn is_cached(file: &File, range: Range<u64>) -> bool {
 
 /// Returns the kernel's background writeback threshold. In a control group with a memory limit, the kernel applies its
 /// default ratio of a tenth to that limit.
-pub(super) fn dirty_bytes_max() -> u64 {
+pub(crate) fn dirty_bytes_max() -> u64 {
     let statistics = std::fs::read_to_string("/proc/vmstat").unwrap_or_default();
     let pages = statistics
         .lines()
@@ -53,7 +54,7 @@ fn is_cached_without_cachestat(file: &File, range: Range<u64>) -> bool {
         return false;
     };
     let range = range.start..range.end.min(metadata.len());
-    range.is_empty() || syscalls::is_resident(file, &range).unwrap_or_else(|_| passes_probes(file, range))
+    range.is_empty() || unix::is_resident(file, &range).unwrap_or_else(|_| passes_probes(file, range))
 }
 
 fn passes_probes(file: &File, range: Range<u64>) -> bool {
