@@ -1,6 +1,7 @@
 //! Black-box tests of the binary: its messages and exit codes when it cannot start, and its clean shutdown.
 
 use std::net::TcpListener;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
@@ -52,10 +53,15 @@ fn a_node_starts_stops_cleanly_and_starts_again() {
 fn a_node_notifies_its_service_manager() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify").display().to_string();
-    for (variable, address) in [
+    let sockets = [
         (path.clone(), SocketAddr::from_pathname(&path)),
+        #[cfg(target_os = "linux")]
         (format!("@{path}"), SocketAddr::from_abstract_name(&path)),
-    ] {
+    ];
+    for (variable, address) in sockets {
+        if klamm_io::platform::IS_PORTABLE && variable.starts_with('@') {
+            continue;
+        }
         let manager = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
         let data = tempfile::tempdir().unwrap();
         PipedNode::start(from_environment(data.path()).env("NOTIFY_SOCKET", variable)).stop_cleanly();

@@ -32,7 +32,7 @@ pub trait Disk: Send + Sync + Debug {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Writes back everything on the file system that holds `dir`, which is much faster than syncing thousands of files one
     /// by one. Success does not prove durability: `syncfs` reports no write error before Linux 5.8, or on a suspended ZFS
-    /// pool. Sync each file afterwards to confirm it.
+    /// pool, and the portable platform variant omits the call. Sync each file afterwards to confirm it.
     fn sync_file_system(&self, dir: &Path) -> io::Result<()>;
     fn space(&self, dir: &Path) -> io::Result<Space>;
     /// Returns the maximum number of files and sockets that this process may have open.
@@ -133,7 +133,7 @@ pub trait File: Send + Sync + Debug {
     fn sync_all(&self) -> io::Result<()>;
     /// Starts writing the dirty pages of the range to disk. [`File::wait_for_writeback`] reports any error.
     fn start_writeback(&self, range: Range<u64>);
-    /// Waits until the range is written. Unlike a sync, this does not make the range durable.
+    /// Waits until the range is written, if the system supports that. Unlike a sync, this does not make the range durable.
     fn wait_for_writeback(&self, range: Range<u64>) -> io::Result<()>;
     /// Returns whether the whole range is in the page cache, so that reading it will not block on the disk.
     fn is_cached(&self, range: Range<u64>) -> bool;

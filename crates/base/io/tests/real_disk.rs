@@ -103,7 +103,7 @@ fn cold_ranges_are_detected_and_prefetching_caches_them() {
     file.sync_all().unwrap();
     file.dont_need(0..len);
     if file.is_cached(0..len) {
-        // Skip the rest of the test, because this file system keeps all files in memory.
+        // Skip the rest of the test, because the platform ignores the hint or the file system keeps all files in memory.
         return;
     }
     assert!(!file.is_cached(1 << 20..2 << 20));
@@ -126,7 +126,7 @@ fn a_pipe_is_read_until_eof() {
     let (reader, mut writer) = std::io::pipe().unwrap();
     std::io::Write::write_all(&mut writer, b"key=value\n").unwrap();
     drop(writer);
-    let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&reader));
+    let path = format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&reader));
     assert_eq!(RealDisk.read(Path::new(&path)).unwrap(), b"key=value\n");
 }
 

@@ -170,7 +170,10 @@ mod tests {
         };
         let test = async {
             let stream = connect(listener.local_addr().unwrap(), &options).await.unwrap();
+            #[cfg(all(target_os = "linux", not(feature = "portable")))]
             assert_eq!(sockopt::tcp_user_timeout(&stream), Ok(4000));
+            #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+            assert_eq!(sockopt::tcp_keepcnt(&stream), Ok(4));
             assert_eq!(sockopt::tcp_keepidle(&stream), Ok(KEEPALIVE_INTERVAL));
         };
         crate::block_on(test).unwrap();

@@ -49,7 +49,7 @@ pub(super) fn is_resident(file: impl AsFd, range: &Range<u64>) -> io::Result<boo
             return Err(io::Error::last_os_error());
         }
         // SAFETY: `len` bytes are mapped, and the kernel writes one byte per page, which is at most `states.len()`.
-        let has_failed = unsafe { libc::mincore(mapping, len, states.as_mut_ptr()) } != 0;
+        let has_failed = unsafe { libc::mincore(mapping, len, states.as_mut_ptr().cast()) } != 0;
         let error = has_failed.then(io::Error::last_os_error);
         // SAFETY: this is the mapping created above, and there are no references into it.
         unsafe { libc::munmap(mapping, len) };
