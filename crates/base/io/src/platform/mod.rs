@@ -8,7 +8,9 @@
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
-#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+// The unit tests always include this variant, so that every test run compiles it.
+#[cfg(any(test, not(target_os = "linux"), feature = "portable"))]
+#[cfg_attr(test, allow(dead_code, unreachable_pub, unused_imports))]
 mod portable;
 mod unix;
 
