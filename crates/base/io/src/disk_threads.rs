@@ -264,7 +264,8 @@ impl DiskThreads {
 
 impl Pool {
     fn start(name: &'static str, threads: usize, queue: usize, is_low_priority: bool) -> io::Result<Arc<Self>> {
-        let (threads, queue) = (threads.max(1), queue.max(1));
+        let threads = threads.max(1);
+        let queue = queue.max(1);
         let pool = Arc::new(Self {
             name,
             shared: Arc::default(),
@@ -294,7 +295,9 @@ impl Pool {
     }
 
     fn start_thread(&self, index: usize) -> io::Result<()> {
-        let (name, shared, is_low_priority) = (self.name, self.shared.clone(), self.is_low_priority);
+        let name = self.name;
+        let shared = self.shared.clone();
+        let is_low_priority = self.is_low_priority;
         let work = move || {
             if is_low_priority {
                 lower_priority();

@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn a_message_is_logged_once_per_interval() {
-        let (limiter, start) = (LogRateLimiter::new(), Monotonic(5));
+        let limiter = LogRateLimiter::new();
+        let start = Monotonic(5);
         assert!(limiter.is_due(start));
         assert!(!limiter.is_due(start));
         assert!(!limiter.is_due(start.plus(LogRateLimiter::INTERVAL / 2)));

@@ -148,7 +148,8 @@ impl Metrics {
 
     /// Reports the depth of a bounded queue until its receiver is dropped. `name` must be unique.
     pub fn queue<T: Send + 'static>(&self, name: impl Into<String>, sender: &mpsc::Sender<T>) {
-        let (name, sender) = (name.into(), sender.downgrade());
+        let name = name.into();
+        let sender = sender.downgrade();
         let mut queues = self.0.queues.lock();
         queues.retain(|queue| queue.depth().is_some());
         queues.push(Box::new(Channel { name, sender }));
@@ -503,7 +504,8 @@ mod tests {
 
     #[test]
     fn counters_and_histograms_combine_all_threads() {
-        let (counter, histogram) = (Counter(Arc::default()), Histogram(Arc::default()));
+        let counter = Counter(Arc::default());
+        let histogram = Histogram(Arc::default());
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {

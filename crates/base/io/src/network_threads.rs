@@ -293,7 +293,8 @@ mod tests {
     use crate::{ArrivalTracker, end_of_turn, record_replication, time};
 
     fn one_thread() -> (NetworkThreads, Tasks, Metrics) {
-        let (tasks, metrics) = (Tasks::new(), Metrics::default());
+        let tasks = Tasks::new();
+        let metrics = Metrics::default();
         let threads = NetworkThreads::start("test", 1, tasks.clone(), &metrics).unwrap();
         (threads, tasks, metrics)
     }
@@ -345,7 +346,8 @@ mod tests {
         let (sender, receiver) = mpsc::channel::<usize>();
         thread::scope(|scope| {
             for count in 1..=4 {
-                let (threads, sender) = (&threads, sender.clone());
+                let threads = &threads;
+                let sender = sender.clone();
                 scope.spawn(move || {
                     for round in 0..500 {
                         threads.resize(count).unwrap();

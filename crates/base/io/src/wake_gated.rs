@@ -105,7 +105,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_future_is_polled_only_after_its_waker_fires() {
-        let (polls, notify) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
+        let polls = Arc::new(AtomicUsize::new(0));
+        let notify = Arc::new(Notify::new());
         let woken = notify.clone();
         let woken = async move { woken.notified().await };
         let mut gated = WakeGated::new(Box::pin(count_polls(polls.clone(), woken)));

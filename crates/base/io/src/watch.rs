@@ -195,10 +195,12 @@ mod tests {
     fn receivers_are_woken_in_the_order_in_which_they_started_to_wait() {
         block_on(async {
             let (sender, receiver) = channel(0);
-            let (tasks, woken) = (Tasks::new(), Arc::new(Mutex::new(Vec::new())));
+            let tasks = Tasks::new();
+            let woken = Arc::new(Mutex::new(Vec::new()));
             let mut waiting = Vec::new();
             for number in 0..20 {
-                let (mut receiver, woken) = (receiver.clone(), woken.clone());
+                let mut receiver = receiver.clone();
+                let woken = woken.clone();
                 waiting.push(tasks.spawn(TaskKind::Workload, async move {
                     receiver.changed().await?;
                     woken.lock().unwrap().push(number);

@@ -43,7 +43,8 @@ fn binding_skips_addresses_that_the_machine_lacks() {
         simulation
             .net
             .register_name_with_addresses("both", &[other.ip, host.ip]);
-        let (net, options) = (host.io().net, ListenOptions::default());
+        let net = host.io().net;
+        let options = ListenOptions::default();
         let reserved = net.reserve_host("both", 1, &options).await.unwrap();
         assert_eq!(reserved.local_addr().unwrap().ip(), host.ip);
         let error = net.reserve_host("other", 1, &options).await.unwrap_err();
@@ -58,7 +59,8 @@ fn an_address_that_drops_packets_delays_a_connection_only_briefly() {
         simulation.net.partition(&[client.ip], &[dropping.ip]);
         let [dropping, refusing, serving] = [&dropping, &refusing, &server].map(|host| SocketAddr::new(host.ip, 1));
         let _listener = server.io().net.bind(serving, &ListenOptions::default()).unwrap();
-        let (io, options) = (client.io(), ConnectOptions::default());
+        let io = client.io();
+        let options = ConnectOptions::default();
         let start = io.clock.monotonic();
         let stream = io.net.connect_any(&[dropping, refusing, serving], &options).await;
         assert_eq!(stream.unwrap().peer_addr().unwrap(), serving);

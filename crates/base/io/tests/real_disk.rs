@@ -181,7 +181,8 @@ fn file_descriptor_exhaustion_is_distinguished_from_disk_errors() {
 #[test]
 fn append_survives_rotation_and_creates_owner_only_files() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, renamed) = (dir.path().join("lines"), dir.path().join("lines.1"));
+    let path = dir.path().join("lines");
+    let renamed = dir.path().join("lines.1");
     RealDisk.append(&path, b"one\n").unwrap();
     // Another program appends to the same file.
     let mut other = fs::OpenOptions::new().append(true).open(&path).unwrap();

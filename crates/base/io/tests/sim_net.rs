@@ -58,7 +58,8 @@ type Lines = Arc<Mutex<Vec<String>>>;
 
 /// Starts a server that echoes every 8-byte request.
 fn serve(host: &SimHost) {
-    let (io, listener) = (host.io(), listen(host));
+    let io = host.io();
+    let listener = listen(host);
     let tasks = io.tasks.clone();
     io.tasks.spawn(TaskKind::Acceptor, async move {
         while let Ok(accepted) = listener.accept().await {
@@ -297,7 +298,8 @@ fn sleeping_advances_the_virtual_clock() {
     sim::run(9, |simulation| async move {
         let host = simulation.host("a");
         let io = host.io();
-        let (wall, start) = (io.clock.wall(), io.clock.monotonic());
+        let wall = io.clock.wall();
+        let start = io.clock.monotonic();
         time::sleep(Duration::from_secs(86_400)).await;
         assert_eq!(io.clock.wall().0 - wall.0, 86_400_000);
         host.clock.step_wall(-5_000);

@@ -22,7 +22,8 @@ fn spawn_recorder(
     lag: Duration,
     stopped: &Arc<Mutex<Vec<&'static str>>>,
 ) {
-    let (scope, stopped) = (tasks.clone(), stopped.clone());
+    let scope = tasks.clone();
+    let stopped = stopped.clone();
     tasks.spawn(kind, async move {
         scope.cancelled().await;
         time::sleep(lag).await;
@@ -168,7 +169,9 @@ fn the_disk_job_queue_is_bounded() {
         let started = Arc::new(AtomicUsize::new(0));
         let mut jobs: Vec<_> = (0..20_usize)
             .map(|number| {
-                let (threads, gate, started) = (threads.clone(), gate.clone(), started.clone());
+                let threads = threads.clone();
+                let gate = gate.clone();
+                let started = started.clone();
                 Box::pin(async move {
                     let job = move || {
                         started.fetch_add(1, Ordering::SeqCst);

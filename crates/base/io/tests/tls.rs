@@ -147,7 +147,8 @@ fn bytes_and_files_arrive_as_without_tls() {
 
 #[test]
 fn large_in_memory_parts_arrive_in_order_over_tls() {
-    let (io, content) = (Io::real(1).unwrap(), pattern(250_001));
+    let io = Io::real(1).unwrap();
+    let content = pattern(250_001);
     block_on(async {
         let (mut client, mut server) = pair(&io, &configs(&rustls::version::TLS13)).await;
         // In-memory parts that fill the gather buffer partly, exactly and more than once.
@@ -334,7 +335,8 @@ async fn send_unreadable(streams: (Stream, Stream), file: &FileHandle, len: u64)
 /// Covers the scenario of Apache Kafka's pull requests 23832 and 23928.
 #[test]
 fn a_read_error_in_the_middle_of_a_region_names_the_file_and_sends_no_stale_bytes() {
-    let (io, content) = (Io::real(1).unwrap(), pattern(3_000_000));
+    let io = Io::real(1).unwrap();
+    let content = pattern(3_000_000);
     let disk = SimDisk::new(1);
     let file = disk.open("/segment".as_ref(), OpenMode::CreateNew).unwrap();
     file.write_all_at(&content, 0).unwrap();
@@ -359,7 +361,8 @@ fn a_read_error_in_the_middle_of_a_region_names_the_file_and_sends_no_stale_byte
 /// Covers the scenario of Apache Kafka's pull request 23445. A directory stands in for a file that the kernel cannot read.
 #[test]
 fn a_read_error_is_distinguished_from_a_truncated_file() {
-    let (io, dir) = (Io::real(1).unwrap(), tempfile::tempdir().unwrap());
+    let io = Io::real(1).unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let unreadable = io.disk.open(dir.path(), OpenMode::Read).unwrap();
     let truncated = io.disk.open(&dir.path().join("segment"), OpenMode::CreateNew).unwrap();
     let configs = configs(&rustls::version::TLS13);

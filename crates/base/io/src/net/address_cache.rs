@@ -166,7 +166,8 @@ impl AddressCache {
         }
         hosts.insert(host.to_owned(), entry.clone());
         drop(hosts);
-        let (cache, host) = (self.clone(), host.to_owned());
+        let cache = self.clone();
+        let host = host.to_owned();
         self.tasks.spawn_on(&self.runtime, TaskKind::NameLookup, async move {
             let result = cache.net.resolve(&host, 0).await.map_err(Arc::new);
             cache.store_result(&host, &result, now);

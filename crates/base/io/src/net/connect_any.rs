@@ -19,7 +19,9 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 impl Net {
     /// Connects to the first of `addresses` that accepts the connection. The timeout applies to each attempt separately.
     pub async fn connect_any(&self, addresses: &[SocketAddr], options: &ConnectOptions) -> io::Result<Stream> {
-        let (mut untried, mut attempts, mut errors) = (addresses.iter(), Vec::new(), Vec::new());
+        let mut untried = addresses.iter();
+        let mut attempts = Vec::new();
+        let mut errors = Vec::new();
         loop {
             if let Some(address) = untried.next() {
                 attempts.push(Box::pin(self.connect(*address, options)));

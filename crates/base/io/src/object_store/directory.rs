@@ -44,7 +44,8 @@ impl DirectoryStore {
         key: &str,
         job: impl FnOnce(&Self, &Path) -> io::Result<T> + Send + 'static,
     ) -> StoreFuture<'static, T> {
-        let (store, path) = (self.clone(), self.root.join(key));
+        let store = self.clone();
+        let path = self.root.join(key);
         Box::pin(async move {
             let threads = store.threads.clone();
             let job = move || job(&store, &path).map_err(|error| store.describe(action, &path, &error));
@@ -89,7 +90,8 @@ impl DirectoryStore {
 
     fn walk(&self, directory: String, limit: usize) -> io::Result<Vec<ObjectInfo>> {
         self.check_root()?;
-        let (mut found, mut pending) = (Vec::new(), vec![directory]);
+        let mut found = Vec::new();
+        let mut pending = vec![directory];
         while let Some(directory) = pending.pop().filter(|_| found.len() < limit) {
             let path: PathBuf = self.root.join(&directory).components().collect();
             let entries = match self.disk.list(&path) {
@@ -160,7 +162,8 @@ impl ObjectStore for DirectoryStore {
 
 impl MultipartUpload for FileUpload {
     fn put_part(&mut self, pieces: Vec<Bytes>) -> StoreFuture<'static, ()> {
-        let (file, start) = (self.file.clone(), self.position);
+        let file = self.file.clone();
+        let start = self.position;
         self.position += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
         let range = start..self.position;
         self.store.run("write", &self.key, move |_, _| {
@@ -198,7 +201,8 @@ mod tests {
 
     #[test]
     fn an_uploaded_part_leaves_the_page_cache() {
-        let (disk, root) = (Arc::new(SimDisk::new(1)), Path::new("/bucket"));
+        let disk = Arc::new(SimDisk::new(1));
+        let root = Path::new("/bucket");
         disk.create_dir_all(root).unwrap();
         let store = DirectoryStore::new(disk.clone(), DiskThreads::inline(), root);
         let part = Bytes::from(vec![7_u8; 1 << 20]);

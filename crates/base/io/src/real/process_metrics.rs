@@ -42,7 +42,8 @@ impl Collect for ProcessMetrics {
         let start_seconds = self.started_at.0 as f64 / 1e3;
         samples.push(Sample::float_gauge(&START_TIME, Vec::new(), start_seconds));
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let (status, io) = (read("/proc/self/status"), read("/proc/self/io"));
+        let status = read("/proc/self/status");
+        let io = read("/proc/self/io");
         let bytes = |name: &str| field(&status, name).map(|kib| kib.saturating_mul(1024));
         for (metric, value) in [
             (&RESIDENT_MEMORY, bytes("VmRSS")),

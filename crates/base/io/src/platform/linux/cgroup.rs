@@ -55,7 +55,8 @@ mod tests {
         check(service, &[(own, "max\n")], None);
         check("0::/\n", &[("memory.max", "4096\n")], Some(4096));
         // Without a cgroup namespace, a container sees the host's path, but has its own group mounted at the root.
-        let (container, root) = ("3:cpu:/a\n2:memory:/docker/1f\n", "memory/memory.limit_in_bytes");
+        let container = "3:cpu:/a\n2:memory:/docker/1f\n";
+        let root = "memory/memory.limit_in_bytes";
         check(container, &[(root, "4096\n")], Some(4096));
         check(container, &[(root, "9223372036854771712\n")], None);
         check("", &[], None);

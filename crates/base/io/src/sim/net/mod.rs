@@ -408,7 +408,8 @@ impl SimListener {
     }
 
     pub(crate) fn listen(&self) {
-        let (host, port) = (trace_id(self.address.ip()), u64::from(self.address.port()));
+        let host = trace_id(self.address.ip());
+        let port = u64::from(self.address.port());
         self.net.0.trace.record("listen", &[host, port]);
         self.with_state(|listener| listener.is_open = true);
     }
