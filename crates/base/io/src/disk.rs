@@ -34,7 +34,7 @@ pub trait Disk: Send + Sync + Debug {
     /// by one. Success does not prove durability: `syncfs` reports no write error before Linux 5.8, or on a suspended ZFS
     /// pool, and the portable platform variant omits the call. Sync each file afterwards to confirm it.
     fn sync_file_system(&self, dir: &Path) -> io::Result<()>;
-    fn space(&self, dir: &Path) -> io::Result<Space>;
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace>;
     /// Returns the maximum number of files and sockets that this process may have open.
     fn open_files_max(&self) -> usize;
     /// Returns how many dirty bytes the page cache may hold before the kernel starts writing them back. At half as much
@@ -226,12 +226,12 @@ pub struct DirEntry {
 
 /// The total and usable size of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     pub total: u64,
     pub usable: u64,
 }
 
-impl Space {
+impl DiskSpace {
     /// Returns whether the file system reports its size. ramfs and many FUSE and network file systems report zeros.
     pub fn is_known(self) -> bool {
         self.total > 0

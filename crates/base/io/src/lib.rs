@@ -37,7 +37,7 @@ pub mod watch;
 pub use backoff::Backoff;
 pub use bundle::{Io, block_on, block_on_new_thread};
 pub use clock::{Clock, Monotonic};
-pub use disk::{DirEntry, Disk, File, FileHandle, Lock, OpenMode, Space, is_out_of_descriptors, is_out_of_space};
+pub use disk::{DirEntry, Disk, DiskSpace, File, FileHandle, Lock, OpenMode, is_out_of_descriptors, is_out_of_space};
 pub use disk_threads::DiskThreads;
 pub use idle_clock::IdleTime;
 pub use log_rate_limiter::LogRateLimiter;

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use klamm_config::{NodeConfig, keys};
-use klamm_io::{Io, Space};
+use klamm_io::{DiskSpace, Io};
 use rustix::fs::Access;
 
 use super::configuration::CheckedNode;
@@ -110,7 +110,7 @@ fn write_error(path: &Path) -> Option<std::io::Error> {
 }
 
 /// Applies the thresholds of the broker's disk guard, which Kafka does not have.
-fn check_space(config: &NodeConfig, path: &Path, space: Space, report: &mut Report) {
+fn check_space(config: &NodeConfig, path: &Path, space: DiskSpace, report: &mut Report) {
     let reserve = space.total / 100 * u64::from(config.get(keys::KLAMM_DISK_RESERVE).unsigned_abs());
     let throttle_threshold = reserve.min(THROTTLE_THRESHOLD_BYTES_MAX);
     let free = format!("{} has only {} MB free", path.display(), space.usable / 1_000_000);
@@ -178,7 +178,12 @@ mod tests {
     fn a_disk_that_would_throttle_producers_is_an_obstacle() {
         let check = |total: u64, usable: u64, expected: &str| {
             let mut report = Report::default();
-            check_space(&config(""), Path::new("/data"), Space { total, usable }, &mut report);
+            check_space(
+                &config(""),
+                Path::new("/data"),
+                DiskSpace { total, usable },
+                &mut report,
+            );
             assert!(report.to_text().contains(expected), "{}", report.to_text());
         };
         check(1 << 40, 1 << 39, "0 obstacles, 0 warnings");

@@ -64,7 +64,7 @@ impl LogDir {
     }
 
     /// Returns the total and usable space of the directory's file system.
-    pub fn space(&self) -> std::io::Result<klamm_io::Space> {
+    pub fn space(&self) -> std::io::Result<klamm_io::DiskSpace> {
         self.disk.space(&self.path)
     }
 

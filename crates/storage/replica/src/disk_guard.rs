@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-use klamm_io::Space;
+use klamm_io::DiskSpace;
 use klamm_log::LogDir;
 use klamm_types::Uuid;
 
@@ -113,12 +113,12 @@ impl DiskGuard {
     }
 
     /// Returns the disk's total and usable space if the free space is below the reserve, and `None` otherwise.
-    pub(crate) fn space_below_reserve(&self) -> Option<Space> {
+    pub(crate) fn space_below_reserve(&self) -> Option<DiskSpace> {
         let space = self.log_dir.space().ok()?;
         (space.usable < self.reserve(space)).then_some(space)
     }
 
-    fn reserve(&self, space: Space) -> u64 {
+    fn reserve(&self, space: DiskSpace) -> u64 {
         space.total / 100 * self.reserve_percent.load(Ordering::Relaxed)
     }
 

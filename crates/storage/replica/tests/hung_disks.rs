@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{DiskOp, SimDisk};
-use klamm_io::{DirEntry, Disk, DiskThreads, FileHandle, Io, Lock, OpenMode, Space, time};
+use klamm_io::{DirEntry, Disk, DiskSpace, DiskThreads, FileHandle, Io, Lock, OpenMode, time};
 use klamm_log::AppendOrigin;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
@@ -99,7 +99,7 @@ impl Disk for HangingDisk {
         self.inner.sync_file_system(dir)
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         self.inner.space(dir)
     }
 

@@ -16,7 +16,7 @@ use rustix::process::{Resource, Rlimit};
 use super::exhaustion::LogExhaustion;
 use crate::disk::check_size;
 use crate::disk_threads::debug_assert_may_sync;
-use crate::{DirEntry, Disk, File, FileHandle, Lock, OpenMode, Space, platform};
+use crate::{DirEntry, Disk, DiskSpace, File, FileHandle, Lock, OpenMode, platform};
 
 #[derive(Debug, Default)]
 pub struct RealDisk;
@@ -131,9 +131,9 @@ impl Disk for RealDisk {
         platform::sync_file_system(&fs::File::open(dir).log_exhaustion()?)
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         let stat = rustix::fs::statvfs(dir)?;
-        Ok(Space {
+        Ok(DiskSpace {
             total: stat.f_blocks.saturating_mul(stat.f_frsize),
             usable: stat.f_bavail.saturating_mul(stat.f_frsize),
         })

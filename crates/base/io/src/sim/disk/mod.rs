@@ -25,7 +25,7 @@ use self::inode::FileNode;
 use self::tree::{Inode, InodeId, Tree};
 use super::trace::{Trace, hash_bytes};
 use super::{SimClock, SimRandom};
-use crate::{Clock, DirEntry, Disk, File, FileHandle, Lock, OpenMode, Random, Space};
+use crate::{Clock, DirEntry, Disk, DiskSpace, File, FileHandle, Lock, OpenMode, Random};
 
 pub use fault::{DiskOp, Fault, FaultKind};
 
@@ -370,11 +370,11 @@ impl Disk for SimDisk {
         })
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         self.run(DiskOp::List, dir, &[], |state, _| {
             let total = state.capacity_bytes.unwrap_or(UNLIMITED_BYTES);
             let used = state.tree.pages_used() * PAGE;
-            Ok(Space {
+            Ok(DiskSpace {
                 total,
                 usable: total.saturating_sub(used),
             })
