@@ -24,6 +24,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics::{Collect, Metric, Metrics, Sample};
+use crate::platform::lower_priority;
 use crate::real::allocator::release_free_memory;
 use crate::real::exhaustion::log_spawn_failure;
 
@@ -263,7 +264,8 @@ impl DiskThreads {
 
 impl Pool {
     fn start(name: &'static str, threads: usize, queue: usize, is_low_priority: bool) -> io::Result<Arc<Self>> {
-        let (threads, queue) = (threads.max(1), queue.max(1));
+        let threads = threads.max(1);
+        let queue = queue.max(1);
         let pool = Arc::new(Self {
             name,
             shared: Arc::default(),
@@ -293,7 +295,9 @@ impl Pool {
     }
 
     fn start_thread(&self, index: usize) -> io::Result<()> {
-        let (name, shared, is_low_priority) = (self.name, self.shared.clone(), self.is_low_priority);
+        let name = self.name;
+        let shared = self.shared.clone();
+        let is_low_priority = self.is_low_priority;
         let work = move || {
             if is_low_priority {
                 lower_priority();
@@ -470,11 +474,6 @@ thread_local! {
     static IS_INLINE_SYNC_ALLOWED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Lowers the scheduling priority of the calling thread. If that is not permitted, the priority stays unchanged.
-fn lower_priority() {
-    let _ = rustix::process::setpriority_process(None, LOW_PRIORITY_NICENESS);
-}
-
 /// The number of quorum threads: one writes the metadata log and one reads committed records.
 const QUORUM_THREADS: usize = 2;
 /// The number of search threads. The number is small because a single search can saturate a disk.
@@ -484,7 +483,5 @@ const REMOTE_CALL_THREADS: usize = 4;
 const REMOTE_CALLS_QUEUED_MAX: usize = 64;
 /// The maximum number of cold read threads, enough to saturate a disk.
 const COLD_READ_THREADS_MAX: usize = 4;
-/// The nice value of low-priority threads. It gives a thread about a tenth of the normal scheduler weight.
-const LOW_PRIORITY_NICENESS: i32 = 10;
 /// How long a thread must be idle before it releases the memory that its jobs have freed.
 const RELEASE_DELAY: Duration = Duration::from_millis(1500);
