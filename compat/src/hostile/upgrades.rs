@@ -13,12 +13,10 @@ const GROUP: &str = "hostile-upgrade";
 
 pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
     create_topic(node, TOPIC, 2, &[])?;
-    let mut connection = node.connect()?;
-    wait_for_coordinator(&mut connection, GROUP)?;
+    create_groups(node)?;
     let mut rows = Vec::new();
-    for (number, (name, subscription, assignment)) in groups().into_iter().enumerate() {
+    for (number, (name, ..)) in groups().into_iter().enumerate() {
         let group = format!("{GROUP}-{number}");
-        join_and_sync_with(&mut connection, &group, None, &subscription, &assignment).context(name)?;
         rows.push(Row::typed(
             &format!("ConsumerGroupHeartbeat to a classic group: {name}"),
             1,
@@ -31,6 +29,25 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
         )?);
     }
     Ok(rows)
+}
+
+/// Creates the groups concurrently, because each first join waits for `group.initial.rebalance.delay.ms`.
+fn create_groups(node: &Node) -> Result<()> {
+    std::thread::scope(|scope| -> Result<()> {
+        let mut members = Vec::new();
+        for (number, (name, subscription, assignment)) in groups().into_iter().enumerate() {
+            let group = format!("{GROUP}-{number}");
+            let mut connection = node.connect()?;
+            wait_for_coordinator(&mut connection, &group)?;
+            members.push(scope.spawn(move || {
+                join_and_sync_with(&mut connection, &group, None, &subscription, &assignment).context(name)
+            }));
+        }
+        for member in members {
+            member.join().expect("joining a group does not panic")?;
+        }
+        Ok(())
+    })
 }
 
 /// Returns the name, subscription and assignment of each single-member group. No subscription declares a topic count of
