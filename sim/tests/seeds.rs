@@ -3,12 +3,19 @@
 use klamm_sim::coverage::Coverage;
 use klamm_sim::scenario;
 
+/// Runs a simulation on two threads concurrently. Simulated time makes the results independent of the machine's load.
+fn twice<T: Send>(simulate: impl Fn() -> T + Send + Copy) -> [T; 2] {
+    std::thread::scope(|scope| {
+        let second = scope.spawn(simulate);
+        [simulate(), second.join().unwrap()]
+    })
+}
+
 #[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {
     for seed in 1..=4 {
-        let first = scenario::run(seed, false).unwrap();
+        let [first, second] = twice(|| scenario::run(seed, false).unwrap());
         assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
-        let second = scenario::run(seed, false).unwrap();
         assert_eq!(
             (first.trace, first.events),
             (second.trace, second.events),
