@@ -21,6 +21,7 @@ mod package_tests;
 mod programs;
 mod raft_sim;
 mod release_check;
+mod release_report;
 mod sim;
 mod steps;
 mod system_test;

@@ -4,9 +4,10 @@
 use std::hash::BuildHasher;
 use std::time::SystemTime;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
+use crate::release_report::{self, ReleaseReport};
 use crate::steps::Steps;
 use crate::system_test::{self, Against};
 use crate::{command, compat, dist, kubernetes_check, package_tests, raft_sim, sim, test};
@@ -30,9 +31,12 @@ pub(crate) struct Options {
     /// Run only these parts, in this order [default: all]
     #[arg(long, value_delimiter = ',', value_name = "PARTS")]
     only: Vec<Part>,
+    /// Skip the parts that have passed for this commit, and repeat each failed part with its seed
+    #[arg(long, conflicts_with = "seed")]
+    resume: bool,
     /// Only test the packages that `cargo xtask dist` has built; a pytest expression selects some of the tests
     #[arg(long, value_name = "EXPRESSION", num_args = 0..=1, default_missing_value = "")]
-    #[arg(conflicts_with_all = ["seed", "only"])]
+    #[arg(conflicts_with_all = ["seed", "only", "resume"])]
     packages: Option<String>,
 }
 
@@ -69,7 +73,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     };
     print_seed();
     Steps::run(|steps| {
-        let result = parts.iter().try_for_each(|part| part.run(steps, seed));
+        let result = parts
+            .iter()
+            .try_for_each(|part| part.run_and_record(steps, seed, options.resume));
         // Print the seed again, because hours of output have passed since it was first printed.
         print_seed();
         result
@@ -77,6 +83,34 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 impl Part {
+    fn run_and_record(self, steps: &mut Steps, seed: u64, resumes: bool) -> Result<()> {
+        let value = self.to_possible_value().context("the part has no name")?;
+        let name = value.get_name();
+        let Some(path) = release_report::current_path()? else {
+            ensure!(
+                !resumes,
+                "cannot resume with uncommitted changes; commit or remove them"
+            );
+            eprintln!("== part {name} is not recorded, because there are uncommitted changes");
+            return self.run(steps, seed);
+        };
+        let mut report = ReleaseReport::open(path.clone())?;
+        if resumes && report.has_passed(name) {
+            steps.skip(&format!("{name}, which has passed for this commit"));
+            return Ok(());
+        }
+        let seed = report.seed(name).filter(|_| resumes).unwrap_or(seed);
+        eprintln!("== part {name} with seed {seed}; report: {}", path.display());
+        let first_step = steps.outcomes().len();
+        let result = self.run(steps, seed);
+        if release_report::current_path()? == Some(path) {
+            report.record(name, seed, &steps.outcomes()[first_step..], &result)?;
+        } else {
+            eprintln!("== part {name} is not recorded, because the working tree changed while it ran");
+        }
+        result
+    }
+
     fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
         match self {
             Self::Tests => test::run_steps(

@@ -1,5 +1,6 @@
 //! Runs the steps of a task, prints the duration of each, and ends with the line `N passed, M failed, K skipped`.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -11,10 +12,17 @@ pub(crate) struct Steps {
     skipped: Vec<String>,
 }
 
-struct Outcome {
+pub(crate) struct Outcome {
     name: String,
     duration: Duration,
-    has_passed: bool,
+    pub(crate) has_passed: bool,
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mark = if self.has_passed { "ok" } else { "FAILED" };
+        write!(f, "{mark:6} {:5} s  {}", self.duration.as_secs(), self.name)
+    }
 }
 
 impl Steps {
@@ -25,8 +33,7 @@ impl Steps {
         let result = task(&mut steps);
         eprintln!("== summary");
         for outcome in &steps.outcomes {
-            let mark = if outcome.has_passed { "ok" } else { "FAILED" };
-            eprintln!("{mark:6} {:5} s  {}", outcome.duration.as_secs(), outcome.name);
+            eprintln!("{outcome}");
         }
         for name in &steps.skipped {
             eprintln!("skipped         {name}");
@@ -40,6 +47,10 @@ impl Steps {
         result?;
         ensure!(failed == 0, "{failed} of {} steps failed", passed + failed);
         Ok(())
+    }
+
+    pub(crate) fn outcomes(&self) -> &[Outcome] {
+        &self.outcomes
     }
 
     /// Counts a step that this run omits.
