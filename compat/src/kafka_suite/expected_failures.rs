@@ -1,6 +1,6 @@
 //! Reads `expected-failures.txt`, which lists the integration tests that are known to fail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 
@@ -9,9 +9,9 @@ use crate::layout;
 
 const CATEGORIES: [&str; 2] = ["JVM internals: ", "Documented difference: "];
 
-/// Entries of the form `CLASS#METHOD` or `CLASS#METHOD[VARIANT]`.
+/// Entries of the form `CLASS#METHOD` or `CLASS#METHOD[VARIANT]`, each with the text that its failure must contain.
 #[derive(Debug)]
-pub(super) struct ExpectedFailures(BTreeSet<String>);
+pub(super) struct ExpectedFailures(BTreeMap<String, String>);
 
 impl ExpectedFailures {
     pub(super) fn read() -> Result<Self> {
@@ -21,13 +21,17 @@ impl ExpectedFailures {
     }
 
     fn parse(text: &str) -> Result<Self> {
-        let mut tests = BTreeSet::new();
+        let mut tests = BTreeMap::new();
+        let mut cause = "";
         let mut has_reason = false;
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            if line.starts_with(' ') {
+            if let Some(required) = line.strip_prefix("Cause: ") {
+                cause = required;
+            } else if line.starts_with(' ') {
                 ensure!(has_reason, "`{}` has no reason", line.trim());
-                tests.insert(line.trim().to_owned());
+                tests.insert(line.trim().to_owned(), cause.to_owned());
             } else {
+                cause = "";
                 has_reason = CATEGORIES.iter().any(|category| line.starts_with(category));
                 ensure!(
                     has_reason || line.is_empty(),
@@ -39,20 +43,28 @@ impl ExpectedFailures {
         Ok(Self(tests))
     }
 
+    /// Returns whether the run is listed and failed with the listed cause. A panic of a node is never expected.
     pub(super) fn contains(&self, run: &TestRun) -> bool {
-        self.entry_of(run).is_some()
+        !run.has_panicked_node()
+            && self
+                .entry_of(run)
+                .is_some_and(|entry| run.cause.contains(self.0[entry].as_str()))
     }
 
     fn entry_of(&self, run: &TestRun) -> Option<&String> {
         let method = format!("{}#{}", run.class, run.method());
-        self.0.get(&run.name()).or_else(|| self.0.get(&method))
+        let found = self
+            .0
+            .get_key_value(&run.name())
+            .or_else(|| self.0.get_key_value(&method));
+        found.map(|(entry, _)| entry)
     }
 
     /// Returns the methods of `class` that fail in at least one variant.
     pub(super) fn methods_of(&self, class: &str) -> Vec<String> {
         let tests = self
             .0
-            .iter()
+            .keys()
             .filter_map(|entry| entry.strip_prefix(class)?.strip_prefix('#'));
         tests
             .filter_map(|test| test.split('[').next().map(str::to_owned))
@@ -102,12 +114,25 @@ mod tests {
     }
 
     #[test]
+    fn a_listed_test_must_fail_with_its_cause_and_without_a_panic() {
+        let text = "JVM internals: a\nCause: RaftLog.\n  a.B#log\nJVM internals: b\n  a.B#any\n";
+        let expected = ExpectedFailures::parse(text).unwrap();
+        let is_expected = |test: &str, cause: &str| {
+            expected.contains(&results::parse(&format!("a.B\t{test}\tfailed\t{cause}\t1.0")).unwrap())
+        };
+        assert!(is_expected("log[1]", "JVM internals: RaftLog.read"));
+        assert!(!is_expected("log[1]", "TimeoutException"));
+        assert!(is_expected("any", "TimeoutException"));
+        assert!(!is_expected("any", "node 1 panicked; TimeoutException"));
+    }
+
+    #[test]
     fn every_entry_names_a_listed_class() {
         let classes: Vec<_> = RELEASES
             .iter()
             .flat_map(|release| class_list::read(release).unwrap())
             .collect();
-        for entry in ExpectedFailures::read().unwrap().0 {
+        for entry in ExpectedFailures::read().unwrap().0.into_keys() {
             assert!(classes.iter().any(|class| class.matches(&entry)), "{entry}");
         }
     }

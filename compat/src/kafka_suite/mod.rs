@@ -38,8 +38,9 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut retried = 0;
     for (release, classes) in &selection {
         let mut first = run(release, classes, PARALLELISM, &output.join(release))?;
-        let is_unexpected = |run: &TestRun| run.verdict == Verdict::Failed && !expected.contains(run);
-        let failed: Vec<&TestRun> = first.iter().filter(|run| is_unexpected(run)).collect();
+        let is_retriable =
+            |run: &TestRun| run.verdict == Verdict::Failed && !expected.contains(run) && !run.has_crashed_node();
+        let failed: Vec<&TestRun> = first.iter().filter(|run| is_retriable(run)).collect();
         let again: Vec<TestClass> = classes.iter().filter_map(|class| class.narrowed_to(&failed)).collect();
         let second = run(
             release,
@@ -47,7 +48,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
             RETRY_PARALLELISM,
             &output.join(format!("{release}-retry")),
         )?;
-        for run in first.iter_mut().filter(|run| is_unexpected(run)) {
+        for run in first.iter_mut().filter(|run| is_retriable(run)) {
             if second
                 .iter()
                 .any(|again| again.name() == run.name() && again.verdict == Verdict::Passed)

@@ -30,6 +30,15 @@ impl TestRun {
         self.test.split_once('[').map_or(&self.test, |(method, _)| method)
     }
 
+    pub(super) fn has_panicked_node(&self) -> bool {
+        self.cause.contains(" panicked")
+    }
+
+    /// Returns whether a node panicked or exited by itself. `KlammNode.java` writes both messages.
+    pub(super) fn has_crashed_node(&self) -> bool {
+        self.has_panicked_node() || self.cause.contains(" exited unexpectedly ")
+    }
+
     pub(super) fn name(&self) -> String {
         format!("{}#{}", self.class, self.test)
     }
