@@ -15,6 +15,7 @@ mod access;
 mod acls;
 mod browser;
 mod case;
+mod catalog;
 mod certificate_matrix;
 mod compacted_gaps;
 mod compaction;

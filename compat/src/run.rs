@@ -8,7 +8,8 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
-use crate::case::{CASES, Case, CaseContext, Steps};
+use crate::case::CaseContext;
+use crate::catalog::{CASES, Case, Steps};
 use crate::external_tools::{Tool, apache_kafka};
 use crate::node::{Implementation, Node};
 use crate::scenario::Scenario;
