@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 
-use crate::access::AUTHORIZER;
 use crate::case::CaseContext;
+use crate::identities::AUTHORIZER;
 use crate::node::{Node, Properties};
 use crate::scenario;
 

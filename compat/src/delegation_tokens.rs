@@ -6,17 +6,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::access::AUTHORIZER;
 use crate::case::CaseContext;
 use crate::external_tools::apache_kafka;
+use crate::identities::{AUTHORIZER, PLAIN, SCRAM};
 use crate::node::Implementation::{self, Kafka, Klamm};
 use crate::node::{Node, Properties};
 use crate::scenario;
 use crate::swap::dump_log;
 
 const SCENARIO: &str = "delegation-tokens";
-const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 const USERS: [&str; 4] = ["admin", "alice", "bob", "carol"];
 const LISTENER: &str = "SASL_PLAINTEXT";
 

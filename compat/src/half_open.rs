@@ -14,8 +14,8 @@ use klamm_testkit::Connection;
 use serde_json::json;
 
 use crate::case::CaseContext;
+use crate::identities::write_identities;
 use crate::node::{Node, Properties};
-use crate::tls;
 
 const CONNECTIONS: i64 = 10_000;
 /// The memory limit per connection. Measured: 3.6 KiB, 4 KiB with TLS, and 6 KiB if every connection starts a handshake.
@@ -74,7 +74,7 @@ pub(crate) fn check_handshakes(context: &CaseContext<'_>) -> Result<()> {
     klamm_io::raise_open_files_limit()?;
     let directory = context.directory.join("node");
     fs::create_dir_all(&directory)?;
-    tls::write_identities(&directory)?;
+    write_identities(&directory)?;
     let properties = Properties::default()
         .with_listener("SSL")
         .with("ssl.keystore.type", "PEM")

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::access::AUTHORIZER;
 use crate::case::CaseContext;
 use crate::external_tools::kerberos::Kerberos;
+use crate::identities::AUTHORIZER;
 use crate::node::{Node, Properties};
 use crate::{sasl, scenario};
 

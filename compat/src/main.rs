@@ -28,6 +28,7 @@ mod fixture_groups;
 mod group_log;
 mod half_open;
 mod hostile;
+mod identities;
 mod internal_topics;
 mod kafka_suite;
 mod kerberos;

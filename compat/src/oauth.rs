@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::LazyLock;
 
 use anyhow::Result;
 use klamm_testkit::{AUDIENCE, ISSUER, IdentityProvider, properties_text};
 
-use crate::access::AUTHORIZER;
 use crate::case::CaseContext;
+use crate::identities::{AUTHORIZER, PROVIDER};
 use crate::node::{Member, Node, Properties};
 use crate::{sasl, scenario};
 
@@ -19,15 +18,6 @@ pub(crate) const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OA
 pub(crate) const VALIDATOR_HANDLER: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 pub(crate) const LOGIN_HANDLER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
-
-/// The identity provider for all nodes and tools of a run. Its tokens expire within seconds, so nodes must re-authenticate.
-static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| IdentityProvider::start(10));
-
-/// Returns the JVM option that allows the identity provider's URLs.
-pub(crate) fn java_option() -> String {
-    let urls = [PROVIDER.keys_url(), PROVIDER.token_url()].join(",");
-    format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={urls}")
-}
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     scenario::run_with_both_toolsets(SCENARIO, context, |name| start(context, name))

@@ -6,16 +6,14 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::access::AUTHORIZER;
 use crate::case::CaseContext;
 use crate::external_tools::apache_kafka;
+use crate::identities::{AUTHORIZER, PLAIN, SCRAM};
 use crate::node::Implementation::{self, Kafka, Klamm};
 use crate::node::{Member, Node, Properties, Quorum, Role, free_ports};
 use crate::scenario;
 
 const SCENARIO: &str = "sasl";
-pub(crate) const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 /// The client credentials: properties file name, mechanism, login module, user and password.
 const CREDENTIALS: [(&str, &str, &str, &str, &str); 8] = [
     ("admin", "PLAIN", PLAIN, "admin", "admin-secret"),

@@ -5,13 +5,11 @@ use std::fs;
 use anyhow::Result;
 use klamm_testkit::{IdentityProvider, properties_text};
 
-use crate::access::AUTHORIZER;
 use crate::case::CaseContext;
+use crate::identities::{AUTHORIZER, CLIENT, PLAIN, SCRAM, write_identities};
 use crate::node::{Node, Properties};
 use crate::oauth;
-use crate::sasl::{PLAIN, SCRAM};
 use crate::scenario;
-use crate::tls::{self, CLIENT};
 
 const SCENARIO: &str = "logins";
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
@@ -20,7 +18,7 @@ const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTH
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let directory = context.directory.join("node");
     fs::create_dir_all(&directory)?;
-    tls::write_identities(&directory)?;
+    write_identities(&directory)?;
     let password = IdentityProvider::secret(CLIENT);
     let credentials = oauth::credentials(CLIENT, &password);
     let path = |file: &str| directory.join(file).display().to_string();

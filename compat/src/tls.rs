@@ -2,19 +2,15 @@
 //! the principal for authorization.
 
 use std::fs;
-use std::path::Path;
 
 use anyhow::Result;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 
-use crate::access::AUTHORIZER;
 use crate::case::CaseContext;
+use crate::identities::{AUTHORIZER, CLIENT, write_identities};
 use crate::node::{Node, Properties};
 use crate::scenario;
 
 const SCENARIO: &str = "tls";
-/// The subject of the certificate `client.pem`. The programs in `clients` also use it as their SASL user name.
-pub(crate) const CLIENT: &str = "client";
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let directory = context.directory.join("node");
@@ -35,30 +31,4 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     node.start()?;
     scenario::run(SCENARIO, &node, context.options.record)?;
     node.stop()
-}
-
-/// Writes a key and a certificate for the node and for each client, and the properties files for Java clients.
-pub(crate) fn write_identities(directory: &Path) -> Result<()> {
-    let mut authority = CertificateParams::new(Vec::new())?;
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-    fs::write(directory.join("authority.pem"), authority.pem())?;
-    for owner in ["node", CLIENT, "stranger"] {
-        let mut certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
-        certificate.distinguished_name = DistinguishedName::new();
-        certificate.distinguished_name.push(DnType::CommonName, owner);
-        let key = KeyPair::generate()?;
-        let signed = certificate.signed_by(&key, &authority)?;
-        fs::write(
-            directory.join(format!("{owner}.pem")),
-            key.serialize_pem() + &signed.pem(),
-        )?;
-        let properties = format!(
-            "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=authority.pem\n\
-             ssl.keystore.type=PEM\nssl.keystore.location={owner}.pem\n"
-        );
-        fs::write(directory.join(format!("{owner}.properties")), properties)?;
-    }
-    let without_certificate = "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=authority.pem\n";
-    Ok(fs::write(directory.join("nobody.properties"), without_certificate)?)
 }

@@ -22,6 +22,7 @@ use serde_json::{Map, Value, json};
 
 use crate::case::CaseContext;
 use crate::hostile::bombs::check_latency_during;
+use crate::identities::AUTHORIZER;
 use crate::node::{Node, Properties};
 use crate::scenario::{LINES, Scenario};
 use crate::topic;
@@ -34,10 +35,6 @@ const CLIENT_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 7);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-pub(crate) const AUTHORIZER: (&str, &str) = (
-    "authorizer.class.name",
-    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-);
 /// The response fields that show which operations and resources the client is authorized for.
 const AUTHORIZATION_FIELDS: &[&str] = &[
     "errorCode",

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::{install_once, kerberos, require, write_command};
 use crate::node::{Implementation, Node};
 use crate::program::{INSTALL_TIMEOUT, Program};
-use crate::{layout, oauth};
+use crate::{identities, layout};
 
 /// The JVM options. Test servers and tools are too short-lived for the optimizing compiler to pay off.
 const SERVER_OPTIONS: &[&str] = &["-Xmx512M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
@@ -226,7 +226,7 @@ fn class_path(logging: &str) -> Vec<String> {
         format!("-Dlog4j2.configurationFile={}", home().join(logging).display()),
         "-cp".to_owned(),
         class_path_of_jars(),
-        oauth::java_option(),
+        identities::java_option(),
         kerberos::java_option(),
     ];
     if class_archive().exists() {

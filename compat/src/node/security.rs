@@ -13,9 +13,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::access::AUTHORIZER;
-use crate::sasl::{PLAIN, SCRAM};
-use crate::tls::{self, CLIENT};
+use crate::identities::{AUTHORIZER, CLIENT, PLAIN, SCRAM, write_identities};
 use crate::wire::WIRE;
 
 /// The name and security protocol of the broker listener.
@@ -35,7 +33,7 @@ pub(crate) struct Security {
 
 impl Security {
     pub(crate) fn new(directory: &Path) -> Result<Self> {
-        tls::write_identities(directory)?;
+        write_identities(directory)?;
         let mut trusted = RootCertStore::empty();
         trusted.add(CertificateDer::from_pem_file(directory.join("authority.pem"))?)?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

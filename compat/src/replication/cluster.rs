@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
+use crate::identities::CLIENT;
 use crate::node::{Implementation, Member, Quorum, Role, Security, free_ports};
 use crate::partition_log;
-use crate::tls::CLIENT;
 
 /// The timeout of every helper that waits for a cluster state.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
