@@ -14,6 +14,7 @@ mod compat;
 mod configuration;
 mod dev;
 mod dist;
+mod fuzz;
 mod kubernetes_check;
 mod lint;
 mod optimized;
@@ -59,6 +60,8 @@ enum Task {
     Dev(dev::Options),
     /// Build the archive, Debian package, wheel, container image and Helm chart into target/dist
     Dist(dist::Options),
+    /// Run the fuzz targets
+    Fuzz(fuzz::Options),
     /// Test the Helm chart and the Strimzi layer against a real Kubernetes API server; needs root
     KubernetesCheck(kubernetes_check::Options),
     /// Lint the shell, Go, Python, JavaScript and Java files
@@ -85,6 +88,7 @@ fn main() -> ExitCode {
         Task::Configuration => configuration::run(),
         Task::Dev(options) => dev::run(&options),
         Task::Dist(options) => dist::run(&options),
+        Task::Fuzz(options) => fuzz::run(&options),
         Task::KubernetesCheck(options) => kubernetes_check::run(&options),
         Task::Lint => lint::run(),
         Task::ReleaseCheck(options) => release_check::run(&options),

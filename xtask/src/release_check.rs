@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use crate::release_report::{self, ReleaseReport};
 use crate::steps::Steps;
 use crate::system_test::{self, Against};
-use crate::{command, compat, dist, kubernetes_check, package_tests, raft_sim, sim, test};
+use crate::{command, compat, dist, fuzz, kubernetes_check, package_tests, raft_sim, sim, test};
 
 const SIMULATOR_SEEDS: &str = "2000";
 /// The maximum value of the first seed. The limit prevents an overflow when the simulators derive consecutive seeds from
@@ -59,6 +59,8 @@ enum Part {
     Soak,
     /// Build the packages, and test them in containers and on Kubernetes
     Packages,
+    /// Each fuzz target for five minutes
+    Fuzz,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -131,6 +133,7 @@ impl Part {
             Self::Threads => run_with_many_threads(steps),
             Self::Soak => run_soak_cases(steps, seed),
             Self::Packages => build_and_test_packages(steps),
+            Self::Fuzz => fuzz::run_steps(steps, &[], fuzz::DEFAULT_SECONDS),
         }
     }
 }

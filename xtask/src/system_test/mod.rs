@@ -15,7 +15,7 @@ use clap::ValueEnum;
 pub(crate) use self::cases::Against;
 use self::cases::{Group, Selection};
 use crate::steps::Steps;
-use crate::{bench, command, compat, lint, optimized, target};
+use crate::{bench, command, compat, fuzz, lint, optimized, target};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -76,7 +76,7 @@ fn run_common_checks(steps: &mut Steps, node: &Path) {
 }
 
 fn check_other_builds(steps: &mut Steps) {
-    steps.attempt("fuzz targets", check_fuzz_targets);
+    steps.attempt("fuzz targets", fuzz::check);
     steps.attempt("gssapi", || {
         // The build needs the Kerberos headers and libclang, which the case installs.
         command::execute(cases::kerberos(&gssapi::binary()).arg("--install"))?;
@@ -98,13 +98,6 @@ pub(crate) fn run_all_cases(steps: &mut Steps, against: Against) -> Result<()> {
         steps.attempt(&name, || cases::run_all(against, version));
     }
     Ok(())
-}
-
-/// Fuzzing needs a nightly compiler, but type-checking the targets does not.
-fn check_fuzz_targets() -> Result<()> {
-    let mut cargo = command::cargo();
-    cargo.args(["check", "--locked", "--manifest-path", "fuzz/Cargo.toml"]);
-    command::execute(cargo.arg("--target-dir").arg(target().join("fuzz")))
 }
 
 /// Runs the node in Linux namespaces that imitate other host environments. The data is stored under `target`,

@@ -23,3 +23,4 @@ mod visitor;
 
 pub use cluster::ChangeLog;
 pub use console::{Console, ConsoleParts};
+pub use decoding::fuzzing;

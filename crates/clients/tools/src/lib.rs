@@ -84,6 +84,7 @@ mod verifiable_consumer;
 mod verifiable_producer;
 mod verifiable_share_consumer;
 
+pub use backup::fuzzing;
 pub use catalog::{TOOLS, Tool};
 pub use options::KAFKA_VERSION;
 pub use run::{execute, run};

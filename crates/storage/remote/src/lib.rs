@@ -33,4 +33,4 @@ pub mod tools;
 pub use error::TieringError;
 pub use manager::{RemoteLogManager, RemoteLogManagerParts};
 pub use settings::StorageSettings;
-pub use storage::SegmentStorage;
+pub use storage::{SegmentStorage, fuzzing};

@@ -9,6 +9,7 @@
 mod avro;
 mod avro_binary;
 mod decimal;
+pub mod fuzzing;
 mod internal;
 mod json_escapes;
 mod json_writer;

@@ -12,6 +12,7 @@ mod destination;
 pub(crate) mod export;
 mod file;
 mod fingerprints;
+pub mod fuzzing;
 mod groups;
 pub(crate) mod import;
 mod inventory;

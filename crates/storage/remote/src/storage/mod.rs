@@ -9,6 +9,7 @@ mod blocks;
 mod bucket;
 mod chunks;
 mod encryption;
+pub mod fuzzing;
 mod health;
 mod inventory;
 mod keys;
