@@ -3,21 +3,26 @@
 use anyhow::Result;
 
 use crate::case::CaseContext;
+use crate::coordination::{
+    fixture_groups, group_log, internal_topics, share_groups, streams_groups, transaction_tools, transactions,
+};
 use crate::external_tools::Tool;
 use crate::external_tools::Tool::{
     ApacheKafka, Chromium, ConfluentKafka, FranzGo, JavaClients, KafkaSuite, Kafkajs, Kcat, Kerberos, Prometheus,
     Sarama,
 };
-use crate::hostile::Row;
+use crate::hostile::{Row, half_open};
 use crate::node::{Implementation, Node};
+use crate::operations::{browser, prometheus, quickstart};
 use crate::replication::experiments;
-use crate::{
-    access, acls, browser, certificate_matrix, compacted_gaps, compaction, damage, delegation_tokens, directories,
-    directory_failure, fixture_groups, group_log, half_open, hostile, internal_topics, kafka_suite, kerberos,
-    kraft_version, lazy_directories, metadata_files, mixed_quorum, oauth, object_stores, prometheus, quickstart,
-    quotas, replica_moves, replication, sasl, sasl_ssl, share_groups, streams_groups, swap, tls, transaction_tools,
-    transactions,
+use crate::security::{
+    access, acls, certificate_matrix, delegation_tokens, kerberos, oauth, quotas, sasl, sasl_ssl, tls,
 };
+use crate::storage::{
+    compacted_gaps, compaction, damage, directories, directory_failure, kraft_version, lazy_directories,
+    metadata_files, object_stores, replica_moves,
+};
+use crate::{hostile, kafka_suite, mixed_quorum, replication, swap};
 
 pub(crate) struct Case {
     pub(crate) name: &'static str,

@@ -1,5 +1,5 @@
 """Generates traffic on a cluster that Prometheus scrapes, and checks that these queries return data: those of Klamm's dashboard
-and alerts, the metrics of Strimzi's dashboards, and the telemetry of real clients. compat/src/prometheus.rs sets the environment."""
+and alerts, the metrics of Strimzi's dashboards, and the telemetry of real clients. compat/src/operations/prometheus.rs sets the environment."""
 
 import json
 import os

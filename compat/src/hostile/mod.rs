@@ -13,6 +13,7 @@ pub(crate) mod consumer_groups;
 pub(crate) mod controller;
 pub(crate) mod fetch;
 pub(crate) mod frames;
+pub(crate) mod half_open;
 pub(crate) mod offsets;
 pub(crate) mod produce;
 pub(crate) mod reads;

@@ -11,8 +11,8 @@ use super::rolling_replacement::replace;
 use crate::case::CaseContext;
 use crate::external_tools::object_stores::local_tiered_storage;
 use crate::node::Implementation::{Kafka, Klamm};
-use crate::object_stores::{EARLIEST_LOCAL, list_offset, read_checksums};
 use crate::program::Program;
+use crate::storage::object_stores::{EARLIEST_LOCAL, list_offset, read_checksums};
 use crate::{layout, topic};
 
 const TOPIC: &str = "load";

@@ -16,7 +16,7 @@ use self::operator::commands;
 use self::site::{FIRST_BROKER, NEW_RECORDS, PRODUCED, REPLICATED, Site, UNREPLICATED, UPLOADED};
 use crate::case::CaseContext;
 use crate::node::Member;
-use crate::object_stores::S3Server;
+use crate::storage::object_stores::S3Server;
 
 type Runbook = fn(&mut Site<'_>) -> Result<()>;
 

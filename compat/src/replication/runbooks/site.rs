@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::operator::Operator;
 use crate::node::{Implementation, Member, Role, free_ports};
-use crate::object_stores::{EARLIEST_LOCAL, S3Server, list_offset};
 use crate::replication::cluster::ReplicatedCluster;
+use crate::storage::object_stores::{EARLIEST_LOCAL, S3Server, list_offset};
 
 pub(super) struct Site<'a> {
     pub(super) cluster: ReplicatedCluster,

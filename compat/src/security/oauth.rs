@@ -10,7 +10,8 @@ use klamm_testkit::{AUDIENCE, ISSUER, IdentityProvider, properties_text};
 use crate::case::CaseContext;
 use crate::identities::{AUTHORIZER, PROVIDER};
 use crate::node::{Member, Node, Properties};
-use crate::{sasl, scenario};
+use crate::scenario;
+use crate::security::sasl;
 
 const SCENARIO: &str = "oauth";
 pub(crate) const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";

@@ -8,8 +8,8 @@ use klamm_testkit::{IdentityProvider, properties_text};
 use crate::case::CaseContext;
 use crate::identities::{AUTHORIZER, CLIENT, PLAIN, SCRAM, write_identities};
 use crate::node::{Node, Properties};
-use crate::oauth;
 use crate::scenario;
+use crate::security::oauth;
 
 const SCENARIO: &str = "logins";
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];

@@ -26,7 +26,7 @@ pub(super) struct EncodedRequest {
 
 /// The table of supported API versions. Only the versions of the oldest tested release are used, because later versions
 /// have no recorded expectation.
-const API_VERSIONS: &str = include_str!("../../../crates/wire/protocol/tests/golden/api-versions.tsv");
+const API_VERSIONS: &str = include_str!("../../../../crates/wire/protocol/tests/golden/api-versions.tsv");
 /// A node ID that does not exist.
 pub(super) const UNKNOWN_NODE_ID: i32 = 99;
 

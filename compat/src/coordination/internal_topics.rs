@@ -11,9 +11,10 @@ use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
 use klamm_testkit::Connection;
 
 use crate::case::CaseContext;
+use crate::coordination::fixture_groups;
 use crate::node::Node;
 use crate::scenario::{self, Scenario};
-use crate::{fixture_groups, topic};
+use crate::topic;
 
 /// Each internal topic and the ordinary topic that receives its records.
 const TOPICS: [(&str, &str); 3] = [

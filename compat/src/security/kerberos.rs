@@ -11,7 +11,8 @@ use crate::case::CaseContext;
 use crate::external_tools::kerberos::Kerberos;
 use crate::identities::AUTHORIZER;
 use crate::node::{Node, Properties};
-use crate::{sasl, scenario};
+use crate::scenario;
+use crate::security::sasl;
 
 const SCENARIO: &str = "kerberos";
 const MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true";

@@ -7,8 +7,9 @@ mod open_transactions;
 use anyhow::Result;
 
 use crate::case::CaseContext;
+use crate::coordination::fixture_groups;
 use crate::node::{Node, Properties};
-use crate::{fixture_groups, scenario};
+use crate::scenario;
 
 pub(crate) use open_transactions::check as check_open_transactions;
 
