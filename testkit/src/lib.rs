@@ -23,6 +23,7 @@ mod schema_registry;
 mod storage;
 mod streams_member;
 mod telemetry_client;
+mod waiting;
 
 pub use connection::{CORRELATION_ID, Connection, ConnectionOptions, Reply, decode_response};
 pub use identity_provider::{AUDIENCE, ISSUER, IdentityProvider};
@@ -38,3 +39,4 @@ pub use schema_registry::{SchemaRegistry, SerializedRecord, serialized_records};
 pub use storage::{directory_id, format_storage, properties_text};
 pub use streams_member::join_streams_group;
 pub use telemetry_client::push_gauges;
+pub use waiting::{eventually, retry, wait_until};

@@ -3,9 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::Duration;
 
-use klamm_io::{block_on, time};
+use klamm_testkit::wait_until;
 
 use crate::cluster::ProcessCluster;
 use crate::process::klamm;
@@ -37,18 +36,6 @@ fn run(cluster: &ProcessCluster, user: &str, line: &str, input: &str, code: i32)
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
     assert!(!text.contains("canary"), "{text}");
     text
-}
-
-/// Polls a condition, because a broker applies a change shortly after the controller has confirmed it.
-#[track_caller]
-fn wait_until(condition: impl Fn() -> bool) {
-    for _ in 0..600 {
-        if condition() {
-            return;
-        }
-        block_on(async { time::sleep(Duration::from_millis(100)).await }).unwrap();
-    }
-    panic!("the broker did not apply the change");
 }
 
 fn check_file_mode_and_permissions(source: &ProcessCluster, file: &Path) {

@@ -2,10 +2,10 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
 use klamm_io::{Clock, Io, SystemClock, block_on};
+pub(crate) use klamm_testkit::eventually;
 use tempfile::TempDir;
 
 use crate::cluster::ProcessCluster;
@@ -218,16 +218,4 @@ pub(crate) async fn send(producer: &Producer, records: impl IntoIterator<Item = 
 /// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) fn now() -> i64 {
     SystemClock::new().wall().0
-}
-
-/// Polls until `probe` returns a value, for at most a minute.
-#[track_caller]
-pub(crate) fn eventually<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..600 {
-        if let Some(found) = probe() {
-            return found;
-        }
-        block_on(async { klamm_io::time::sleep(Duration::from_millis(100)).await }).unwrap();
-    }
-    panic!("timed out after a minute waiting until {description}");
 }

@@ -6,10 +6,9 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use klamm_records::Compression;
-use klamm_testkit::{Process, Signal, send_signal};
+use klamm_testkit::{Process, Signal, send_signal, wait_until};
 use klamm_types::ErrorCode;
 
-use super::files::wait_until;
 use super::{Host, batch, check_lines};
 
 /// Starts a node whose standard output and standard error are a full socket. Also returns the socket's other end.

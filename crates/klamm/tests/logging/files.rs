@@ -3,10 +3,8 @@
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use klamm_io::{block_on, time};
-use klamm_testkit::{PipedNode, Process, Signal, send_signal_to_group};
+use klamm_testkit::{PipedNode, Process, Signal, send_signal_to_group, wait_until};
 use serde_json::Value;
 
 use super::{Host, check_lines};
@@ -44,15 +42,6 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         send_signal_to_group(&self.0, Signal::KILL).unwrap();
     }
-}
-
-#[track_caller]
-pub(super) fn wait_until(mut condition: impl FnMut() -> bool) {
-    let is_met = (0..12_000).any(|_| {
-        block_on(async { time::sleep(Duration::from_millis(10)).await }).unwrap();
-        condition()
-    });
-    assert!(is_met, "the condition is not met after two minutes");
 }
 
 #[test]

@@ -2,9 +2,8 @@
 //! (KIP-1170).
 
 use std::path::Path;
-use std::time::Instant;
 
-use klamm_testkit::PipedNode;
+use klamm_testkit::{PipedNode, retry};
 
 use super::cluster::WAIT_TIMEOUT;
 use super::output;
@@ -58,15 +57,12 @@ fn a_separate_broker_and_a_joining_controller_receive_the_bootstrap_records() {
     let _second = start(dir.path(), "joining", &joining);
     let _broker = start(dir.path(), "broker", &settings(3, "broker", "PLAINTEXT", broker));
     check_bootstrap_records(broker);
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    loop {
+    let probe = || {
         let status = tool(broker, "metadata-quorum", &["describe", "--status"]);
         let voters = status.lines().find(|line| line.starts_with("CurrentVoters")).unwrap();
-        if voters.contains("\"id\": 2") {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{status}");
-    }
+        voters.contains("\"id\": 2").then_some(()).ok_or_else(|| status.clone())
+    };
+    retry(WAIT_TIMEOUT, probe).expect("a second voter");
 }
 
 /// The release that wrote the archive did not copy the bootstrap records to the log. The bootstrap records define the user

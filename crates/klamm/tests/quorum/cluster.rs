@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use klamm_testkit::NodeSet;
+use klamm_testkit::{NodeSet, retry};
 
 use crate::process::{format_storage, klamm, reserve_port_pair, start_broker};
 
@@ -193,14 +193,11 @@ impl CombinedCluster {
 
     /// Waits until the quorum status satisfies `is_awaited`.
     pub(super) fn status_when(&self, is_awaited: impl Fn(&Status) -> bool) -> Status {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let status = self.try_status();
-            match status {
-                Some(status) if is_awaited(&status) => return status,
-                status => assert!(Instant::now() < deadline, "timed out; the quorum status is {status:?}"),
-            }
-        }
+        let probe = || match self.try_status() {
+            Some(status) if is_awaited(&status) => Ok(status),
+            status => Err(format!("{status:?}")),
+        };
+        retry(WAIT_TIMEOUT, probe).expect("the awaited quorum status")
     }
 
     /// Waits until exactly the nodes at `indexes` are the voters, each with its current directory ID, and all other running
@@ -223,30 +220,29 @@ impl CombinedCluster {
 
     /// Waits until nodes other than `removed` lead all partitions of a topic.
     pub(super) fn await_other_leaders(&self, topic: &str, removed: usize) {
-        let (removed, deadline) = ((removed + 1).to_string(), Instant::now() + WAIT_TIMEOUT);
-        loop {
+        let removed = (removed + 1).to_string();
+        let probe = || {
             let server = self.broker(self.running());
             let text = output(klamm().args(["topics", "--describe", "--topic", topic, "--bootstrap-server", &server]));
             let leaders = text.split("Leader: ").skip(1);
             let mut leaders = leaders.map(|rest| rest.split_whitespace().next().unwrap());
-            if leaders.all(|leader| leader != removed && leader != "none") {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{text}");
-        }
+            let has_moved = leaders.all(|leader| leader != removed && leader != "none");
+            has_moved.then_some(()).ok_or_else(|| text.clone())
+        };
+        retry(WAIT_TIMEOUT, probe).expect("other leaders");
     }
 
     /// Waits until a node's broker knows exactly these topics.
     pub(super) fn await_topics(&self, index: usize, expected: &[&str]) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        loop {
+        let probe = || {
             let server = self.broker(index);
             let text = output(klamm().args(["topics", "--list", "--bootstrap-server", &server]));
-            if text.lines().eq(expected.iter().copied()) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "timed out; node {} lists {text}", index + 1);
-        }
+            let is_expected = text.lines().eq(expected.iter().copied());
+            is_expected
+                .then_some(())
+                .ok_or_else(|| format!("node {} lists {text}", index + 1))
+        };
+        retry(WAIT_TIMEOUT, probe).expect("the awaited topics");
     }
 }
 
