@@ -61,6 +61,8 @@ enum Part {
     Packages,
     /// Each fuzz target for five minutes
     Fuzz,
+    /// The tests with the portable platform variant, and a type check for macOS
+    Portable,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -134,6 +136,10 @@ impl Part {
             Self::Soak => run_soak_cases(steps, seed),
             Self::Packages => build_and_test_packages(steps),
             Self::Fuzz => fuzz::run_steps(steps, &[], fuzz::DEFAULT_SECONDS),
+            Self::Portable => {
+                check_portability(steps);
+                Ok(())
+            }
         }
     }
 }
@@ -165,6 +171,20 @@ fn run_soak_cases(steps: &mut Steps, seed: u64) -> Result<()> {
         });
     }
     Ok(())
+}
+
+fn check_portability(steps: &mut Steps) {
+    steps.attempt("tests with the portable platform variant", || {
+        command::run("cargo", &["test", "--workspace", "--features", "klamm-io/portable"])
+    });
+    steps.attempt("type check for macOS", || {
+        let check = ["check", "--package", "klamm", "--target", "aarch64-apple-darwin"];
+        command::execute(
+            command::cargo()
+                .args(check)
+                .args(["--config", "xtask/macos-check.toml"]),
+        )
+    });
 }
 
 fn build_for_cases(steps: &mut Steps) -> Result<()> {
