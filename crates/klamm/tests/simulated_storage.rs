@@ -1,19 +1,26 @@
-//! Storage for a single node in the simulator.
+//! Storage for nodes in the simulator.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use klamm_io::Io;
 use klamm_io::sim::SimHost;
 use klamm_quorum::FormatOptions;
 use klamm_types::NodeId;
 
 /// Formats `/data` on the host for node 1 of a static quorum.
 pub(crate) fn format(host: &SimHost) {
+    format_disks(&host.io(), "5L6g3nShT-eMCtK--X86sw", NodeId(1), &["/data"]);
+}
+
+/// Formats the directories of a node of a static quorum. The first directory holds the metadata log.
+pub(crate) fn format_disks(io: &Io, cluster_id: &str, node_id: NodeId, log_dirs: &[impl AsRef<str>]) {
+    let directories: Vec<PathBuf> = log_dirs.iter().map(|path| PathBuf::from(path.as_ref())).collect();
     let options = FormatOptions {
-        node_id: NodeId(1),
-        cluster_id: "5L6g3nShT-eMCtK--X86sw".to_owned(),
-        directories: vec![PathBuf::from("/data")],
-        metadata_dir: PathBuf::from("/data"),
+        node_id,
+        cluster_id: cluster_id.to_owned(),
+        metadata_dir: directories[0].clone(),
+        directories,
         release_version: None,
         features: BTreeMap::new(),
         ignore_formatted: false,
@@ -21,5 +28,5 @@ pub(crate) fn format(host: &SimHost) {
         has_dynamic_quorum: false,
         initial_voters: None,
     };
-    klamm_quorum::format(&host.io(), &options).unwrap();
+    klamm_quorum::format(io, &options).unwrap();
 }

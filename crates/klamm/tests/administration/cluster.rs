@@ -1,7 +1,6 @@
 //! A test fixture with three combined broker and controller nodes on simulated hosts, and a separate host that runs the
 //! tools.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +9,10 @@ use klamm::{Node, NodeOptions};
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{self, SimHost, SimNet, Simulation};
 use klamm_io::{Clock, Disk, Io, time};
-use klamm_quorum::{FormatOptions, format};
 use klamm_tools::{Terminal, execute};
 use klamm_types::NodeId;
+
+use crate::simulated_storage::format_disks;
 
 pub(crate) struct SimulatedCluster {
     nodes: Vec<(SimHost, Node)>,
@@ -182,7 +182,7 @@ impl ToolOutput {
 }
 
 async fn start(host: SimHost, id: i32, log_dirs: &[&str], extra: &str) -> (SimHost, Node) {
-    format_disks(&host.io(), NodeId(id), log_dirs);
+    format_disks(&host.io(), "NRKYJUxCS0SPNH2sUVRQLg", NodeId(id), log_dirs);
     let config = config(id, log_dirs, extra);
     let node = Node::start(host.io(), NodeOptions { config }).await;
     (host, node.unwrap())
@@ -197,20 +197,4 @@ fn config(id: i32, log_dirs: &[&str], extra: &str) -> Arc<NodeConfig> {
     );
     let properties = Properties::parse(text.as_bytes()).unwrap();
     Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap())
-}
-
-fn format_disks(io: &Io, node_id: NodeId, log_dirs: &[&str]) {
-    let options = FormatOptions {
-        node_id,
-        cluster_id: "NRKYJUxCS0SPNH2sUVRQLg".to_owned(),
-        directories: log_dirs.iter().map(Into::into).collect(),
-        metadata_dir: log_dirs[0].into(),
-        release_version: None,
-        features: BTreeMap::new(),
-        ignore_formatted: false,
-        scram: Vec::new(),
-        initial_voters: None,
-        has_dynamic_quorum: false,
-    };
-    format(io, &options).unwrap();
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
 use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
-use klamm_config::{NodeConfig, Properties, keys};
+use klamm_config::{NodeConfig, Properties};
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Io, time};
 use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration};
-use klamm_quorum::{FormatOptions, format};
 use klamm_tools::{Terminal, execute};
 use klamm_types::NodeId;
+
+use crate::simulated_storage::format_disks;
 
 pub(super) struct TestCluster {
     simulation: Simulation,
@@ -71,7 +72,7 @@ impl TestCluster {
             let config = self.config(id);
             let (host, _) = self.nodes.entry(id).or_insert_with(|| {
                 let host = self.simulation.host(&format!("n{id}"));
-                format_disks(&host.io(), &config);
+                format_disks(&host.io(), "NRKYJUxCS0SPNH2sUVRQLg", NodeId(id), &config.log_dirs());
                 (host, None)
             });
             starts.push(Node::start(host.io(), NodeOptions { config }));
@@ -349,24 +350,6 @@ impl Tools {
             .unwrap()
             .offset
     }
-}
-
-fn format_disks(io: &Io, config: &NodeConfig) {
-    let log_dirs = config.properties().get(keys::LOG_DIRS.name()).unwrap();
-    let directories: Vec<std::path::PathBuf> = log_dirs.split(',').map(Into::into).collect();
-    let options = FormatOptions {
-        node_id: config.node_id(),
-        cluster_id: "NRKYJUxCS0SPNH2sUVRQLg".to_owned(),
-        metadata_dir: directories[0].clone(),
-        directories,
-        release_version: None,
-        features: BTreeMap::new(),
-        ignore_formatted: false,
-        scram: Vec::new(),
-        initial_voters: None,
-        has_dynamic_quorum: false,
-    };
-    format(io, &options).unwrap();
 }
 
 const SERVERS: &str = "n1:9092,n2:9092,n3:9092";

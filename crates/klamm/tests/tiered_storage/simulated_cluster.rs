@@ -1,7 +1,6 @@
 //! A simulated cluster with one controller, some brokers and a bucket. Its segments hold about six records.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +18,11 @@ use klamm_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use klamm_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use klamm_quorum::FormatOptions;
 use klamm_remote::{SegmentStorage, StorageSettings, tools};
 use klamm_types::{NodeId, TopicPartition};
 use tokio::sync::oneshot;
+
+use crate::simulated_storage::format_disks;
 
 pub(super) const EARLIEST: i64 = -2;
 pub(super) const LATEST: i64 = -1;
@@ -97,20 +97,13 @@ impl Cluster {
     }
 
     fn format(&self, id: usize) {
-        let directories: Vec<_> = self.config(id).log_dirs().iter().map(PathBuf::from).collect();
-        let options = FormatOptions {
-            node_id: NodeId(id as i32),
-            cluster_id: "5L6g3nShT-eMCtK--X86sw".to_owned(),
-            metadata_dir: directories[0].clone(),
-            directories,
-            release_version: None,
-            features: BTreeMap::new(),
-            ignore_formatted: false,
-            scram: Vec::new(),
-            has_dynamic_quorum: false,
-            initial_voters: None,
-        };
-        klamm_quorum::format(&self.hosts[id].io(), &options).unwrap();
+        let io = self.hosts[id].io();
+        format_disks(
+            &io,
+            "5L6g3nShT-eMCtK--X86sw",
+            NodeId(id as i32),
+            &self.config(id).log_dirs(),
+        );
     }
 
     pub(super) async fn start_node(&mut self, id: usize) -> Result<(), String> {
