@@ -4,12 +4,13 @@
 use std::hash::BuildHasher;
 use std::time::SystemTime;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
+use crate::release_report::{self, ReleaseReport};
 use crate::steps::Steps;
 use crate::system_test::{self, Against};
-use crate::{command, compat, dist, kubernetes_check, package_tests, raft_sim, sim, test};
+use crate::{command, compat, dist, fuzz, kubernetes_check, package_tests, raft_sim, sim, test};
 
 const SIMULATOR_SEEDS: &str = "2000";
 /// The maximum value of the first seed. The limit prevents an overflow when the simulators derive consecutive seeds from
@@ -30,9 +31,12 @@ pub(crate) struct Options {
     /// Run only these parts, in this order [default: all]
     #[arg(long, value_delimiter = ',', value_name = "PARTS")]
     only: Vec<Part>,
+    /// Skip the parts that have passed for this commit, and repeat each failed part with its seed
+    #[arg(long, conflicts_with = "seed")]
+    resume: bool,
     /// Only test the packages that `cargo xtask dist` has built; a pytest expression selects some of the tests
     #[arg(long, value_name = "EXPRESSION", num_args = 0..=1, default_missing_value = "")]
-    #[arg(conflicts_with_all = ["seed", "only"])]
+    #[arg(conflicts_with_all = ["seed", "only", "resume"])]
     packages: Option<String>,
 }
 
@@ -55,6 +59,10 @@ enum Part {
     Soak,
     /// Build the packages, and test them in containers and on Kubernetes
     Packages,
+    /// Each fuzz target for five minutes
+    Fuzz,
+    /// The tests with the portable platform variant, and a type check for macOS
+    Portable,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -69,7 +77,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     };
     print_seed();
     Steps::run(|steps| {
-        let result = parts.iter().try_for_each(|part| part.run(steps, seed));
+        let result = parts
+            .iter()
+            .try_for_each(|part| part.run_and_record(steps, seed, options.resume));
         // Print the seed again, because hours of output have passed since it was first printed.
         print_seed();
         result
@@ -77,6 +87,34 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 impl Part {
+    fn run_and_record(self, steps: &mut Steps, seed: u64, resumes: bool) -> Result<()> {
+        let value = self.to_possible_value().context("the part has no name")?;
+        let name = value.get_name();
+        let Some(path) = release_report::current_path()? else {
+            ensure!(
+                !resumes,
+                "cannot resume with uncommitted changes; commit or remove them"
+            );
+            eprintln!("== part {name} is not recorded, because there are uncommitted changes");
+            return self.run(steps, seed);
+        };
+        let mut report = ReleaseReport::open(path.clone())?;
+        if resumes && report.has_passed(name) {
+            steps.skip(&format!("{name}, which has passed for this commit"));
+            return Ok(());
+        }
+        let seed = report.seed(name).filter(|_| resumes).unwrap_or(seed);
+        eprintln!("== part {name} with seed {seed}; report: {}", path.display());
+        let first_step = steps.outcomes().len();
+        let result = self.run(steps, seed);
+        if release_report::current_path()? == Some(path) {
+            report.record(name, seed, &steps.outcomes()[first_step..], &result)?;
+        } else {
+            eprintln!("== part {name} is not recorded, because the working tree changed while it ran");
+        }
+        result
+    }
+
     fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
         match self {
             Self::Tests => test::run_steps(
@@ -97,6 +135,11 @@ impl Part {
             Self::Threads => run_with_many_threads(steps),
             Self::Soak => run_soak_cases(steps, seed),
             Self::Packages => build_and_test_packages(steps),
+            Self::Fuzz => fuzz::run_steps(steps, &[], fuzz::DEFAULT_SECONDS),
+            Self::Portable => {
+                check_portability(steps);
+                Ok(())
+            }
         }
     }
 }
@@ -128,6 +171,20 @@ fn run_soak_cases(steps: &mut Steps, seed: u64) -> Result<()> {
         });
     }
     Ok(())
+}
+
+fn check_portability(steps: &mut Steps) {
+    steps.attempt("tests with the portable platform variant", || {
+        command::run("cargo", &["test", "--workspace", "--features", "klamm-io/portable"])
+    });
+    steps.attempt("type check for macOS", || {
+        let check = ["check", "--package", "klamm", "--target", "aarch64-apple-darwin"];
+        command::execute(
+            command::cargo()
+                .args(check)
+                .args(["--config", "xtask/macos-check.toml"]),
+        )
+    });
 }
 
 fn build_for_cases(steps: &mut Steps) -> Result<()> {

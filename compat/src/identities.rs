@@ -1,40 +1,29 @@
-//! Tests a TLS listener that requires client certificates, with several client libraries. The certificate's subject is
-//! the principal for authorization.
+//! The certificates, login modules, authorizer and identity provider that secured nodes and their clients share.
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use anyhow::Result;
+use klamm_testkit::IdentityProvider;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 
-use crate::access::AUTHORIZER;
-use crate::case::CaseContext;
-use crate::node::{Node, Properties};
-use crate::scenario;
-
-const SCENARIO: &str = "tls";
+pub(crate) const AUTHORIZER: (&str, &str) = (
+    "authorizer.class.name",
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+);
+pub(crate) const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 /// The subject of the certificate `client.pem`. The programs in `clients` also use it as their SASL user name.
 pub(crate) const CLIENT: &str = "client";
 
-pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
-    let directory = context.directory.join("node");
-    fs::create_dir_all(&directory)?;
-    write_identities(&directory)?;
-    let path = |file: &str| directory.join(file).display().to_string();
-    let properties = Properties::default()
-        .with_listener("SSL")
-        .with("ssl.keystore.type", "PEM")
-        .with("ssl.keystore.location", &path("node.pem"))
-        .with("ssl.truststore.type", "PEM")
-        .with("ssl.truststore.location", &path("authority.pem"))
-        .with("ssl.client.auth", "required")
-        .with("ssl.principal.mapping.rules", "RULE:^CN=([a-z]+)$/$1/,DEFAULT")
-        .with(AUTHORIZER.0, AUTHORIZER.1)
-        .with("super.users", &format!("User:ANONYMOUS;User:{CLIENT}"));
-    let mut node = Node::format(context.implementation, &directory, &properties)?;
-    node.start()?;
-    scenario::run(SCENARIO, &node, context.options.record)?;
-    node.stop()
+/// The identity provider for all nodes and tools of a run. Its tokens expire within seconds, so nodes must re-authenticate.
+pub(crate) static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| IdentityProvider::start(10));
+
+/// Returns the JVM option that allows the identity provider's URLs.
+pub(crate) fn java_option() -> String {
+    let urls = [PROVIDER.keys_url(), PROVIDER.token_url()].join(",");
+    format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={urls}")
 }
 
 /// Writes a key and a certificate for the node and for each client, and the properties files for Java clients.
