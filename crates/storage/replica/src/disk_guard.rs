@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use klamm_io::Space;
+use klamm_io::sharding::Striped;
 use klamm_log::LogDir;
 use klamm_types::Uuid;
 
@@ -21,6 +22,8 @@ pub(crate) struct DiskGuard {
     reserve_percent: AtomicU64,
     /// Bytes that may be written before free space is checked again.
     allowance: AtomicI64,
+    /// The bytes that each thread has admitted but not yet subtracted from `allowance`, which all threads share.
+    uncharged: Striped<AtomicI64>,
     latency: WriteLatency,
     backlog: WriteBacklog,
     /// The leaders on this disk whose acknowledgements wait for a sync, each listed once.
@@ -45,6 +48,7 @@ impl DiskGuard {
             log_dir,
             reserve_percent: AtomicU64::new(0),
             allowance: AtomicI64::new(0),
+            uncharged: Striped::default(),
             latency: WriteLatency::default(),
             backlog: WriteBacklog::default(),
             group_commits: PartitionQueue::default(),
@@ -100,7 +104,14 @@ impl DiskGuard {
     /// system's free space only occasionally while there is plenty, and on every call once free space is low.
     pub(crate) fn admit(&self, bytes: usize, writer: Writer) -> Option<u32> {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        if self.allowance.fetch_sub(bytes, Ordering::Relaxed) >= bytes {
+        let uncharged = self.uncharged.local();
+        let uncharged_max = self.allowance.load(Ordering::Relaxed) / UNCHARGED_DIVISOR;
+        if uncharged.load(Ordering::Relaxed).saturating_add(bytes) < uncharged_max {
+            uncharged.fetch_add(bytes, Ordering::Relaxed);
+            return Some(0);
+        }
+        let charge = uncharged.swap(0, Ordering::Relaxed).saturating_add(bytes);
+        if self.allowance.fetch_sub(charge, Ordering::Relaxed) >= charge {
             Some(0)
         } else {
             self.check_space(bytes.unsigned_abs(), writer)
@@ -164,6 +175,8 @@ fn throttle_ms(free_bytes: u64, threshold: u64, bytes: u64, writer: Writer) -> O
 /// more space than other writers need, and the disk may operate below that percentage for years.
 const THROTTLE_THRESHOLD_BYTES_MAX: u64 = 1 << 30;
 const CHECK_INTERVAL_BYTES: i64 = 64 << 20;
+/// Twice the maximum number of stripes, so that all uncharged bytes together stay below half of an allowance.
+const UNCHARGED_DIVISOR: i64 = 512;
 const THROTTLE_MS_MAX: u32 = 1000;
 
 #[cfg(test)]
@@ -192,5 +205,24 @@ mod tests {
         assert_eq!(throttle_ms(200_000_000, Writer::Producer), None);
         assert_eq!(throttle_ms(200_000_000, Writer::Node), Some(0));
         assert_eq!(throttle_ms(20_000_000, Writer::Node), None);
+    }
+
+    #[test]
+    fn small_writes_are_charged_in_batches_and_none_is_lost() {
+        let log_dir = LogDir::open(Arc::new(SimDisk::new(1)), "/log".as_ref()).unwrap();
+        let guard = DiskGuard::new(Uuid::ZERO, Arc::new(log_dir));
+        guard.allowance.store(CHECK_INTERVAL_BYTES, Ordering::Relaxed);
+        let charged = || CHECK_INTERVAL_BYTES - guard.allowance.load(Ordering::Relaxed);
+        let write = || assert_eq!(guard.admit(100, Writer::Producer), Some(0));
+        write();
+        assert_eq!(charged(), 0);
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| (0..10_000).for_each(|_| write()));
+            }
+        });
+        let uncharged: i64 = guard.uncharged.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+        assert_eq!(charged() + uncharged, 4_000_100);
+        assert!(charged() > 3_000_000);
     }
 }

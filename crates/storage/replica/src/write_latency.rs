@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use klamm_io::sharding::Striped;
 use klamm_io::{Clock, time};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -21,7 +22,7 @@ pub(crate) struct WriteLatency {
     stalled: Notify,
     /// The index in `in_flight` at which new writes are counted.
     generation: AtomicUsize,
-    in_flight: [AtomicUsize; 2],
+    in_flight: Striped<[AtomicUsize; 2]>,
     /// Whether `write_started` was notified since the watchdog's last round started. An idle disk needs no timer.
     is_armed: AtomicBool,
     write_started: Notify,
@@ -108,7 +109,7 @@ impl WriteLatency {
     }
 
     fn start_write(&self) -> InFlightWrite<'_> {
-        let count = &self.in_flight[self.generation.load(Ordering::SeqCst)];
+        let count = &self.in_flight.local()[self.generation.load(Ordering::SeqCst)];
         count.fetch_add(1, Ordering::SeqCst);
         if !self.is_armed.load(Ordering::SeqCst) {
             self.is_armed.store(true, Ordering::SeqCst);
@@ -118,7 +119,13 @@ impl WriteLatency {
     }
 
     fn has_writes_in_flight(&self) -> bool {
-        self.in_flight.iter().any(|count| count.load(Ordering::SeqCst) > 0)
+        self.has_writes_in(0) || self.has_writes_in(1)
+    }
+
+    fn has_writes_in(&self, generation: usize) -> bool {
+        self.in_flight
+            .iter()
+            .any(|counts| counts[generation].load(Ordering::SeqCst) > 0)
     }
 
     /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when the disk starts to hang.
@@ -132,7 +139,7 @@ impl WriteLatency {
             let closed = self.generation.fetch_xor(1, Ordering::SeqCst);
             time::sleep(STALL_THRESHOLD).await;
             let mut is_reported = false;
-            while self.in_flight[closed].load(Ordering::SeqCst) > 0 || simulates_hang() {
+            while self.has_writes_in(closed) || simulates_hang() {
                 self.hung_checks.fetch_add(1, Ordering::Relaxed);
                 if !is_reported && self.is_hung() {
                     is_reported = true;
