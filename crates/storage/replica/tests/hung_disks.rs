@@ -258,13 +258,16 @@ fn metrics_are_collected_while_an_append_hangs() {
         let broker = ThreadedBroker::start().await;
         let appending = broker.start_hung_append().await;
         let samples = broker.io.metrics.list();
+        assert!(broker.manager.traffic_by_topic().is_empty());
+        assert!(broker.manager.client_bytes_by_partition().is_empty());
         broker.disk.release();
         appending.join().unwrap();
+        assert_eq!(broker.manager.client_bytes_by_partition().len(), 1);
         let find = |name: &str| samples.iter().find(|sample| sample.metric.name == name);
         let blocked = find("klamm_replica_blocked_partitions").unwrap();
         assert!(matches!(blocked.reading, Reading::Gauge(1..)));
         assert!(find("kafka_log_log_size").is_some());
-        assert!(find("kafka_server_brokertopicmetrics_bytesin_total").is_none());
+        assert!(find("kafka_server_brokertopicmetrics_bytesin_total").is_some());
     };
     klamm_io::block_on(test).unwrap();
 }

@@ -254,9 +254,14 @@ impl Partition {
         }
         // Signal no events if nothing was appended or if a required sync failed.
         let events = infos.iter().any(Result::is_ok).then(|| state.events_after_append());
-        let sized = infos.into_iter().zip(batches.iter());
-        let appended = sized
-            .map(|(info, batch)| state.finish_append(info?, append, batch.bytes.len(), throttle_ms))
+        for (info, batch) in infos.iter().zip(batches.iter()) {
+            if let (Ok(info), AppendOrigin::Client) = (info, append.origin) {
+                self.traffic.count_produced(info, batch.bytes.len());
+            }
+        }
+        let appended = infos
+            .into_iter()
+            .map(|info| state.append_result(info?, throttle_ms))
             .collect();
         self.queue_disk_work(&state);
         drop(state);
@@ -297,18 +302,7 @@ impl State {
         }
     }
 
-    fn finish_append(
-        &mut self,
-        info: AppendInfo,
-        append: Append,
-        bytes: usize,
-        throttle_ms: u32,
-    ) -> Result<AppendResult, PartitionError> {
-        if let AppendOrigin::Client = append.origin {
-            self.bytes_in += bytes as u64;
-            let messages = info.last_offset - info.first_offset + 1;
-            self.messages_in += u64::try_from(messages).unwrap_or(0);
-        }
+    fn append_result(&self, info: AppendInfo, throttle_ms: u32) -> Result<AppendResult, PartitionError> {
         let log = self.log()?;
         Ok(AppendResult {
             throttle_ms,

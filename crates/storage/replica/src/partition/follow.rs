@@ -189,7 +189,7 @@ impl Partition {
             log.increment_log_start_offset(fetched.log_start.min(log.high_watermark()), reason)?;
         }
         let after = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
-        state.replicated_in += fetched.records.len() as u64;
+        self.traffic.count_replicated_in(fetched.records.len());
         self.queue_disk_work(&state);
         drop(state);
         if before.2 != after.2 {

@@ -23,7 +23,7 @@ mod tiered;
 mod work_queues;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use klamm_io::Monotonic;
@@ -50,6 +50,7 @@ pub use read::{Isolation, Read, ReadFrom, ReadRequest};
 use role::Role;
 use state::{State, StateGuard, StateLock};
 pub use stats::Traffic;
+use stats::TrafficCounters;
 pub(crate) use stats::{LogStats, PartitionStats};
 pub(crate) use tiered::id_of;
 pub use tiered::{ReplicaView, TieredReplica};
@@ -65,10 +66,7 @@ pub struct Partition {
     /// Held during file operations that run outside the state lock, and while the log is replaced by a future log.
     files: Mutex<()>,
     waiting: LazyWaitQueue,
-    /// Bytes sent to consumers. Atomic because they are counted without the mutex.
-    bytes_out: AtomicU64,
-    /// Bytes sent to followers.
-    replicated_out: AtomicU64,
+    traffic: TrafficCounters,
     flush_queue: Arc<FlushQueue>,
     /// Whether the partition is queued in `flush_queue`.
     is_flush_queued: AtomicBool,
@@ -107,9 +105,6 @@ impl Partition {
             partition_epoch: PartitionEpoch(-1),
             config,
             reported: None,
-            messages_in: 0,
-            bytes_in: 0,
-            replicated_in: 0,
             tracking: None,
         };
         Self {
@@ -119,8 +114,7 @@ impl Partition {
             state: StateLock::new(state),
             files: Mutex::default(),
             waiting: LazyWaitQueue::default(),
-            bytes_out: AtomicU64::new(0),
-            replicated_out: AtomicU64::new(0),
+            traffic: TrafficCounters::default(),
             flush_queue,
             is_flush_queued: AtomicBool::new(false),
             is_group_commit_queued: AtomicBool::new(false),
@@ -266,25 +260,15 @@ impl Partition {
 
     /// Counts bytes sent to a consumer.
     pub fn count_out(&self, bytes: u64) {
-        self.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+        self.traffic.bytes_out.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn count_replicated_out(&self, bytes: u64) {
-        self.replicated_out.fetch_add(bytes, Ordering::Relaxed);
+        self.traffic.replicated_out.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
-        self.traffic_in_state(&self.state.lock())
-    }
-
-    fn traffic_in_state(&self, state: &State) -> Traffic {
-        Traffic {
-            messages_in: state.messages_in,
-            bytes_in: state.bytes_in,
-            bytes_out: self.bytes_out.load(Ordering::Relaxed),
-            replicated_in: state.replicated_in,
-            replicated_out: self.replicated_out.load(Ordering::Relaxed),
-        }
+        self.traffic.snapshot()
     }
 
     /// Returns `None` if the partition stays locked for `timeout`.
@@ -300,7 +284,6 @@ impl Partition {
                 end: log.log_end_offset(),
                 high_watermark: log.high_watermark(),
             }),
-            traffic: self.traffic_in_state(&state),
         })
     }
 

@@ -31,10 +31,6 @@ pub(super) struct State {
     pub(super) config: PartitionConfig,
     /// An error reported by a reader that has no access to the replica manager.
     pub(super) reported: Option<Box<LogError>>,
-    pub(super) messages_in: u64,
-    pub(super) bytes_in: u64,
-    /// Bytes replicated from leaders.
-    pub(super) replicated_in: u64,
     /// The partition's membership in the work queues, which it has while it is in the topic table.
     pub(super) tracking: Option<Tracking>,
 }

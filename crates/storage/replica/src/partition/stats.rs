@@ -1,5 +1,8 @@
 //! The values of a partition that metrics and the console report.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use klamm_log::AppendInfo;
 use klamm_types::Offset;
 
 /// Traffic counters since the partition was opened.
@@ -15,6 +18,16 @@ pub struct Traffic {
     pub(crate) replicated_out: u64,
 }
 
+/// The counters of [`Traffic`]. They are outside the partition's lock, so that reading them never waits for a disk.
+#[derive(Debug, Default)]
+pub(super) struct TrafficCounters {
+    messages_in: AtomicU64,
+    bytes_in: AtomicU64,
+    pub(super) bytes_out: AtomicU64,
+    replicated_in: AtomicU64,
+    pub(super) replicated_out: AtomicU64,
+}
+
 /// A snapshot of a partition for metrics.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionStats {
@@ -23,7 +36,6 @@ pub(crate) struct PartitionStats {
     pub(crate) lag: i64,
     /// `None` while the log is offline.
     pub(crate) log: Option<LogStats>,
-    pub(crate) traffic: Traffic,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +45,28 @@ pub(crate) struct LogStats {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
     pub(crate) high_watermark: Offset,
+}
+
+impl TrafficCounters {
+    pub(super) fn count_produced(&self, info: &AppendInfo, bytes: usize) {
+        let messages = u64::try_from(info.last_offset - info.first_offset + 1).unwrap_or(0);
+        self.messages_in.fetch_add(messages, Ordering::Relaxed);
+        self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_replicated_in(&self, bytes: usize) {
+        self.replicated_in.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn snapshot(&self) -> Traffic {
+        Traffic {
+            messages_in: self.messages_in.load(Ordering::Relaxed),
+            bytes_in: self.bytes_in.load(Ordering::Relaxed),
+            bytes_out: self.bytes_out.load(Ordering::Relaxed),
+            replicated_in: self.replicated_in.load(Ordering::Relaxed),
+            replicated_out: self.replicated_out.load(Ordering::Relaxed),
+        }
+    }
 }
 
 impl Traffic {

@@ -60,27 +60,27 @@ impl Collect for ReplicaManager {
     }
 }
 
-/// Collects the log and traffic metrics, except those of partitions that a disk blocks. Returns the largest follower lag.
+/// Collects the traffic metrics, and the metrics of the logs that no disk blocks. Returns the largest follower lag.
 fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i64 {
-    let mut blocked: Vec<TopicName> = Vec::new();
+    let mut blocked = 0_usize;
     let (work, mut lag_max) = (&manager.context.work, 0);
     let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
     for partition in &work.partitions(Work::Stored) {
+        topics
+            .entry(partition.name().topic.clone())
+            .or_default()
+            .add(partition.traffic());
         // Wait less after the first timeout, because a hung disk blocks one partition per thread.
-        let timeout = if blocked.is_empty() {
+        let timeout = if blocked == 0 {
             STALL_THRESHOLD
         } else {
             STALL_THRESHOLD / 10
         };
         let Some(stats) = partition.stats(timeout) else {
-            blocked.push(partition.name().topic.clone());
+            blocked += 1;
             continue;
         };
         lag_max = lag_max.max(stats.lag);
-        topics
-            .entry(partition.name().topic.clone())
-            .or_default()
-            .add(stats.traffic);
         if let Some(log) = stats.log {
             let labels = partition_labels(partition);
             let size = i64::try_from(log.size_bytes).unwrap_or(i64::MAX);
@@ -93,14 +93,11 @@ fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i6
             samples.push(Sample::gauge(&LOG_END_OFFSET, labels, log.end.0));
         }
     }
-    samples.push(Sample::count(&BLOCKED_PARTITIONS, Vec::new(), blocked.len()));
-    // Omit incomplete sums, because a counter that decreases looks like a restart.
-    if blocked.is_empty() {
-        let mut all = *manager.past_traffic.lock();
-        topics.values().for_each(|traffic| all.add(*traffic));
-        collect_traffic(all, &Vec::new(), samples);
-    }
-    for (topic, traffic) in topics.into_iter().filter(|(topic, _)| !blocked.contains(topic)) {
+    samples.push(Sample::count(&BLOCKED_PARTITIONS, Vec::new(), blocked));
+    let mut all = *manager.past_traffic.lock();
+    topics.values().for_each(|traffic| all.add(*traffic));
+    collect_traffic(all, &Vec::new(), samples);
+    for (topic, traffic) in topics {
         collect_traffic(traffic, &vec![("topic", topic.to_string())], samples);
     }
     lag_max
