@@ -252,7 +252,8 @@ impl Directory {
                 return Ok(false);
             }
             let entries = offsets.iter().map(|(partition, offset)| (*partition, offset));
-            self.log_dir.write_checkpoint(checkpoint, entries)?;
+            let write = || self.log_dir.write_checkpoint(checkpoint, entries);
+            self.disk_guard.latency().track_sync(write)?;
             checkpointed.insert(checkpoint.file_name(), hash);
         }
         Ok(true)

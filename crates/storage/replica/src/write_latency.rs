@@ -5,6 +5,9 @@
 //! A write may never return, so a watchdog also counts the writes in flight, in two alternating generations. A
 //! generation that is not empty [`STALL_THRESHOLD`] after it was closed has a hung write. The watchdog counts its own
 //! checks instead of reading the clock, so a pause of the whole process adds at most one check.
+//!
+//! A sync can take many seconds on a healthy disk. It counts as a hung write only once the disk has completed no sync for
+//! [`SYNC_CHECKS_MAX`] checks.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -31,6 +34,10 @@ pub(crate) struct WriteLatency {
     /// Changes whenever a stall or a hang ends.
     recoveries: AtomicU32,
     probe_requested: Notify,
+    syncs_in_flight: AtomicUsize,
+    /// Whether a sync has returned since the watchdog's last check.
+    has_synced: AtomicBool,
+    sync_started: Notify,
 }
 
 impl WriteLatency {
@@ -94,6 +101,20 @@ impl WriteLatency {
         call()
     }
 
+    /// Runs a disk call that syncs, so that the watchdog notices if syncs stop returning.
+    pub(crate) fn track_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
+        let _sync = self.start_sync();
+        let result = sync();
+        self.has_synced.store(true, Ordering::SeqCst);
+        result
+    }
+
+    fn start_sync(&self) -> InFlightWrite<'_> {
+        self.syncs_in_flight.fetch_add(1, Ordering::SeqCst);
+        self.sync_started.notify_one();
+        InFlightWrite(&self.syncs_in_flight)
+    }
+
     /// Runs `append` and marks the disk as stalled if it takes too long.
     pub(crate) fn measure<T>(&self, append: impl FnOnce() -> T) -> T {
         let Some(clock) = self.clock.get() else {
@@ -131,6 +152,36 @@ impl WriteLatency {
     /// Runs the watchdog, which takes no lock and never returns. Calls `on_hang` when the disk starts to hang.
     /// Only one task may call this.
     pub(crate) async fn run_watchdog(&self, on_hang: impl Fn(), simulates_hang: impl Fn() -> bool) {
+        tokio::select! {
+            biased;
+            () = self.watch_writes(on_hang, simulates_hang) => {}
+            () = self.watch_syncs() => {}
+        }
+    }
+
+    async fn watch_syncs(&self) {
+        loop {
+            if self.syncs_in_flight.load(Ordering::SeqCst) == 0 {
+                self.sync_started.notified().await;
+            }
+            let mut checks = 0;
+            while checks < SYNC_CHECKS_MAX && self.are_syncs_blocked().await {
+                checks += 1;
+            }
+            if checks == SYNC_CHECKS_MAX {
+                let _hung_write = self.start_write();
+                while self.are_syncs_blocked().await {}
+            }
+        }
+    }
+
+    /// Waits for the next check, and returns whether a sync is in flight and none has returned since the previous check.
+    async fn are_syncs_blocked(&self) -> bool {
+        time::sleep(SYNC_CHECK_INTERVAL).await;
+        !self.has_synced.swap(false, Ordering::SeqCst) && self.syncs_in_flight.load(Ordering::SeqCst) > 0
+    }
+
+    async fn watch_writes(&self, on_hang: impl Fn(), simulates_hang: impl Fn() -> bool) {
         loop {
             if !self.has_writes_in_flight() {
                 self.write_started.notified().await;
@@ -185,6 +236,8 @@ pub(crate) const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 /// The additional time that a call may take if the previous one returned late, because the disk is probably only saturated.
 const SLOW_DISK_GRACE: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const SYNC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const SYNC_CHECKS_MAX: u32 = 30;
 
 #[cfg(test)]
 mod tests {
@@ -251,5 +304,26 @@ mod tests {
             }
         });
         assert!(!latency.has_writes_in_flight());
+    }
+
+    #[test]
+    fn a_long_sync_is_a_hang_only_if_no_other_sync_returns() {
+        sim::run(1, |_| async {
+            let latency = WriteLatency::default();
+            let mut watchdog = std::pin::pin!(latency.run_watchdog(|| {}, || false));
+            let period = Duration::from_secs(20);
+            let sync = latency.start_sync();
+            for _ in 0..3 {
+                latency.track_sync(|| ());
+                assert!(time::timeout(period, watchdog.as_mut()).await.is_err());
+                assert!(!latency.is_stalled());
+            }
+            latency.track(|| ());
+            assert!(time::timeout(period, watchdog.as_mut()).await.is_err());
+            assert!(latency.is_hung());
+            drop(sync);
+            assert!(time::timeout(2 * SYNC_CHECK_INTERVAL, watchdog.as_mut()).await.is_err());
+            assert!(!latency.is_stalled());
+        });
     }
 }

@@ -70,7 +70,7 @@ impl Flusher {
             Some(Err(error)) => return self.failures.log_failed(partition, &error),
             None => return,
         };
-        let outcome = plan.run();
+        let outcome = partition.disk().latency().track_sync(|| plan.run());
         self.failures
             .run_on_log(partition, |log| log.finish_flush(&plan, outcome));
     }
@@ -139,7 +139,7 @@ impl Flusher {
         loop {
             let done = match partition.with_log(PartitionLog::start_flush_sealed) {
                 Some(Ok(Some(plan))) => {
-                    let outcome = plan.run();
+                    let outcome = partition.disk().latency().track_sync(|| plan.run());
                     partition.with_log(|log| log.finish_flush(&plan, outcome))
                 }
                 Some(Err(e)) => Some(Err(e)),

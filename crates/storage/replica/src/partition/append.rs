@@ -196,7 +196,7 @@ impl Partition {
         let checked = batch.checked.iter().flatten();
         let plan = self.with_log(|log| log.append_may_sync(checked).then(|| log.start_roll_flush()));
         if let Some(plan) = plan.flatten().transpose()? {
-            let outcome = plan.run();
+            let outcome = self.disk().latency().track_sync(|| plan.run());
             self.with_log(|log| log.finish_flush(&plan, outcome)).transpose()?;
         }
         self.append_one(batch, append)
