@@ -141,6 +141,11 @@ impl Directory {
         self.disk_guard.latency().is_stalled()
     }
 
+    /// Returns whether the disk has stopped responding. Takes no lock.
+    pub fn is_hung(&self) -> bool {
+        self.disk_guard.latency().is_hung()
+    }
+
     pub fn log_dir(&self) -> &Arc<LogDir> {
         &self.log_dir
     }

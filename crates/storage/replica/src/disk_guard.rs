@@ -125,7 +125,7 @@ impl DiskGuard {
 
     /// Returns the disk's total and usable space if the free space is below the reserve, and `None` otherwise.
     pub(crate) fn space_below_reserve(&self) -> Option<Space> {
-        let space = self.log_dir.space().ok()?;
+        let space = self.latency.track(|| self.log_dir.space()).ok()?;
         (space.usable < self.reserve(space)).then_some(space)
     }
 

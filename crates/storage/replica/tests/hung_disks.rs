@@ -16,9 +16,10 @@ use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    Append, Commit, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits, ReadRequest, ReplicaManager,
+    Append, Commit, DirectoryAssignment, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits,
+    ReadRequest, ReplicaManager,
 };
-use klamm_types::{LeaderEpoch, Offset};
+use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
 
 use crate::fixture::{self, NODE, directory, directory_id, topic_config_record, topic_id};
@@ -153,6 +154,26 @@ impl ThreadedBroker {
             manager,
             image,
         }
+    }
+
+    fn apply(&mut self, records: &[MetadataRecord]) -> Vec<DirectoryAssignment> {
+        let mut delta = MetadataDelta::new(self.image.clone());
+        records.iter().for_each(|record| delta.replay(record).unwrap());
+        let assignments = self.manager.apply_metadata(&delta, delta.image());
+        self.image = delta.into_image();
+        assignments
+    }
+
+    /// Creates a topic with one partition in the given log directory.
+    async fn create_topic_in(&mut self, number: usize, name: &str, id: Uuid) {
+        let mut records = fixture::topic_records(name, id, 1);
+        records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
+            topic_id: id,
+            directories: Some(vec![directory_id(number)]),
+            ..Default::default()
+        }));
+        self.apply(&records);
+        wait_until(|| self.manager.partition_by_id(id, PartitionId(0)).is_some()).await;
     }
 
     /// Returns a delta that applies `change` to each of `partitions`.
@@ -423,6 +444,22 @@ fn a_spare_thread_runs_the_jobs_behind_a_hung_job() {
         );
         assert_eq!(threads.job_count(), 2);
         wait_until(|| threads.grow_if_blocked().is_ok() && threads.job_count() == 1).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn topic_ids_are_synced_while_an_earlier_round_hangs() {
+    let test = async {
+        let mut broker = ThreadedBroker::start().await;
+        broker.create_topic_in(1, "hung", topic_id(2)).await;
+        broker.disk.hang(DiskOp::Open, directory(1));
+        // A round starts every second.
+        time::sleep(Duration::from_millis(1200)).await;
+        broker.create_topic_in(0, "healthy", topic_id(3)).await;
+        let file = directory(0).join("healthy-0/partition.metadata");
+        wait_until(|| broker.disk.exists(&file).unwrap()).await;
+        broker.disk.release();
     };
     klamm_io::block_on(test).unwrap();
 }

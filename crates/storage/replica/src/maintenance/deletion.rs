@@ -135,9 +135,14 @@ impl LogDeleter {
     }
 
     fn take_due(&self, now: Monotonic) -> Vec<PathBuf> {
+        let is_hung = |dir: &Path| {
+            self.directories
+                .containing(dir)
+                .is_some_and(|directory| directory.is_hung())
+        };
         let mut waiting = self.waiting.lock();
         waiting
-            .extract_if(.., |(due, _)| *due <= now)
+            .extract_if(.., |(due, dir)| *due <= now && !is_hung(dir.as_path()))
             .map(|(_, dir)| dir)
             .collect()
     }

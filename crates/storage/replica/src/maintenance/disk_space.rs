@@ -49,7 +49,7 @@ impl DiskSpaceMonitor {
     /// any disk is that full.
     pub(crate) fn check_free_space(&self) {
         let mut is_scarce = false;
-        for directory in self.directories.online() {
+        for directory in self.directories.online().filter(|directory| !directory.is_hung()) {
             let Some(space) = directory.disk_guard().space_below_reserve() else {
                 continue;
             };

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use klamm_io::{OpenMode, is_out_of_descriptors};
 use klamm_log::PartitionLog;
 use klamm_types::Uuid;
+use parking_lot::Mutex;
 
 use crate::context::BrokerContext;
+use crate::directory::Directory;
 use crate::failures::FailureHandler;
 use crate::log_directories::LogDirectories;
 use crate::partition::{Partition, Work};
@@ -20,6 +22,8 @@ pub(crate) struct TopicIdSyncer {
     context: Arc<BrokerContext>,
     directories: Arc<LogDirectories>,
     failures: Arc<FailureHandler>,
+    /// One lock per log directory. Rounds overlap after a hang, and one must not rewrite a file that another has just synced.
+    syncing: BTreeMap<Uuid, Mutex<()>>,
 }
 
 impl TopicIdSyncer {
@@ -32,62 +36,64 @@ impl TopicIdSyncer {
             context: context.clone(),
             directories: directories.clone(),
             failures: failures.clone(),
+            syncing: directories
+                .all()
+                .iter()
+                .map(|directory| (directory.id(), Mutex::default()))
+                .collect(),
         })
     }
 
     /// Makes the topic IDs of new partitions durable. A partition whose sync cannot finish stays queued for the next call.
     pub(crate) fn sync_topic_ids(&self) {
-        let mut by_directory: BTreeMap<Uuid, Vec<(Arc<Partition>, PathBuf)>> = BTreeMap::new();
-        let mut probe_latency: BTreeMap<Uuid, bool> = BTreeMap::new();
-        for partition in self.context.work.partitions(Work::TopicIdSync) {
-            let id = partition.directory_id();
-            let probe_latency = probe_latency.entry(id).or_insert_with(|| {
-                self.directories
-                    .get(id)
-                    .is_none_or(|directory| directory.probe_latency())
-            });
-            if !*probe_latency {
-                continue;
+        let partitions = self.context.work.partitions(Work::TopicIdSync);
+        for directory in self.directories.all() {
+            let own = partitions
+                .iter()
+                .filter(|partition| partition.disk().directory_id() == directory.id());
+            let own: Vec<_> = own.cloned().collect();
+            if !own.is_empty()
+                && let Some(_syncing) = self.syncing[&directory.id()].try_lock()
+                && directory.probe_latency()
+            {
+                self.sync_directory(directory, own);
             }
+        }
+    }
+
+    fn sync_directory(&self, directory: &Directory, partitions: Vec<Arc<Partition>>) {
+        let mut written = Vec::new();
+        for partition in partitions {
             match partition.with_log(PartitionLog::start_topic_id_sync) {
-                Some(Ok(Some(path))) => {
-                    let same = by_directory.entry(partition.directory_id()).or_default();
-                    same.push((partition, path));
-                }
+                Some(Ok(Some(path))) => written.push((partition, path)),
                 Some(Ok(None)) | None => {}
                 Some(Err(e)) => self.failures.log_failed(&partition, &e),
             }
         }
-        for (id, written) in by_directory {
-            match self.sync_files(id, &written) {
-                Ok(()) => {}
-                Err(e) if is_out_of_descriptors(&e) => continue,
-                Err(e) => {
-                    self.failures.fail_directory(id, &format!("cannot sync topic ids: {e}"));
-                    continue;
-                }
+        if let Err(e) = self.sync_files(directory, &written) {
+            if !is_out_of_descriptors(&e) {
+                self.failures
+                    .fail_directory(directory.id(), &format!("cannot sync topic ids: {e}"));
             }
-            for (partition, _) in written {
-                if let Some(Err(e)) = partition.with_log(PartitionLog::finish_topic_id_sync) {
-                    self.failures.log_failed(&partition, &e);
-                }
+            return;
+        }
+        for (partition, _) in written {
+            if let Some(Err(e)) = partition.with_log(PartitionLog::finish_topic_id_sync) {
+                self.failures.log_failed(&partition, &e);
             }
         }
     }
 
     /// Syncs each file. If there are many files, the whole file system is synced first, which makes the individual syncs
     /// cheap.
-    fn sync_files(&self, directory: Uuid, files: &[(Arc<Partition>, PathBuf)]) -> io::Result<()> {
-        if let Some(directory) = self
-            .directories
-            .get(directory)
-            .filter(|_| files.len() > INDIVIDUAL_SYNCS_MAX)
-        {
-            self.context.io.disk.sync_file_system(directory.log_dir().path())?;
+    fn sync_files(&self, directory: &Directory, files: &[(Arc<Partition>, PathBuf)]) -> io::Result<()> {
+        let latency = directory.disk_guard().latency();
+        if files.len() > INDIVIDUAL_SYNCS_MAX {
+            latency.track_sync(|| self.context.io.disk.sync_file_system(directory.log_dir().path()))?;
         }
         files.iter().try_for_each(|(_, path)| {
             let file = self.context.io.disk.open(path, OpenMode::ReadWrite);
-            match file.and_then(|file| file.sync_all()) {
+            match file.and_then(|file| latency.track_sync(|| file.sync_all())) {
                 // An append has renamed the file, or the partition was deleted.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
                 result => result,

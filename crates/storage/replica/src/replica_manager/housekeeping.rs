@@ -44,18 +44,18 @@ impl Maintenance {
 
         let schedule = after_loading(config.duration(keys::LOG_RETENTION_CHECK_INTERVAL_MS));
         scheduler.spawn(LogRetention, schedule, retention, Retention::delete_expired_segments);
-        let schedule = delayed(REMOVAL_INTERVAL);
+        let schedule = delayed(REMOVAL_INTERVAL).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, deleter, LogDeleter::remove_expired_dirs);
         let schedule = every(REMOVAL_INTERVAL).skipping_hung_disks();
         scheduler.spawn(LogRetention, schedule, retention, Retention::remove_due_files);
-        let schedule = every(FREE_SPACE_CHECK_INTERVAL);
+        let schedule = every(FREE_SPACE_CHECK_INTERVAL).skipping_hung_disks();
         scheduler.spawn(
             LogRetention,
             schedule,
             &self.disk_space,
             DiskSpaceMonitor::check_free_space,
         );
-        let schedule = every(TOPIC_ID_INTERVAL);
+        let schedule = every(TOPIC_ID_INTERVAL).skipping_hung_disks();
         scheduler.spawn(Checkpoints, schedule, &self.topic_ids, TopicIdSyncer::sync_topic_ids);
         let schedule = after_loading(config.duration(keys::LOG_FLUSH_SCHEDULER_INTERVAL_MS));
         scheduler.spawn(LogFlush, schedule, &self.flusher, Flusher::flush_due);
