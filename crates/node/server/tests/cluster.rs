@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use klamm_protocol::messages::delete_topics_request::DeleteTopicState;
 use klamm_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
@@ -433,6 +434,20 @@ fn logs_are_described_by_directory() {
         check(None, 2).await;
         check(Some(vec![("t", vec![1, 7])]), 1).await;
         check(Some(vec![("absent", vec![0])]), 0).await;
+    });
+}
+
+#[test]
+fn a_hung_directory_is_described_with_a_storage_error() {
+    with_node("", |node| async move {
+        node.replicas.start_disk_watchdogs(&node.io().tasks);
+        node.disk().inject(Fault::once(DiskOp::Write, FaultKind::Hang));
+        for expected in [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::NONE] {
+            klamm_io::time::sleep(Duration::from_secs(7)).await;
+            let response = node.send(&DescribeLogDirsRequest::default()).await;
+            assert_eq!(ErrorCode(response.results[0].error_code), expected);
+            node.disk().clear_faults();
+        }
     });
 }
 

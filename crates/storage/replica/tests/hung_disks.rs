@@ -343,6 +343,7 @@ fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
         assert!(hung.is_disk_hung() && !hung.is_cold(Offset::ZERO) && hung.batch_check().is_err());
         assert!(matches!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Lost(_)));
         assert_eq!(hung.directory_id(), directory_id(1));
+        assert!(matches!(hung.wait_for_size_and_lag(), Err(PartitionError::Stalled)));
         assert!(matches!(fetch_bytes(&hung), Err(PartitionError::Stalled)));
         wait_until(|| append(&healthy).is_ok()).await;
         wait_until(|| matches!(fetch_bytes(&healthy), Ok(1..))).await;

@@ -140,7 +140,7 @@ fn describe_directory<'a>(
     future: impl Iterator<Item = &'a MovingReplica>,
 ) -> DescribeLogDirsResult {
     let path = directory.log_dir().path();
-    let space = if directory.is_online() {
+    let space = if directory.is_online() && !directory.is_hung() {
         broker.io.disk.space(path).ok()
     } else {
         None
@@ -150,8 +150,11 @@ fn describe_directory<'a>(
     };
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for partition in partitions {
-        let Some((size, lag)) = partition.size_and_lag() else {
-            continue;
+        let (size, lag) = match partition.wait_for_size_and_lag() {
+            Ok(Some(found)) => found,
+            Ok(None) => continue,
+            // Clients would conclude from an incomplete list that the replica does not exist.
+            Err(_) => return offline_result(broker, path),
         };
         topics
             .entry(&partition.name().topic)

@@ -223,7 +223,7 @@ impl DirectoryMoves {
     pub fn moving_replicas(&self) -> Vec<MovingReplica> {
         let running = self.move_table.all();
         let describe = |moving: Arc<Move>| {
-            let (size_bytes, _) = moving.copy.size_and_lag()?;
+            let (size_bytes, _) = moving.copy.wait_for_size_and_lag().ok()??;
             let lag = moving.replica.log_end_offset()? - moving.copy.log_end_offset()?;
             Some(MovingReplica {
                 name: moving.replica.name().clone(),

@@ -253,9 +253,17 @@ impl Partition {
 
     /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline or stuck.
     pub fn size_and_lag(&self) -> Option<(u64, i64)> {
-        let state = self.state.lock_unless_stuck()?;
-        let log = state.log.as_ref()?;
-        Some((log.size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
+        self.state.lock_unless_stuck()?.size_and_lag()
+    }
+
+    /// Like [`Self::size_and_lag`], but waits for a slow disk and fails for a hung one, so `None` means offline.
+    pub fn wait_for_size_and_lag(&self) -> Result<Option<(u64, i64)>, PartitionError> {
+        while !self.disk().latency().is_hung() {
+            if let Some(state) = self.state.lock_unless_stuck() {
+                return Ok(state.size_and_lag());
+            }
+        }
+        Err(PartitionError::Stalled)
     }
 
     /// Counts bytes sent to a consumer.
