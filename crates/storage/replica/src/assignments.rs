@@ -95,10 +95,32 @@ impl DirectoryAssignments {
             after != change.before.and_then(directory) || after == Some(Uuid::LOST_DIRECTORY)
         });
         let hosted = reassigned.filter_map(|change| self.table.identified(change.topic.id, change.partition));
-        hosted
+        let corrections = hosted
             .filter(|partition| !partition.is_outdated())
-            .filter_map(|partition| self.misplaced(&partition, image))
-            .collect()
+            .filter_map(|partition| self.misplaced(&partition, image));
+        // A later assignment of a replica replaces an earlier one.
+        let mut assignments = self.election_triggers(delta);
+        assignments.extend(corrections);
+        assignments
+    }
+
+    /// Repeats the assignments that returned a replica from an offline alias but left its partition without a leader.
+    /// Kafka's controller elects a replica only if it was online before the request.
+    fn election_triggers(&self, delta: &MetadataDelta) -> Vec<DirectoryAssignment> {
+        let node = self.context.node_id;
+        let triggers = delta.changed_partitions().filter_map(|change| {
+            let directory = change.after.filter(|after| !after.has_leader())?.directory(node)?;
+            let has_returned = change.before?.directory(node) == Some(directory.offline_alias());
+            let partition = self.table.identified(change.topic.id, change.partition)?;
+            (has_returned && self.move_table.reported_directory(&partition) == directory).then_some(
+                DirectoryAssignment {
+                    topic_id: change.topic.id,
+                    partition: change.partition,
+                    directory,
+                },
+            )
+        });
+        triggers.collect()
     }
 
     fn take_new(&self) -> NewPartitions {

@@ -117,11 +117,9 @@ impl DiskFailover {
                 let registered = registration.directory(self.context.node_id);
                 let has_alias = registered == Some(directory.id().offline_alias());
                 suspension.has_aliases |= has_alias;
-                // Kafka's controller elects a replica only if it was online before the request, so repeat that assignment.
-                let needs_election = registered == Some(directory.id()) && !registration.has_leader();
                 if disk.is_suspended() && disk.latency().has_overdue_call() {
                     self.suspend_replica(partition, registration, image, &mut actions);
-                } else if !disk.is_suspended() && (has_alias || needs_election) {
+                } else if !disk.is_suspended() && has_alias {
                     actions.assign(partition, self.move_table.reported_directory(partition));
                 }
             }

@@ -465,4 +465,24 @@ fn topic_ids_are_synced_while_an_earlier_round_hangs() {
     klamm_io::block_on(test).unwrap();
 }
 
+#[test]
+fn a_return_from_the_alias_is_repeated_once_if_no_leader_was_elected() {
+    let test = async {
+        let mut broker = ThreadedBroker::start().await;
+        broker.create_topic_in(1, "returning", topic_id(2)).await;
+        let real = directory_id(1);
+        for (registered, expected) in [(real.offline_alias(), Some(real)), (real, Some(real)), (real, None)] {
+            let change = PartitionChangeRecord {
+                topic_id: topic_id(2),
+                leader: -1,
+                directories: Some(vec![registered]),
+                ..Default::default()
+            };
+            let reported = broker.apply(&[MetadataRecord::PartitionChange(change)]);
+            assert_eq!(reported.last().map(|assignment| assignment.directory), expected);
+        }
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
 const TIMEOUT: Duration = Duration::from_secs(30);
