@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_metadata::{MetadataImage, PartitionRegistration};
-use klamm_types::Uuid;
+use klamm_types::{NodeId, Uuid};
 
 use crate::context::BrokerContext;
 use crate::directory::Directory;
@@ -136,18 +136,33 @@ impl DiskFailover {
         actions: &mut FailoverActions,
     ) {
         let (node, disk) = (self.context.node_id, partition.disk());
-        if registration.isr.len() <= 1 || !registration.isr.contains(&node) {
+        // A replica can rejoin the ISR while it is still assigned to an alias, but it cannot be elected.
+        let is_offline = |replica: NodeId| {
+            let known = image.cluster.broker(replica).zip(registration.directory(replica));
+            known.is_some_and(|(broker, directory)| !broker.has_online_directory(directory))
+        };
+        let has_successor = registration
+            .isr
+            .iter()
+            .any(|replica| *replica != node && !is_offline(*replica));
+        if !has_successor || !registration.isr.contains(&node) {
+            return;
+        }
+        let is_leader = registration.leader == node;
+        let (_, config) = self.context.settings(&partition.name().topic, image);
+        // Kafka's controller also removes the last in-sync replica, which a late or concurrent request may concern. If an
+        // unclean election can follow, only the leader resigns, and only while every replica has all committed records.
+        let has_no_lagging_replica = registration.isr.len() == registration.replicas.len();
+        if config.allows_unclean_election && !(is_leader && has_no_lagging_replica) {
             return;
         }
         // During a move, the assignment identifies the valid copy after a crash.
         let can_assign = image.metadata_version().supports_directory_assignment()
             && registration.directory(node) != Some(Uuid::LOST_DIRECTORY)
             && self.move_table.copy_of(partition).is_none();
-        let is_leader = registration.leader == node;
         let is_overdue = disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
         actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
-        let in_sync_min = || self.context.settings(&partition.name().topic, image).1.in_sync_min;
-        if can_assign && (is_leader || registration.isr.len() > in_sync_min()) {
+        if can_assign && (is_leader || registration.isr.len() > config.in_sync_min) {
             actions.assign(partition, disk.directory_id().offline_alias());
         }
     }

@@ -84,6 +84,7 @@ pub(crate) fn partition_config(topic: &TopicConfig) -> PartitionConfig {
     PartitionConfig {
         in_sync_min: usize::try_from(topic.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
         allows_delete_records: topic.has_delete_policy() || !topic.is_compacted(),
+        allows_unclean_election: topic.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
     }
 }
 

@@ -14,6 +14,7 @@ use klamm_log::AppendOrigin;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
+use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
     Append, Commit, DirectoryAssignment, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits,
@@ -481,6 +482,49 @@ fn a_return_from_the_alias_is_repeated_once_if_no_leader_was_elected() {
             let reported = broker.apply(&[MetadataRecord::PartitionChange(change)]);
             assert_eq!(reported.last().map(|assignment| assignment.directory), expected);
         }
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let hung = broker.partitions_in(1);
+        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let appending = broker.start_hung_append().await;
+        wait_until(|| failover.lock().check_disks()).await;
+        let online = directory_id(7);
+        for (allows_unclean, leader, in_sync, peer_directory, expected) in [
+            ("false", NODE.0, 2, online, 1),
+            ("false", NODE.0, 2, online.offline_alias(), 0),
+            ("false", 98, 3, online, 1),
+            ("true", NODE.0, 3, online, 1),
+            ("true", NODE.0, 2, online, 0),
+            ("true", 98, 3, online, 0),
+        ] {
+            let replicas = [NODE.0, 98, 99];
+            let change = PartitionChangeRecord {
+                leader,
+                replicas: Some(replicas.to_vec()),
+                isr: Some(replicas.into_iter().take(in_sync).collect()),
+                directories: Some(vec![directory_id(1), peer_directory, directory_id(8)]),
+                ..Default::default()
+            };
+            let peer = RegisterBrokerRecord {
+                broker_id: 98,
+                log_dirs: vec![online],
+                ..Default::default()
+            };
+            let config = topic_config_record("orders", "unclean.leader.election.enable", allows_unclean);
+            let mut delta = broker.change(&hung[..1], &change);
+            delta.replay(&MetadataRecord::RegisterBroker(peer)).unwrap();
+            delta.replay(&config).unwrap();
+            let planned = failover.lock().plan(delta.image()).assignments;
+            assert_eq!(planned.len(), expected, "{allows_unclean} {change:?}");
+        }
+        broker.disk.release();
+        appending.join().unwrap();
     };
     klamm_io::block_on(test).unwrap();
 }

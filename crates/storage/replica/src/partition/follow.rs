@@ -426,6 +426,7 @@ mod tests {
         let config = PartitionConfig {
             in_sync_min: 1,
             allows_delete_records: true,
+            allows_unclean_election: false,
         };
         let directory = (Uuid::ZERO, Arc::new(DiskGuard::new(Uuid::ZERO, Arc::new(log_dir))));
         let name = log.topic_partition().clone();

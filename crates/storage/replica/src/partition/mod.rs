@@ -81,6 +81,8 @@ pub struct PartitionConfig {
     pub in_sync_min: usize,
     /// False if `cleanup.policy` has `compact` without `delete`. An empty policy allows DeleteRecords (KIP-1161).
     pub allows_delete_records: bool,
+    /// The topic setting `unclean.leader.election.enable`.
+    pub allows_unclean_election: bool,
 }
 
 impl Partition {
