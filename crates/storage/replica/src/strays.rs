@@ -88,7 +88,8 @@ impl StrayDirectories {
             .values()
             .for_each(|directory| self.failures.sync_renames(directory));
         if !changed.is_empty() {
-            self.checkpointer.checkpoint_removals();
+            self.checkpointer
+                .checkpoint_removals(|directory| changed.contains_key(&directory.id()));
         }
         free
     }
@@ -126,7 +127,8 @@ impl StrayDirectories {
     pub(crate) fn rename_to_stray(&self, directory: &Directory, name: &TopicPartition, reason: StrayReason) {
         self.rename_stray(directory, name, reason);
         self.failures.sync_renames(directory);
-        self.checkpointer.checkpoint_removals();
+        self.checkpointer
+            .checkpoint_removals(|other| other.id() == directory.id());
     }
 
     fn rename_stray(&self, directory: &Directory, name: &TopicPartition, reason: StrayReason) {

@@ -529,4 +529,29 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
     klamm_io::block_on(test).unwrap();
 }
 
+#[test]
+fn a_topic_is_deleted_and_recreated_while_a_deletion_hangs_on_another_disk() {
+    let test = async {
+        let mut broker = ThreadedBroker::start().await;
+        broker.create_topic_in(1, "hung", topic_id(2)).await;
+        broker.create_topic_in(0, "healthy", topic_id(3)).await;
+        wait_until(|| {
+            broker
+                .disk
+                .exists(&directory(1).join("hung-0/partition.metadata"))
+                .unwrap()
+        })
+        .await;
+        broker.disk.hang(DiskOp::Open, directory(1));
+        broker.apply(&[fixture::remove_topic_record(topic_id(2))]);
+        wait_until(|| broker.manager.directories()[1].is_hung()).await;
+        broker.apply(&[fixture::remove_topic_record(topic_id(3))]);
+        broker.create_topic_in(0, "healthy", topic_id(4)).await;
+        assert!(broker.manager.directories()[1].is_hung());
+        broker.disk.release();
+        broker.manager.wait_for_disk_work().await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -31,8 +31,6 @@ pub(crate) struct Checkpointer {
     round: Mutex<u64>,
     /// The latest attempts of each log directory. Held during a write, so that older entries never replace newer ones.
     attempts: BTreeMap<Uuid, Mutex<Attempts>>,
-    /// Held while the checkpoints are rewritten after partitions were removed.
-    removals: Mutex<()>,
 }
 
 /// For each file name, the latest round that tried to write the file, and whether it succeeded.
@@ -60,52 +58,61 @@ impl Checkpointer {
                 .iter()
                 .map(|directory| (directory.id(), Mutex::default()))
                 .collect(),
-            removals: Mutex::default(),
         })
     }
 
     /// Writes all checkpoints. Blocks on disk I/O, also on a hung disk. Afterwards, each file is either current or marked
     /// as unwritten, and no earlier round can replace it.
     pub(crate) fn checkpoint_all(&self) {
-        let first_round = *self.round.lock() + 1;
-        self.write(&[OffsetCheckpoint::Replication]);
-        self.checkpoint_logs();
+        let first_round = self.write_all();
         for directory in self.directories.online() {
-            let mut attempts = self.attempts[&directory.id()].lock();
-            for checkpoint in LOG_CHECKPOINTS.into_iter().chain([OffsetCheckpoint::Replication]) {
-                let latest = attempts.entry(checkpoint.file_name()).or_default();
-                if latest.0 < first_round {
-                    *latest = (first_round, false);
-                    directory.mark_checkpoint_unwritten(checkpoint);
-                }
-            }
+            mark_skipped_files(directory, &mut self.attempts[&directory.id()].lock(), first_round);
         }
     }
 
     /// Writes all checkpoints after partition directories were renamed, and before their names are reused. After a
     /// crash, a new partition would otherwise inherit the old offsets and lose records.
-    pub(crate) fn checkpoint_removals(&self) {
-        let _removals = self.removals.lock();
-        self.checkpoint_all();
-        let directories = self.directories.online();
-        let stale: Vec<_> = directories
-            .filter(|directory| directory.has_unwritten_checkpoints())
-            .collect();
-        if stale.is_empty() {
+    ///
+    /// Waits for a hung disk only if `has_renames` returns `true` for its log directory.
+    pub(crate) fn checkpoint_removals(&self, has_renames: impl Fn(&Directory) -> bool) {
+        let first_round = self.write_all();
+        for directory in self.directories.online() {
+            let latency = directory.disk_guard().latency();
+            let attempts = &self.attempts[&directory.id()];
+            let attempts = if has_renames(directory) {
+                Some(attempts.lock())
+            } else {
+                latency
+                    .lock_unless_stuck(attempts)
+                    .filter(|_| !latency.has_overdue_call())
+            };
+            if let Some(mut attempts) = attempts {
+                mark_skipped_files(directory, &mut attempts, first_round);
+                self.prune_unwritten_files(directory);
+            }
+        }
+    }
+
+    /// Tries to write all checkpoints, and returns a round number that is higher than those of all earlier calls.
+    fn write_all(&self) -> u64 {
+        let first_round = *self.round.lock() + 1;
+        self.write(&[OffsetCheckpoint::Replication]);
+        self.checkpoint_logs();
+        first_round
+    }
+
+    /// Removes former replicas from the files that could not be rewritten. The caller must hold the directory's attempts.
+    fn prune_unwritten_files(&self, directory: &Directory) {
+        if !directory.has_unwritten_checkpoints() {
             return;
         }
-        let mut hosted: BTreeMap<Uuid, BTreeSet<TopicPartition>> = BTreeMap::new();
-        for partition in self.table.all().into_iter().chain(self.move_table.copies()) {
-            let of_directory = hosted.entry(partition.directory_id()).or_default();
-            of_directory.insert(partition.name().clone());
-        }
-        for directory in stale {
-            let hosted = hosted.remove(&directory.id()).unwrap_or_default();
-            // If pruning the checkpoint failed only for lack of a file descriptor, the directory stays online. In that case
-            // a removed entry can reappear only after a power loss.
-            if let Err(e) = directory.prune_unwritten_checkpoints(&hosted) {
-                self.failures.handle_directory_error(directory.id(), &e);
-            }
+        let partitions = self.table.all().into_iter().chain(self.move_table.copies());
+        let own = partitions.filter(|partition| partition.disk().directory_id() == directory.id());
+        let hosted: BTreeSet<TopicPartition> = own.map(|partition| partition.name().clone()).collect();
+        // If pruning the checkpoint failed only for lack of a file descriptor, the directory stays online. In that case
+        // a removed entry can reappear only after a power loss.
+        if let Err(e) = directory.prune_unwritten_checkpoints(&hosted) {
+            self.failures.handle_directory_error(directory.id(), &e);
         }
     }
 
@@ -262,6 +269,17 @@ impl Checkpointer {
         };
         *latest = (round, is_done);
         is_done
+    }
+}
+
+/// Marks the files that no round since `first_round` has tried to write as unwritten, and keeps earlier rounds from writing them.
+fn mark_skipped_files(directory: &Directory, attempts: &mut Attempts, first_round: u64) {
+    for checkpoint in LOG_CHECKPOINTS.into_iter().chain([OffsetCheckpoint::Replication]) {
+        let latest = attempts.entry(checkpoint.file_name()).or_default();
+        if latest.0 < first_round {
+            *latest = (first_round, false);
+            directory.mark_checkpoint_unwritten(checkpoint);
+        }
     }
 }
 

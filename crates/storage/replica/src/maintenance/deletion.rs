@@ -3,13 +3,14 @@
 //! As in Kafka, a directory is renamed immediately and removed after a delay. A reader with an open file can continue, and
 //! the name is free for a recreated topic.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
 use klamm_log::{DirKind, LogError, PartitionLog, marked_dir_name};
-use klamm_types::TopicPartition;
+use klamm_types::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -27,8 +28,8 @@ pub(crate) struct LogDeleter {
     checkpointer: Arc<Checkpointer>,
     /// Each renamed directory with the time at which it may be removed.
     waiting: Mutex<Vec<(Monotonic, PathBuf)>>,
-    /// Serializes deletions, so that only one metadata change deletes logs at a time.
-    permits: Semaphore,
+    /// Serializes the deletions in each log directory.
+    permits: BTreeMap<Uuid, Semaphore>,
 }
 
 impl LogDeleter {
@@ -42,30 +43,52 @@ impl LogDeleter {
             directories: directories.clone(),
             checkpointer: checkpointer.clone(),
             waiting: Mutex::default(),
-            permits: Semaphore::new(1),
+            permits: directories
+                .all()
+                .iter()
+                .map(|directory| (directory.id(), Semaphore::new(1)))
+                .collect(),
         })
     }
 
-    /// Runs [`Self::delete_logs`] on a disk thread, one call at a time, so that a slow disk blocks at most one disk thread.
+    /// Runs [`Self::delete_logs`] on a disk thread, one call per log directory at a time, so that deletions on a slow disk
+    /// block at most one disk thread.
     pub(crate) async fn delete_logs_async(self: &Arc<Self>, logs: Vec<(PartitionLog, DeletionReason)>) {
-        let _permit = self.permits.acquire().await;
+        // Permits are acquired in the order of the IDs, so two calls cannot deadlock.
+        let ids = self.directories_of(&logs);
+        let mut permits = Vec::new();
+        for id in ids {
+            permits.push(self.permits[&id].acquire().await);
+        }
         let deleter = self.clone();
         self.context
             .io
             .disk_threads
             .run(move || deleter.delete_logs(logs))
             .await;
+        drop(permits);
+    }
+
+    fn directories_of(&self, logs: &[(PartitionLog, DeletionReason)]) -> BTreeSet<Uuid> {
+        let parents: BTreeSet<PathBuf> = logs.iter().map(|(log, _)| log.parent_dir()).collect();
+        let directories = self.directories.all().iter();
+        directories
+            .filter(|directory| parents.contains(directory.log_dir().path()))
+            .map(|directory| directory.id())
+            .collect()
     }
 
     /// Deletes logs that no longer belong to a replica. Blocks on disk I/O.
     pub(crate) fn delete_logs(&self, logs: Vec<(PartitionLog, DeletionReason)>) {
         let had_checkpoint_entries = logs.iter().any(|(log, _)| log.has_dir());
+        let changed = self.directories_of(&logs);
         for (log, reason) in logs {
             self.delete(log, &reason);
         }
         if had_checkpoint_entries {
             // A recreated topic must not inherit the checkpoint entries of the deleted logs.
-            self.checkpointer.checkpoint_removals();
+            self.checkpointer
+                .checkpoint_removals(|directory| changed.contains(&directory.id()));
         }
     }
 

@@ -243,7 +243,7 @@ impl DirectoryMoves {
         }
         drop(replaced);
         self.move_table.remove_exact(moving);
-        self.checkpointer.checkpoint_removals();
+        self.checkpointer.checkpoint_removals(|_| true);
         if let Some(from) = from {
             tracing::info!(
                 target: "kafka.log.LogManager",
