@@ -545,6 +545,8 @@ fn a_topic_is_deleted_and_recreated_while_a_deletion_hangs_on_another_disk() {
         broker.disk.hang(DiskOp::Open, directory(1));
         broker.apply(&[fixture::remove_topic_record(topic_id(2))]);
         wait_until(|| broker.manager.directories()[1].is_hung()).await;
+        // This topic has partitions on both disks.
+        broker.apply(&[fixture::remove_topic_record(topic_id(1))]);
         broker.apply(&[fixture::remove_topic_record(topic_id(3))]);
         broker.create_topic_in(0, "healthy", topic_id(4)).await;
         assert!(broker.manager.directories()[1].is_hung());

@@ -54,6 +54,16 @@ impl LogDeleter {
     /// Runs [`Self::delete_logs`] on a disk thread, one call per log directory at a time, so that deletions on a slow disk
     /// block at most one disk thread.
     pub(crate) async fn delete_logs_async(self: &Arc<Self>, logs: Vec<(PartitionLog, DeletionReason)>) {
+        // Handle hung disks separately and last, so that the wait for them holds no permit of a healthy disk.
+        let (hung, responsive): (Vec<_>, Vec<_>) = logs.into_iter().partition(|(log, _)| self.is_hung(log.dir()));
+        for logs in [responsive, hung] {
+            if !logs.is_empty() {
+                self.delete_with_permits(logs).await;
+            }
+        }
+    }
+
+    async fn delete_with_permits(self: &Arc<Self>, logs: Vec<(PartitionLog, DeletionReason)>) {
         // Permits are acquired in the order of the IDs, so two calls cannot deadlock.
         let ids = self.directories_of(&logs);
         let mut permits = Vec::new();
@@ -157,15 +167,16 @@ impl LogDeleter {
         self.waiting.lock().extend(dirs.into_iter().map(|dir| (due, dir)));
     }
 
+    fn is_hung(&self, path: &Path) -> bool {
+        self.directories
+            .containing(path)
+            .is_some_and(|directory| directory.is_hung())
+    }
+
     fn take_due(&self, now: Monotonic) -> Vec<PathBuf> {
-        let is_hung = |dir: &Path| {
-            self.directories
-                .containing(dir)
-                .is_some_and(|directory| directory.is_hung())
-        };
         let mut waiting = self.waiting.lock();
         waiting
-            .extract_if(.., |(due, dir)| *due <= now && !is_hung(dir.as_path()))
+            .extract_if(.., |(due, dir)| *due <= now && !self.is_hung(dir.as_path()))
             .map(|(_, dir)| dir)
             .collect()
     }
