@@ -106,7 +106,8 @@ impl FailureHandler {
         let path = directory.log_dir().path().display();
         tracing::error!(target: "kafka.log.LogManager", "Stopping serving logs in dir {path}: {reason}");
         for partition in self.table.all().into_iter().chain(self.move_table.copies()) {
-            if partition.fail_in(id) {
+            // Another disk may hang with a partition locked. A concurrent move checks its destination after the swap.
+            if partition.disk().directory_id() == id && partition.fail_in(id) {
                 self.stop_fetching(&partition);
             }
         }

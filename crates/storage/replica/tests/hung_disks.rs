@@ -556,4 +556,17 @@ fn a_topic_is_deleted_and_recreated_while_a_deletion_hangs_on_another_disk() {
     klamm_io::block_on(test).unwrap();
 }
 
+#[test]
+fn a_disk_failure_is_reported_while_another_disk_hangs() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let appending = broker.start_hung_append().await;
+        broker.manager.fail_directory(directory_id(0), "injected failure");
+        assert_eq!(*broker.manager.watch_offline().borrow(), [directory_id(0)]);
+        broker.disk.release();
+        appending.join().unwrap();
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
 const TIMEOUT: Duration = Duration::from_secs(30);
