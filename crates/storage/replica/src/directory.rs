@@ -141,6 +141,11 @@ impl Directory {
         self.disk_guard.latency().is_stalled()
     }
 
+    /// Returns whether the disk has stopped responding. Takes no lock.
+    pub fn is_hung(&self) -> bool {
+        self.disk_guard.latency().is_hung()
+    }
+
     pub fn log_dir(&self) -> &Arc<LogDir> {
         &self.log_dir
     }
@@ -252,7 +257,8 @@ impl Directory {
                 return Ok(false);
             }
             let entries = offsets.iter().map(|(partition, offset)| (*partition, offset));
-            self.log_dir.write_checkpoint(checkpoint, entries)?;
+            let write = || self.log_dir.write_checkpoint(checkpoint, entries);
+            self.disk_guard.latency().track_sync(write)?;
             checkpointed.insert(checkpoint.file_name(), hash);
         }
         Ok(true)

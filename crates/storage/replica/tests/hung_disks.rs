@@ -14,11 +14,13 @@ use klamm_log::AppendOrigin;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
+use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    Append, Commit, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits, ReadRequest, ReplicaManager,
+    Append, Commit, DirectoryAssignment, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits,
+    ReadRequest, ReplicaManager,
 };
-use klamm_types::{LeaderEpoch, Offset};
+use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
 
 use crate::fixture::{self, NODE, directory, directory_id, topic_config_record, topic_id};
@@ -155,6 +157,26 @@ impl ThreadedBroker {
         }
     }
 
+    fn apply(&mut self, records: &[MetadataRecord]) -> Vec<DirectoryAssignment> {
+        let mut delta = MetadataDelta::new(self.image.clone());
+        records.iter().for_each(|record| delta.replay(record).unwrap());
+        let assignments = self.manager.apply_metadata(&delta, delta.image());
+        self.image = delta.into_image();
+        assignments
+    }
+
+    /// Creates a topic with one partition in the given log directory.
+    async fn create_topic_in(&mut self, number: usize, name: &str, id: Uuid) {
+        let mut records = fixture::topic_records(name, id, 1);
+        records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
+            topic_id: id,
+            directories: Some(vec![directory_id(number)]),
+            ..Default::default()
+        }));
+        self.apply(&records);
+        wait_until(|| self.manager.partition_by_id(id, PartitionId(0)).is_some()).await;
+    }
+
     /// Returns a delta that applies `change` to each of `partitions`.
     fn change(&self, partitions: &[Arc<Partition>], change: &PartitionChangeRecord) -> MetadataDelta {
         let mut delta = MetadataDelta::new(self.image.clone());
@@ -258,13 +280,16 @@ fn metrics_are_collected_while_an_append_hangs() {
         let broker = ThreadedBroker::start().await;
         let appending = broker.start_hung_append().await;
         let samples = broker.io.metrics.list();
+        assert!(broker.manager.traffic_by_topic().is_empty());
+        assert!(broker.manager.client_bytes_by_partition().is_empty());
         broker.disk.release();
         appending.join().unwrap();
+        assert_eq!(broker.manager.client_bytes_by_partition().len(), 1);
         let find = |name: &str| samples.iter().find(|sample| sample.metric.name == name);
         let blocked = find("klamm_replica_blocked_partitions").unwrap();
         assert!(matches!(blocked.reading, Reading::Gauge(1..)));
         assert!(find("kafka_log_log_size").is_some());
-        assert!(find("kafka_server_brokertopicmetrics_bytesin_total").is_none());
+        assert!(find("kafka_server_brokertopicmetrics_bytesin_total").is_some());
     };
     klamm_io::block_on(test).unwrap();
 }
@@ -319,6 +344,7 @@ fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
         assert!(hung.is_disk_hung() && !hung.is_cold(Offset::ZERO) && hung.batch_check().is_err());
         assert!(matches!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Lost(_)));
         assert_eq!(hung.directory_id(), directory_id(1));
+        assert!(matches!(hung.wait_for_size_and_lag(), Err(PartitionError::Stalled)));
         assert!(matches!(fetch_bytes(&hung), Err(PartitionError::Stalled)));
         wait_until(|| append(&healthy).is_ok()).await;
         wait_until(|| matches!(fetch_bytes(&healthy), Ok(1..))).await;
@@ -420,6 +446,125 @@ fn a_spare_thread_runs_the_jobs_behind_a_hung_job() {
         );
         assert_eq!(threads.job_count(), 2);
         wait_until(|| threads.grow_if_blocked().is_ok() && threads.job_count() == 1).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn topic_ids_are_synced_while_an_earlier_round_hangs() {
+    let test = async {
+        let mut broker = ThreadedBroker::start().await;
+        broker.create_topic_in(1, "hung", topic_id(2)).await;
+        broker.disk.hang(DiskOp::Open, directory(1));
+        // A round starts every second.
+        time::sleep(Duration::from_millis(1200)).await;
+        broker.create_topic_in(0, "healthy", topic_id(3)).await;
+        let file = directory(0).join("healthy-0/partition.metadata");
+        wait_until(|| broker.disk.exists(&file).unwrap()).await;
+        broker.disk.release();
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn a_return_from_the_alias_is_repeated_once_if_no_leader_was_elected() {
+    let test = async {
+        let mut broker = ThreadedBroker::start().await;
+        broker.create_topic_in(1, "returning", topic_id(2)).await;
+        let real = directory_id(1);
+        for (registered, expected) in [(real.offline_alias(), Some(real)), (real, Some(real)), (real, None)] {
+            let change = PartitionChangeRecord {
+                topic_id: topic_id(2),
+                leader: -1,
+                directories: Some(vec![registered]),
+                ..Default::default()
+            };
+            let reported = broker.apply(&[MetadataRecord::PartitionChange(change)]);
+            assert_eq!(reported.last().map(|assignment| assignment.directory), expected);
+        }
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let hung = broker.partitions_in(1);
+        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let appending = broker.start_hung_append().await;
+        wait_until(|| failover.lock().check_disks()).await;
+        let online = directory_id(7);
+        for (allows_unclean, leader, in_sync, peer_directory, expected) in [
+            ("false", NODE.0, 2, online, 1),
+            ("false", NODE.0, 2, online.offline_alias(), 0),
+            ("false", 98, 3, online, 1),
+            ("true", NODE.0, 3, online, 1),
+            ("true", NODE.0, 2, online, 0),
+            ("true", 98, 3, online, 0),
+        ] {
+            let replicas = [NODE.0, 98, 99];
+            let change = PartitionChangeRecord {
+                leader,
+                replicas: Some(replicas.to_vec()),
+                isr: Some(replicas.into_iter().take(in_sync).collect()),
+                directories: Some(vec![directory_id(1), peer_directory, directory_id(8)]),
+                ..Default::default()
+            };
+            let peer = RegisterBrokerRecord {
+                broker_id: 98,
+                log_dirs: vec![online],
+                ..Default::default()
+            };
+            let config = topic_config_record("orders", "unclean.leader.election.enable", allows_unclean);
+            let mut delta = broker.change(&hung[..1], &change);
+            delta.replay(&MetadataRecord::RegisterBroker(peer)).unwrap();
+            delta.replay(&config).unwrap();
+            let planned = failover.lock().plan(delta.image()).assignments;
+            assert_eq!(planned.len(), expected, "{allows_unclean} {change:?}");
+        }
+        broker.disk.release();
+        appending.join().unwrap();
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn a_topic_is_deleted_and_recreated_while_a_deletion_hangs_on_another_disk() {
+    let test = async {
+        let mut broker = ThreadedBroker::start().await;
+        broker.create_topic_in(1, "hung", topic_id(2)).await;
+        broker.create_topic_in(0, "healthy", topic_id(3)).await;
+        wait_until(|| {
+            broker
+                .disk
+                .exists(&directory(1).join("hung-0/partition.metadata"))
+                .unwrap()
+        })
+        .await;
+        broker.disk.hang(DiskOp::Open, directory(1));
+        broker.apply(&[fixture::remove_topic_record(topic_id(2))]);
+        wait_until(|| broker.manager.directories()[1].is_hung()).await;
+        // This topic has partitions on both disks.
+        broker.apply(&[fixture::remove_topic_record(topic_id(1))]);
+        broker.apply(&[fixture::remove_topic_record(topic_id(3))]);
+        broker.create_topic_in(0, "healthy", topic_id(4)).await;
+        assert!(broker.manager.directories()[1].is_hung());
+        broker.disk.release();
+        broker.manager.wait_for_disk_work().await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn a_disk_failure_is_reported_while_another_disk_hangs() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let appending = broker.start_hung_append().await;
+        broker.manager.fail_directory(directory_id(0), "injected failure");
+        assert_eq!(*broker.manager.watch_offline().borrow(), [directory_id(0)]);
+        broker.disk.release();
+        appending.join().unwrap();
     };
     klamm_io::block_on(test).unwrap();
 }

@@ -23,7 +23,7 @@ mod tiered;
 mod work_queues;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use klamm_io::Monotonic;
@@ -50,6 +50,7 @@ pub use read::{Isolation, Read, ReadFrom, ReadRequest};
 use role::Role;
 use state::{State, StateGuard, StateLock};
 pub use stats::Traffic;
+use stats::TrafficCounters;
 pub(crate) use stats::{LogStats, PartitionStats};
 pub(crate) use tiered::id_of;
 pub use tiered::{ReplicaView, TieredReplica};
@@ -65,10 +66,7 @@ pub struct Partition {
     /// Held during file operations that run outside the state lock, and while the log is replaced by a future log.
     files: Mutex<()>,
     waiting: LazyWaitQueue,
-    /// Bytes sent to consumers. Atomic because they are counted without the mutex.
-    bytes_out: AtomicU64,
-    /// Bytes sent to followers.
-    replicated_out: AtomicU64,
+    traffic: TrafficCounters,
     flush_queue: Arc<FlushQueue>,
     /// Whether the partition is queued in `flush_queue`.
     is_flush_queued: AtomicBool,
@@ -83,6 +81,8 @@ pub struct PartitionConfig {
     pub in_sync_min: usize,
     /// False if `cleanup.policy` has `compact` without `delete`. An empty policy allows DeleteRecords (KIP-1161).
     pub allows_delete_records: bool,
+    /// The topic setting `unclean.leader.election.enable`.
+    pub allows_unclean_election: bool,
 }
 
 impl Partition {
@@ -107,9 +107,6 @@ impl Partition {
             partition_epoch: PartitionEpoch(-1),
             config,
             reported: None,
-            messages_in: 0,
-            bytes_in: 0,
-            replicated_in: 0,
             tracking: None,
         };
         Self {
@@ -119,8 +116,7 @@ impl Partition {
             state: StateLock::new(state),
             files: Mutex::default(),
             waiting: LazyWaitQueue::default(),
-            bytes_out: AtomicU64::new(0),
-            replicated_out: AtomicU64::new(0),
+            traffic: TrafficCounters::default(),
             flush_queue,
             is_flush_queued: AtomicBool::new(false),
             is_group_commit_queued: AtomicBool::new(false),
@@ -250,32 +246,30 @@ impl Partition {
 
     /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline or stuck.
     pub fn size_and_lag(&self) -> Option<(u64, i64)> {
-        let state = self.state.lock_unless_stuck()?;
-        let log = state.log.as_ref()?;
-        Some((log.size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
+        self.state.lock_unless_stuck()?.size_and_lag()
+    }
+
+    /// Like [`Self::size_and_lag`], but waits for a slow disk and fails for a hung one, so `None` means offline.
+    pub fn wait_for_size_and_lag(&self) -> Result<Option<(u64, i64)>, PartitionError> {
+        while !self.disk().latency().is_hung() {
+            if let Some(state) = self.state.lock_unless_stuck() {
+                return Ok(state.size_and_lag());
+            }
+        }
+        Err(PartitionError::Stalled)
     }
 
     /// Counts bytes sent to a consumer.
     pub fn count_out(&self, bytes: u64) {
-        self.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+        self.traffic.bytes_out.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn count_replicated_out(&self, bytes: u64) {
-        self.replicated_out.fetch_add(bytes, Ordering::Relaxed);
+        self.traffic.replicated_out.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
-        self.traffic_in_state(&self.state.lock())
-    }
-
-    fn traffic_in_state(&self, state: &State) -> Traffic {
-        Traffic {
-            messages_in: state.messages_in,
-            bytes_in: state.bytes_in,
-            bytes_out: self.bytes_out.load(Ordering::Relaxed),
-            replicated_in: state.replicated_in,
-            replicated_out: self.replicated_out.load(Ordering::Relaxed),
-        }
+        self.traffic.snapshot()
     }
 
     /// Returns `None` if the partition stays locked for `timeout`.
@@ -291,7 +285,6 @@ impl Partition {
                 end: log.log_end_offset(),
                 high_watermark: log.high_watermark(),
             }),
-            traffic: self.traffic_in_state(&state),
         })
     }
 

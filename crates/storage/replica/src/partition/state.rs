@@ -31,10 +31,6 @@ pub(super) struct State {
     pub(super) config: PartitionConfig,
     /// An error reported by a reader that has no access to the replica manager.
     pub(super) reported: Option<Box<LogError>>,
-    pub(super) messages_in: u64,
-    pub(super) bytes_in: u64,
-    /// Bytes replicated from leaders.
-    pub(super) replicated_in: u64,
     /// The partition's membership in the work queues, which it has while it is in the topic table.
     pub(super) tracking: Option<Tracking>,
 }
@@ -94,6 +90,11 @@ impl State {
             (Role::Follower(follower), Some(log)) => follower.lag(log.log_end_offset()),
             _ => 0,
         }
+    }
+
+    pub(super) fn size_and_lag(&self) -> Option<(u64, i64)> {
+        let log = self.log.as_ref()?;
+        Some((log.segments().size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
     }
 
     pub(super) fn log(&self) -> Result<&PartitionLog, PartitionError> {
