@@ -1,7 +1,7 @@
 //! Parses arbitrary bytes as a JKS, JCEKS, PKCS12 or PEM key store, and as a certificate. The parsers must not panic, hang
 //! or use unbounded memory.
 //!
-//! The files in `crates/security/tls/tests/golden/stores` are a suitable seed corpus, because most of them have the
+//! The files in `crates/wire/tls/tests/golden/stores` are a suitable seed corpus, because most of them have the
 //! password that this target uses.
 
 #![no_main]

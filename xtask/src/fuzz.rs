@@ -85,7 +85,7 @@ fn run_target(binaries: &Path, name: &str, seconds: u32) -> Result<()> {
     fuzzer.arg(format!("-max_total_time={seconds}"));
     fuzzer.arg(format!("-artifact_prefix={artifacts}")).arg(corpus);
     let seeds = match name {
-        "key_stores" => "crates/security/tls/tests/golden/stores".to_owned(),
+        "key_stores" => "crates/wire/tls/tests/golden/stores".to_owned(),
         _ => format!("fuzz/seeds/{name}"),
     };
     if root().join(&seeds).exists() {

@@ -23,7 +23,7 @@ const MANUAL: &str = "docs/operating/certificates.md";
 const CASES_MIN: usize = 400;
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
-    let stores = layout::project().join("crates/security/tls/tests/golden/stores");
+    let stores = layout::project().join("crates/wire/tls/tests/golden/stores");
     let arguments = [context.directory, &stores].map(|path| path.display().to_string());
     let generator = Program::new(
         external_tools::commands().join("java-client"),

@@ -75,7 +75,7 @@ impl TestNode {
         format!(
             "listeners={},SECURE://127.0.0.1:{}\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURE:SASL_SSL\n\
-             ssl.keystore.location={}/../security/tls/tests/golden/stores/java.jks\nssl.keystore.password=canary\n\
+             ssl.keystore.location={}/../wire/tls/tests/golden/stores/java.jks\nssl.keystore.password=canary\n\
              sasl.enabled.mechanisms=PLAIN\n\
              listener.name.secure.plain.sasl.jaas.config=com.example.LdapLoginModule required password=\"canary\";\n",
             self.listeners(),

@@ -297,9 +297,9 @@ mod tests {
 
     #[test]
     fn a_default_key_store_without_a_private_key_does_not_prevent_a_jwks_fetch() {
-        const TRUST_JKS: &[u8] = include_bytes!("../../tls/tests/golden/stores/trust.jks");
-        const TRUST_PKCS12: &[u8] = include_bytes!("../../tls/tests/golden/stores/trust.p12");
-        const KEYS_PKCS12: &[u8] = include_bytes!("../../tls/tests/golden/stores/java.p12");
+        const TRUST_JKS: &[u8] = include_bytes!("../../../wire/tls/tests/golden/stores/trust.jks");
+        const TRUST_PKCS12: &[u8] = include_bytes!("../../../wire/tls/tests/golden/stores/trust.p12");
+        const KEYS_PKCS12: &[u8] = include_bytes!("../../../wire/tls/tests/golden/stores/java.p12");
         sim::run(1, |simulation| async move {
             let certificate = serve_jwks(&simulation.host("id").io()).await;
             let mut io = simulation.host("node").io();

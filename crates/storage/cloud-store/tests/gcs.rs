@@ -8,7 +8,7 @@ use klamm_types::Timestamp;
 
 use crate::scripted_server::{open, response, serve};
 
-const PRIVATE_KEY: &str = include_str!("../../remote/tests/fixtures/test-private.pem");
+const PRIVATE_KEY: &str = include_str!("../../../broker/remote/tests/fixtures/test-private.pem");
 const STARTED: &str = "<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>";
 const COMPLETED: &str = "<CompleteMultipartUploadResult><ETag>e</ETag></CompleteMultipartUploadResult>";
 

@@ -94,7 +94,10 @@ impl State {
 
     pub(super) fn size_and_lag(&self) -> Option<(u64, i64)> {
         let log = self.log.as_ref()?;
-        Some((log.segments().size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
+        Some((
+            log.segments().size_bytes(),
+            (log.high_watermark() - log.log_end_offset()).max(0),
+        ))
     }
 
     pub(super) fn log(&self) -> Result<&PartitionLog, PartitionError> {
