@@ -2,6 +2,8 @@
 //!
 //! ARCHITECTURE.md documents the same table.
 
+use std::path::Path;
+
 use anyhow::{Context, Result};
 use serde_json::Value;
 
@@ -56,6 +58,22 @@ const LEVELS: &[(&str, u8, bool)] = &[
     ("xtask", 12, false),
 ];
 
+/// The folders in `crates`, from the lowest layer to the highest.
+const FOLDERS: &[&str] = &[
+    "base",
+    "wire",
+    "security",
+    "clients",
+    "storage",
+    "kraft",
+    "broker",
+    "coordination",
+    "balancing",
+    "node",
+    "admin",
+    "klamm",
+];
+
 /// The allowed dependencies within one level: the first crate may depend on the second.
 const SAME_LEVEL: &[(&str, &str)] = &[
     ("klamm-io", "klamm-types"),
@@ -87,7 +105,27 @@ pub(crate) fn check() -> Result<Vec<String>> {
     let packages = metadata["packages"]
         .as_array()
         .context("cargo metadata lists no packages")?;
-    Ok(packages.iter().flat_map(check_package).collect())
+    let crates = Path::new(metadata["workspace_root"].as_str().unwrap_or_default()).join("crates");
+    let check = |package| [check_package(package), check_folder(package, &crates)].concat();
+    Ok(packages.iter().flat_map(check).collect())
+}
+
+/// Checks that a package in `crates` uses no crate in a higher folder.
+fn check_folder(package: &Value, crates: &Path) -> Vec<String> {
+    let name = package["name"].as_str().unwrap_or_default();
+    let is_in = |path: &Value, folder: &Path| path.as_str().is_some_and(|path| Path::new(path).starts_with(folder));
+    let layer = |path: &Value| FOLDERS.iter().position(|folder| is_in(path, &crates.join(folder)));
+    if !is_in(&package["manifest_path"], crates) {
+        return Vec::new();
+    }
+    let Some(own) = layer(&package["manifest_path"]) else {
+        return vec![format!("{name}: its folder is not a layer in xtask/src/tidy/levels.rs")];
+    };
+    let dependencies = package["dependencies"].as_array().into_iter().flatten();
+    dependencies
+        .filter(|dependency| layer(&dependency["path"]).is_some_and(|used| used > own))
+        .map(|dependency| format!("{name} uses {}, which is in a higher folder", dependency["name"]))
+        .collect()
 }
 
 fn check_package(package: &Value) -> Vec<String> {
@@ -116,4 +154,30 @@ fn check_package(package: &Value) -> Vec<String> {
         }
     }
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crate_may_not_use_a_higher_folder() {
+        for (own, used, findings) in [
+            ("wire", "base", 0),
+            ("wire", "wire", 0),
+            ("wire", "node", 1),
+            ("new", "base", 1),
+        ] {
+            let package = serde_json::json!({
+                "name": "a",
+                "manifest_path": format!("/crates/{own}/a/Cargo.toml"),
+                "dependencies": [{"name": "b", "path": format!("/crates/{used}/b")}, {"name": "tokio"}],
+            });
+            assert_eq!(
+                check_folder(&package, Path::new("/crates")).len(),
+                findings,
+                "{own} uses {used}"
+            );
+        }
+    }
 }
