@@ -172,7 +172,12 @@ impl ClusterHealth {
     /// Returns whether the fault is probably this broker's: all other unfenced brokers are responsive, at least half of
     /// the brokers have no symptom, and no broker of another rack has an open incident.
     pub(crate) fn is_outlier(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
-        let rack = |id: NodeId| cluster.broker(id).and_then(|registered| registered.rack.clone());
+        let rack = |id: NodeId| {
+            cluster
+                .broker(id)
+                .and_then(|registered| registered.rack.clone())
+                .filter(|rack| !rack.is_empty())
+        };
         let mut running = 0;
         let mut impaired = 0;
         for (id, health) in &self.brokers {
