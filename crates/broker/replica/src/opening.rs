@@ -402,7 +402,7 @@ impl LogOpener {
             name.clone(),
             opening.topic_id,
             self.context.node_id,
-            (directory.id(), directory.disk_guard().clone()),
+            directory.disk_guard().clone(),
             log,
             config,
             self.flush_queue.clone(),

@@ -267,9 +267,7 @@ impl DirectoryMoves {
         let (config, _) = self.context.settings(&replica.name().topic, &image);
         directory.remove_clean_shutdown_marker()?;
         let log = PartitionLog::open(self.context.log_env(), path, config, state)?;
-        Ok(Arc::new(
-            replica.copy_into(log, (directory.id(), directory.disk_guard().clone())),
-        ))
+        Ok(Arc::new(replica.copy_into(log, directory.disk_guard().clone())))
     }
 
     /// Cancels a move. The replica stays in its directory.

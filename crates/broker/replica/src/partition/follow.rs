@@ -423,9 +423,9 @@ mod tests {
             allows_delete_records: true,
             allows_unclean_election: false,
         };
-        let directory = (Uuid::ZERO, Arc::new(DiskGuard::new(Uuid::ZERO, Arc::new(log_dir))));
+        let disk = Arc::new(DiskGuard::new(Uuid::ZERO, Arc::new(log_dir)));
         let name = log.topic_partition().clone();
-        let partition = Partition::new(name, Uuid::ZERO, NodeId(1), directory, log, config, Arc::default());
+        let partition = Partition::new(name, Uuid::ZERO, NodeId(1), disk, log, config, Arc::default());
         partition.state.lock().role = Role::Follower(Follower::new(LEADER, EPOCH));
         Arc::new(partition)
     }

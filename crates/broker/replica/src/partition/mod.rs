@@ -91,14 +91,13 @@ impl Partition {
         name: TopicPartition,
         topic_id: Uuid,
         node_id: NodeId,
-        (directory_id, disk): (Uuid, Arc<DiskGuard>),
+        disk: Arc<DiskGuard>,
         mut log: PartitionLog,
         config: PartitionConfig,
         flush_queue: Arc<FlushQueue>,
     ) -> Self {
         log.share_name(&name);
         let state = State {
-            directory_id,
             disk,
             relocations: 0,
             checkpointed_start: log.log_start_offset(),
@@ -133,7 +132,7 @@ impl Partition {
 
     pub fn directory_id(&self) -> Uuid {
         match self.state.lock_unless_hung() {
-            Ok(state) => state.directory_id,
+            Ok(state) => state.disk.directory_id(),
             Err(_) => self.state.disk.load().directory_id(),
         }
     }
@@ -343,7 +342,7 @@ impl Partition {
     pub(crate) fn inspect_in_directory<T>(&self, f: impl FnOnce(Uuid, &PartitionLog) -> T) -> Result<Option<T>, Uuid> {
         let state = self.state.lock_unless_stuck();
         let state = state.ok_or_else(|| self.disk().directory_id())?;
-        Ok(state.log.as_ref().map(|log| f(state.directory_id, log)))
+        Ok(state.log.as_ref().map(|log| f(state.disk.directory_id(), log)))
     }
 
     /// Returns whether the log has a directory or had one before it went offline.
@@ -375,7 +374,7 @@ impl Partition {
     /// Returns the log directory and the dirty bytes of the log, or `None` if it is offline or blocked by its disk.
     pub(crate) fn dirty_bytes(&self) -> Option<(Uuid, u64)> {
         let state = self.state.lock_unless_blocked()?;
-        Some((state.directory_id, state.log.as_ref()?.dirty_bytes()))
+        Some((state.disk.directory_id(), state.log.as_ref()?.dirty_bytes()))
     }
 
     /// Swaps a cleaned or repaired segment into the log. Returns `false` if that part of the log has changed or the log
@@ -495,7 +494,7 @@ impl Partition {
     /// Removes the log permanently if it resides in the failed log directory. Returns whether it did.
     pub(crate) fn fail_in(&self, directory_id: Uuid) -> bool {
         let mut state = self.state.lock();
-        let log = if state.directory_id == directory_id {
+        let log = if state.disk.directory_id() == directory_id {
             state.log.take()
         } else {
             None

@@ -289,7 +289,7 @@ impl Read {
             last_stable_offset: log.last_stable_offset(),
             log_start_offset: log.log_start_offset(),
             leader_epoch: state.role.epoch(),
-            directory_id: state.directory_id,
+            directory_id: state.disk.directory_id(),
             region: None,
             available_bytes: 0,
             has_later_segments: false,

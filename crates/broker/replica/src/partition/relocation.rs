@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use klamm_log::{FetchIsolation, PartitionLog};
-use klamm_types::{LeaderEpoch, Uuid};
+use klamm_types::LeaderEpoch;
 use parking_lot::Mutex;
 
 use super::{Follower, Partition, PartitionError, Role};
@@ -13,12 +13,12 @@ use crate::waiting::Event;
 
 impl Partition {
     /// Creates a future replica on `log`. It acts as a follower of this broker, regardless of the partition's leader.
-    pub(crate) fn copy_into(&self, log: PartitionLog, directory: (Uuid, Arc<DiskGuard>)) -> Self {
+    pub(crate) fn copy_into(&self, log: PartitionLog, disk: Arc<DiskGuard>) -> Self {
         let config = self.state.lock().config;
         // The future replica gets its own flush queue, because the move task flushes the future log itself.
         let flush_queue = Arc::default();
         let (name, topic_id, node_id) = (self.name.clone(), self.topic_id, self.node_id);
-        let copy = Self::new(name, topic_id, node_id, directory, log, config, flush_queue);
+        let copy = Self::new(name, topic_id, node_id, disk, log, config, flush_queue);
         copy.state.lock().role = Role::Follower(Follower::new(node_id, ANY_EPOCH));
         copy
     }
@@ -71,7 +71,6 @@ impl Partition {
         }
         new.replace_current_log(old)?;
         let new = copied.log.take();
-        state.directory_id = copied.directory_id;
         if state.tracking.is_some() {
             state.disk.remove_replica();
             copied.disk.add_replica();

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use klamm_log::{LogError, PartitionLog};
-use klamm_types::{LeaderEpoch, Offset, PartitionEpoch, Uuid};
+use klamm_types::{LeaderEpoch, Offset, PartitionEpoch};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::work_queues::{Count, Tracking, Work};
@@ -15,8 +15,6 @@ use crate::disk_guard::DiskGuard;
 
 #[derive(Debug)]
 pub(super) struct State {
-    /// The ID of the log directory.
-    pub(super) directory_id: Uuid,
     /// The space and latency state of the log directory's disk.
     pub(super) disk: Arc<DiskGuard>,
     /// The number of times that a future log has replaced the log. After a replacement, the old log's files may be gone.
@@ -94,10 +92,7 @@ impl State {
 
     pub(super) fn size_and_lag(&self) -> Option<(u64, i64)> {
         let log = self.log.as_ref()?;
-        Some((
-            log.segments().size_bytes(),
-            (log.high_watermark() - log.log_end_offset()).max(0),
-        ))
+        Some((log.size_bytes(), (log.high_watermark() - log.log_end_offset()).max(0)))
     }
 
     pub(super) fn log(&self) -> Result<&PartitionLog, PartitionError> {
