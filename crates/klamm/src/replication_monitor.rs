@@ -1,4 +1,4 @@
-//! Runs the checks for stalled followers, and requests fencing while no follower can replicate from this broker.
+//! Runs the checks for stalled and slow followers, and requests fencing while no follower can replicate from this broker.
 //! Afterwards, the broker stays demoted until a probe by one of those followers succeeds.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use klamm_config::SelfHealingConfig;
 use klamm_io::{DiskThreads, TaskKind, time};
 use klamm_lifecycle::{BrokerChannels, BrokerSession, ControllerChannel};
 use klamm_quorum::MetadataCache;
-use klamm_replica::{ReplicaManager, StallVerdict};
+use klamm_replica::{DELAY_CHECKS_PER_SECOND, ReplicaManager, StallVerdict};
 use klamm_types::NodeId;
 
 use crate::membership;
@@ -39,7 +39,7 @@ impl ReplicationMonitor {
             replicas: replicas.clone(),
             session: session.clone(),
             metadata: shared.metadata.clone(),
-            controller: membership::controller_channel(shared, "self-healing", CHECK_INTERVAL),
+            controller: membership::controller_channel(shared, "self-healing", CONTROLLER_TIMEOUT),
             brokers: shared.broker_channels(CLIENT_ID),
             disk_threads: shared.io.disk_threads.clone(),
             stall_timeout,
@@ -85,9 +85,8 @@ impl ReplicationMonitor {
     async fn hand_over(&self, followers: &BTreeSet<NodeId>) {
         tracing::warn!(
             ?followers,
-            stalled_for = ?self.stall_timeout,
-            "requesting to hand over leadership because no in-sync follower makes progress; check that the other \
-             brokers reach the inter-broker listener, also with large packets"
+            "requesting to hand over leadership because no in-sync follower replicates reliably; check that the other \
+             brokers reach the inter-broker listener, also with large packets, and check this host for packet loss"
         );
         self.session.set_unreachable(true);
         while self.is_still_unreachable().await {}
@@ -134,13 +133,33 @@ impl ReplicationMonitor {
         matches!(verdict, StallVerdict::LeaderUnreachable(_)) && self.has_klamm_controller().await
     }
 
+    /// Waits for [`CHECK_INTERVAL`], and checks for followers that delay commits in the meantime.
+    async fn watch_delays(&self) {
+        if !self.replicas.isr().has_klamm_followers() {
+            time::sleep(CHECK_INTERVAL).await;
+            return;
+        }
+        let stall_timeout = self.stall_timeout;
+        for _ in 0..DELAY_CHECKS_PER_SECOND {
+            time::sleep(CHECK_INTERVAL / DELAY_CHECKS_PER_SECOND).await;
+            if self.replicas.isr().has_unsettled_partitions() {
+                let replicas = self.replicas.clone();
+                self.disk_threads
+                    .run(move || replicas.isr().check_delays(stall_timeout, true))
+                    .await;
+            } else {
+                self.replicas.isr().check_delays(stall_timeout, false);
+            }
+        }
+    }
+
     async fn next_verdict(&self) -> StallVerdict {
-        time::sleep(CHECK_INTERVAL).await;
-        if !self.replicas.isr().may_have_stalls() {
+        self.watch_delays().await;
+        let checks_max = self.stall_timeout.as_secs() / CHECK_INTERVAL.as_secs();
+        if !self.replicas.isr().start_stall_check(checks_max) {
             return StallVerdict::Inconclusive;
         }
         let replicas = self.replicas.clone();
-        let checks_max = self.stall_timeout.as_secs() / CHECK_INTERVAL.as_secs();
         let fetch_period = self.fetch_period;
         self.disk_threads
             .run(move || replicas.isr().check_stalls(checks_max, fetch_period))
@@ -157,6 +176,8 @@ impl ReplicationMonitor {
 }
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Leaves time for several retransmissions, because this broker may be losing packets.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 const CLIENT_ID: &str = "klamm-self-healing";
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const FENCED_PERIOD: Duration = Duration::from_secs(10);

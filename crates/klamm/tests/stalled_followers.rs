@@ -1,9 +1,10 @@
-//! Tests that writes resume while links between brokers are cut and all heartbeats pass.
+//! Tests that writes resume while links between brokers are cut or lossy and all heartbeats pass.
 
+use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::{HealthReport, Target};
-use klamm_io::{sim, time};
+use klamm_io::{Disk, sim, time};
 
 use crate::tiered_storage::simulated_cluster::{Cluster, sleep_seconds};
 
@@ -80,6 +81,89 @@ fn leadership_returns_only_after_a_follower_reaches_the_broker() {
             let health = HealthReport::of(&response.unwrap()).unwrap();
             assert_eq!(health.impairment.is_some(), is_impaired, "{health:?}");
             simulation.net.heal();
+        }
+    });
+}
+
+/// Starts three brokers with a topic that broker 1 leads.
+async fn start_cluster(simulation: &sim::Simulation) -> Cluster {
+    let cluster = Cluster::start(simulation, 3, TIMEOUTS).await;
+    cluster.create("t", &[1, 2, 3], &[("min.insync.replicas", "2")]).await;
+    cluster.produce("t", 3).await;
+    sleep_seconds(2).await;
+    cluster
+}
+
+async fn leader_and_isr_size(cluster: &Cluster) -> (i32, usize) {
+    let names = ["t".to_owned()];
+    let metadata = cluster.client.metadata(Some(names.as_slice())).await.unwrap();
+    let partition = &metadata.topics[0].partitions[0];
+    (partition.leader_id, partition.isr_nodes.len())
+}
+
+/// Delays the traffic between broker 1 and `followers` by 1.5 s, as retransmissions would.
+async fn delay_traffic(simulation: &sim::Simulation, cluster: &Cluster, followers: &[usize]) {
+    for follower in followers {
+        simulation
+            .net
+            .partition(&[cluster.hosts[1].ip], &[cluster.hosts[*follower].ip]);
+    }
+    time::sleep(Duration::from_millis(1500)).await;
+    simulation.net.heal();
+    time::sleep(Duration::from_millis(200)).await;
+}
+
+#[test]
+fn an_idle_leader_that_no_follower_reaches_hands_over() {
+    sim::run(1, |simulation| async move {
+        let cluster = start_cluster(&simulation).await;
+        simulation.net.refuse(cluster.hosts[2].ip, cluster.hosts[1].ip);
+        sleep_seconds(20).await;
+        assert_eq!(leader_and_isr_size(&cluster).await, (1, 3));
+        simulation.net.refuse(cluster.hosts[3].ip, cluster.hosts[1].ip);
+        sleep_seconds(10).await;
+        assert_eq!(leader_and_isr_size(&cluster).await.0, 2);
+    });
+}
+
+#[test]
+fn a_follower_that_repeatedly_delays_commits_is_excluded_until_it_keeps_up() {
+    sim::run(1, |simulation| async move {
+        let cluster = start_cluster(&simulation).await;
+        for round in 0..14 {
+            let limit = Duration::from_secs(if round < 5 { 5 } else { 1 });
+            let write = time::timeout(limit, cluster.produce("t", 1));
+            let ((), written) = tokio::join!(delay_traffic(&simulation, &cluster, &[2]), write);
+            assert!(written.is_ok(), "round {round}");
+        }
+        sleep_seconds(5).await;
+        assert_eq!(leader_and_isr_size(&cluster).await, (1, 2));
+        sleep_seconds(10).await;
+        assert_eq!(leader_and_isr_size(&cluster).await, (1, 3));
+    });
+}
+
+#[test]
+fn a_leader_with_late_fetches_hands_over_only_if_its_host_loses_packets() {
+    sim::run(1, |simulation| async move {
+        let cluster = start_cluster(&simulation).await;
+        let disk = &cluster.hosts[1].disk;
+        disk.create_dir_all(Path::new("/proc/net")).unwrap();
+        for (loss_percent, leader) in [(1, 1), (30, 2)] {
+            let count_segments = async {
+                for step in 0..24 {
+                    let text = format!("Tcp: OutSegs RetransSegs\nTcp: {step}00 {}\n", step * loss_percent);
+                    disk.replace(Path::new("/proc/net/snmp"), text.as_bytes()).unwrap();
+                    time::sleep(Duration::from_millis(500)).await;
+                }
+            };
+            let delay_fetches = async {
+                for _ in 0..7 {
+                    delay_traffic(&simulation, &cluster, &[2, 3]).await;
+                }
+            };
+            tokio::join!(count_segments, delay_fetches);
+            assert_eq!(leader_and_isr_size(&cluster).await.0, leader);
         }
     });
 }

@@ -72,24 +72,24 @@ async fn wait_for_full_isr(world: &World, cluster: &Cluster) {
         let mut nodes = cluster.nodes.iter();
         nodes.any(|node| node.segments(&found.topic, found.partition).len() > MANY_SEGMENTS)
     };
-    let mut missing = find_lasting_out_of_sync(cluster).await;
-    if missing.as_ref().is_some_and(has_many_segments) {
-        world.phase.reduce_load(true);
-        missing = find_lasting_out_of_sync(cluster).await;
+    let mut missing = find_lasting_out_of_sync(cluster, IN_SYNC_LIMIT).await;
+    if let Some(found) = &missing {
+        world.phase.reduce_load(has_many_segments(found));
+        missing = find_lasting_out_of_sync(cluster, EXCLUSION_LIMIT).await;
         world.phase.reduce_load(false);
     }
     if let Some(missing) = missing {
         let message = format!(
             "{} s after the faults stopped, no leader or a partial ISR: {missing:?}",
-            IN_SYNC_LIMIT.as_secs()
+            (IN_SYNC_LIMIT + EXCLUSION_LIMIT).as_secs()
         );
         world.verdict.report("liveness", message);
     }
 }
 
-/// Returns a partition that is still out of sync after [`IN_SYNC_LIMIT`].
-async fn find_lasting_out_of_sync(cluster: &Cluster) -> Option<OutOfSync> {
-    let all = time::timeout(IN_SYNC_LIMIT, async {
+/// Returns a partition that is still out of sync after `limit`.
+async fn find_lasting_out_of_sync(cluster: &Cluster, limit: Duration) -> Option<OutOfSync> {
+    let all = time::timeout(limit, async {
         while cluster.out_of_sync().is_some() {
             time::sleep(PAUSE).await;
         }
@@ -231,6 +231,8 @@ async fn write(
 
 const STABLE_STATE: &str = "Stable";
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(30);
+/// The longest backoff of a follower that a leader excludes from its ISRs.
+const EXCLUSION_LIMIT: Duration = Duration::from_secs(80);
 /// About the number of round trips that a slow simulated network allows in [`IN_SYNC_LIMIT`].
 const MANY_SEGMENTS: usize = 1000;
 const LIMIT: Duration = Duration::from_secs(60);

@@ -24,7 +24,7 @@ pub enum StallVerdict {
     Inconclusive,
     /// These followers are stalled, while another one works.
     FollowersStalled(BTreeSet<NodeId>),
-    /// These followers are stalled, and none works.
+    /// These followers are stalled, silent or affected by packet loss at this host, and none works.
     LeaderUnreachable(BTreeSet<NodeId>),
 }
 

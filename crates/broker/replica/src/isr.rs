@@ -1,8 +1,8 @@
 //! ISR management for the partitions that this broker leads: detects changes and queues them for the controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -14,10 +14,13 @@ use tokio::sync::Notify;
 
 use crate::cluster::ClusterView;
 use crate::context::BrokerContext;
+use crate::follower_contacts::FollowerContacts;
+use crate::follower_delays::{DELAY_CHECKS_PER_SECOND, DelayDetector, LagSample};
 use crate::follower_stalls::{StallDetector, StallVerdict};
 use crate::maintenance::{Schedule, Scheduler};
+use crate::packet_loss::{PacketLossDetector, TcpCounters};
 use crate::partition::{
-    FetchClock, IdleFetch, IsrChange, Partition, PartitionError, ReadRequest, ReplicaFetch, SyncRules, Work,
+    Count, FetchClock, IdleFetch, IsrChange, Partition, PartitionError, ReadRequest, ReplicaFetch, SyncRules, Work,
 };
 use crate::throttle::Throttles;
 use crate::topic_table::TopicTable;
@@ -42,8 +45,15 @@ pub struct IsrTracker {
     /// broker leads.
     pending: Mutex<BTreeMap<(Uuid, PartitionId), IsrChange>>,
     has_pending: Notify,
-    /// The broker incarnations that are known to run Klamm.
-    klamm_followers: ArcSwap<BTreeMap<NodeId, BrokerEpoch>>,
+    contacts: Mutex<FollowerContacts>,
+    /// The result of the last [`FollowerContacts::count_silence`].
+    silent_checks: AtomicU64,
+    /// Whether the last check found that no in-sync follower fetches.
+    is_unfollowed: AtomicBool,
+    packet_loss: Mutex<PacketLossDetector>,
+    delays: Mutex<DelayDetector>,
+    /// The result of the last [`DelayDetector::check`].
+    excluded: ArcSwap<BTreeMap<NodeId, BrokerEpoch>>,
     stalls: Mutex<StallDetector>,
     shrinks: AtomicU64,
     expands: AtomicU64,
@@ -63,7 +73,12 @@ impl IsrTracker {
             throttles: throttles.clone(),
             pending: Mutex::default(),
             has_pending: Notify::new(),
-            klamm_followers: ArcSwap::default(),
+            contacts: Mutex::default(),
+            silent_checks: AtomicU64::default(),
+            is_unfollowed: AtomicBool::default(),
+            packet_loss: Mutex::default(),
+            delays: Mutex::default(),
+            excluded: ArcSwap::default(),
             stalls: Mutex::default(),
             shrinks: AtomicU64::default(),
             expands: AtomicU64::default(),
@@ -89,10 +104,12 @@ impl IsrTracker {
     ) -> Vec<Result<FetchDecision, PartitionError>> {
         let (active, lag_max) = (self.cluster.active_brokers(), self.lag_max());
         let now = self.context.io.clock.monotonic();
+        let excluded = self.excluded.load();
         let rules = SyncRules {
             now,
             lag_max,
             active: &active,
+            excluded: &excluded,
         };
         let record = |(partition, fetch, request): (&Partition, ReplicaFetch, &ReadRequest)| {
             let (change, idle) = partition.record_fetch(fetch, request, &rules, clock)?;
@@ -108,26 +125,158 @@ impl IsrTracker {
         fetches.into_iter().map(record).collect()
     }
 
-    /// Records that a follower runs Klamm, so that [`Self::check_stalls`] monitors it.
-    pub fn record_klamm_follower(&self, replica: NodeId, epoch: BrokerEpoch) {
-        let is_known = self.klamm_followers.load().get(&replica) == Some(&epoch);
-        if !is_known && self.cluster.active_brokers().get(&replica) == Some(&epoch) {
-            // A concurrent update may be lost, which that follower's next fetch repairs.
-            let mut followers = BTreeMap::clone(&self.klamm_followers.load_full());
-            followers.insert(replica, epoch);
-            self.klamm_followers.store(Arc::new(followers));
+    /// Records a fetch request of a follower that runs Klamm, even if all its partitions are idle.
+    pub fn record_klamm_follower(&self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration) {
+        if self.cluster.active_brokers().get(&replica) == Some(&epoch) {
+            let now = self.context.io.clock.monotonic();
+            self.contacts.lock().record_fetch(replica, epoch, max_wait, now);
         }
     }
 
-    /// Returns whether [`Self::check_stalls`] may find a stall or has earlier evidence to expire. Never blocks.
-    pub fn may_have_stalls(&self) -> bool {
+    pub fn has_klamm_followers(&self) -> bool {
+        !self.contacts.lock().is_empty()
+    }
+
+    /// Returns whether [`Self::check_delays`] has partitions to sample.
+    pub fn has_unsettled_partitions(&self) -> bool {
+        self.context.work.len(Work::IsrReview) > 0
+    }
+
+    /// Accumulates the time for which single followers delay commits, and excludes a follower from the ISRs once that time
+    /// reaches half of `stall_timeout`. Takes partition locks if `samples_partitions` is set.
+    pub fn check_delays(&self, stall_timeout: Duration, samples_partitions: bool) {
+        let now = self.context.io.clock.monotonic();
+        let mut samples: Vec<LagSample> = Vec::new();
+        let mut blocked = Vec::new();
+        // If this host loses packets, the delays are not the followers' fault.
+        let is_lossy = self.packet_loss.lock().is_suspected();
+        if samples_partitions && !is_lossy {
+            for partition in self.context.work.partitions(Work::IsrReview) {
+                for sample in partition.sample_lag(now).unwrap_or_default() {
+                    samples.push(sample);
+                    if sample.blocks_commits {
+                        blocked.push((partition.clone(), sample.replica));
+                    }
+                }
+            }
+        }
+        let overdue = self.contacts.lock().overdue(now);
+        let checks_max = stall_timeout.as_secs() * u64::from(DELAY_CHECKS_PER_SECOND) / 2;
+        let mut delays = self.delays.lock();
+        let excluded = delays.check(&samples, &overdue, checks_max);
+        blocked.retain(|(_, replica)| excluded.contains_key(replica) && delays.is_delayed(*replica));
+        drop(delays);
+        self.publish_exclusions(&excluded);
+        let active = self.cluster.active_brokers();
+        let rules = SyncRules {
+            now,
+            lag_max: self.lag_max(),
+            active: &active,
+            excluded: &excluded,
+        };
+        for (partition, replica) in blocked {
+            self.request_change(partition.remove_excluded(replica, &rules));
+            // The review releases the high watermark if the follower was only about to join.
+            self.request_change(partition.review_isr(&rules));
+        }
+    }
+
+    fn publish_exclusions(&self, excluded: &BTreeMap<NodeId, BrokerEpoch>) {
+        let before = self.excluded.load_full();
+        if *before == *excluded {
+            return;
+        }
+        self.excluded.store(Arc::new(excluded.clone()));
+        for follower in excluded.keys().filter(|id| !before.contains_key(*id)) {
+            tracing::warn!(
+                %follower,
+                "excluding a follower from the ISRs that can spare it, because it repeatedly delays commits; check its \
+                 disks, and its network path to this broker for packet loss"
+            );
+        }
+        for follower in before.keys().filter(|id| !excluded.contains_key(*id)) {
+            tracing::info!(%follower, "an excluded follower may join the ISRs again");
+        }
+    }
+
+    /// Starts a check for stalls, and returns whether it needs a call of [`Self::check_stalls`]. Takes no partition lock.
+    pub fn start_stall_check(&self, checks_max: u64) -> bool {
+        let now = self.context.io.clock.monotonic();
+        let leaderships = self.context.work.count(Count::Leaders);
+        let silent_checks = self.contacts.lock().count_silence(now, leaderships);
+        self.silent_checks.store(silent_checks, Ordering::Relaxed);
+        if silent_checks <= checks_max {
+            self.is_unfollowed.store(false, Ordering::Relaxed);
+        }
+        if self.contacts.lock().late(now).len() > 1 {
+            return true;
+        }
+        self.packet_loss.lock().record(None);
         let has_evidence = self.stalls.try_lock().is_none_or(|stalls| stalls.has_evidence());
-        has_evidence || (self.context.work.len(Work::IsrReview) > 0 && !self.klamm_followers.load().is_empty())
+        has_evidence
+            || self.is_silence_suspicious(checks_max)
+            || (self.has_unsettled_partitions() && self.has_klamm_followers())
+    }
+
+    /// Silence is normal for a broker without in-sync followers, so it causes only two scans unless they find a fault.
+    fn is_silence_suspicious(&self, checks_max: u64) -> bool {
+        let silent_checks = self.silent_checks.load(Ordering::Relaxed);
+        [checks_max + 1, 3 * checks_max].contains(&silent_checks) || self.is_unfollowed.load(Ordering::Relaxed)
+    }
+
+    /// Checks whether followers are stalled or this leader is unreachable, after `checks_max` checks with the same symptom.
+    /// Takes partition locks.
+    pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration) -> StallVerdict {
+        let monitored = self.contacts.lock().monitored(&self.cluster.active_brokers());
+        let mut late = self.contacts.lock().late(self.context.io.clock.monotonic());
+        late.retain(|replica| monitored.contains(replica));
+        let counters = if late.len() > 1 {
+            TcpCounters::read(&*self.context.io.disk)
+        } else {
+            None
+        };
+        self.packet_loss.lock().record(counters);
+        let verdict = self.check_progress(checks_max, fetch_period, &monitored);
+        let is_lossy = self.packet_loss.lock().is_confirmed();
+        let mut unreached = None;
+        if self.is_silence_suspicious(checks_max) {
+            // A follower that has not fetched yet may still be creating its logs.
+            let must_have_fetched = self.silent_checks.load(Ordering::Relaxed) < 3 * checks_max;
+            unreached = self.in_sync_followers_among(&monitored, must_have_fetched);
+            self.is_unfollowed.store(unreached.is_some(), Ordering::Relaxed);
+        } else if is_lossy {
+            unreached = self.in_sync_followers_among(&late, false);
+        }
+        unreached.map_or(verdict, StallVerdict::LeaderUnreachable)
+    }
+
+    /// Returns the in-sync and excluded followers if all in-sync followers are `impaired`, and at least two followers are, so
+    /// that this leader is the outlier. Visits all partitions.
+    fn in_sync_followers_among(
+        &self,
+        impaired: &BTreeSet<NodeId>,
+        must_have_fetched: bool,
+    ) -> Option<BTreeSet<NodeId>> {
+        let mut followers = BTreeSet::new();
+        for partition in self.table.all() {
+            for (replica, has_fetched) in partition.list_in_sync_followers().unwrap_or_default() {
+                if !impaired.contains(&replica) {
+                    return None;
+                }
+                if has_fetched || !must_have_fetched {
+                    followers.insert(replica);
+                }
+            }
+        }
+        let has_successor = !followers.is_empty();
+        let excluded = self.excluded.load_full();
+        followers.extend(excluded.keys().copied().filter(|replica| impaired.contains(replica)));
+        (has_successor && followers.len() > 1).then_some(followers)
     }
 
     /// Samples the partitions with uncommitted records, and requests the removal of followers that have made no progress
-    /// in `checks_max` calls. Takes partition locks.
-    pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration) -> StallVerdict {
+    /// in `checks_max` calls.
+    fn check_progress(&self, checks_max: u64, fetch_period: Duration, monitored: &BTreeSet<NodeId>) -> StallVerdict {
         let now = self.context.io.clock.monotonic();
         let mut samples = Vec::new();
         let mut waiting = Vec::new();
@@ -138,10 +287,14 @@ impl IsrTracker {
             }
         }
         let active = self.cluster.active_brokers();
-        let klamm = self.klamm_followers.load_full();
-        let is_monitored = |id: NodeId| active.get(&id).is_some_and(|epoch| klamm.get(&id) == Some(epoch));
-        let verdict = self.stalls.lock().check(&samples, checks_max, is_monitored);
-        if let StallVerdict::FollowersStalled(stalled) = &verdict {
+        let verdict = self
+            .stalls
+            .lock()
+            .check(&samples, checks_max, |id| monitored.contains(&id));
+        let is_lossy = self.packet_loss.lock().is_suspected();
+        if let StallVerdict::FollowersStalled(stalled) = &verdict
+            && !is_lossy
+        {
             let mut partitions = 0_usize;
             for change in waiting
                 .iter()
@@ -218,10 +371,12 @@ impl IsrTracker {
     fn review_isrs(&self) {
         let (active, lag_max) = (self.cluster.active_brokers(), self.lag_max());
         for partition in self.context.work.partitions(Work::IsrReview) {
+            let excluded = self.excluded.load();
             let rules = SyncRules {
                 now: self.context.io.clock.monotonic(),
                 lag_max,
                 active: &active,
+                excluded: &excluded,
             };
             self.request_change(partition.review_isr(&rules));
         }

@@ -9,6 +9,7 @@ use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, Part
 use super::{
     FetchClock, FetchEffect, IdleFetch, LogEnds, Partition, PartitionError, ReadRequest, ReplicaFetch, State, read,
 };
+use crate::follower_delays::LagSample;
 use crate::follower_stalls::FollowerSample;
 use crate::waiting::{Event, Events};
 
@@ -22,6 +23,26 @@ pub(crate) struct SyncRules<'a> {
     /// The broker setting `replica.lag.time.max.ms`.
     pub(crate) lag_max: Duration,
     pub(crate) active: &'a ActiveBrokers,
+    /// The broker incarnations that may join only the ISRs that need them.
+    pub(crate) excluded: &'a BTreeMap<NodeId, BrokerEpoch>,
+}
+
+impl SyncRules<'_> {
+    /// Returns the excluded followers that the ISR of a partition can do without.
+    fn spare_followers(&self, state: &State) -> BTreeSet<NodeId> {
+        let mut spare = BTreeSet::new();
+        for (replica, epoch) in self.excluded {
+            if let Ok(leader) = state.role.leader()
+                && self.active.get(replica) == Some(epoch)
+                && leader.can_spare(*replica, state.in_sync_min(leader).max(2), |node| {
+                    self.active.contains_key(&node)
+                })
+            {
+                spare.insert(*replica);
+            }
+        }
+        spare
+    }
 }
 
 /// An ISR change that a leader proposes to the controller.
@@ -132,8 +153,11 @@ impl Partition {
             high_watermark: log.high_watermark(),
         };
         let partition_epoch = state.partition_epoch;
+        let mut kept_out = rules.spare_followers(state);
         let leader = state.role.leader_mut().ok()?;
-        let active = |node: NodeId| rules.active.get(&node).copied();
+        kept_out.retain(|replica| !leader.is_in_isr(*replica));
+        // Like a fenced follower, such a follower neither joins the ISR nor delays the high watermark.
+        let active = |node: NodeId| rules.active.get(&node).copied().filter(|_| !kept_out.contains(&node));
         let pending = leader.isr_change(ends, rules.now, rules.lag_max, active)?;
         Some(IsrChange {
             topic_id: self.topic_id,
@@ -165,6 +189,60 @@ impl Partition {
             });
         }
         Some(samples)
+    }
+
+    /// Returns the in-sync followers, each with whether it has fetched. Returns `None` if this broker is not the leader, or if
+    /// its own disk is slow.
+    pub(crate) fn list_in_sync_followers(&self) -> Option<Vec<(NodeId, bool)>> {
+        let state = self.state.lock_unless_hung().ok()?;
+        if state.log.is_none() || state.disk.latency().is_stalled() {
+            return None;
+        }
+        let followers = state.role.leader().ok()?.in_sync_followers();
+        Some(
+            followers
+                .map(|progress| (progress.replica, progress.end.is_some()))
+                .collect(),
+        )
+    }
+
+    /// Samples the followers that lack records. Returns `None` if this broker is not the leader, or if its own disk is slow.
+    pub(crate) fn sample_lag(&self, now: Monotonic) -> Option<Vec<LagSample>> {
+        let state = self.state.lock_unless_hung().ok()?;
+        let log = state.log.as_ref()?;
+        let leader = state.role.leader().ok()?;
+        if state.disk.latency().is_stalled() {
+            return None;
+        }
+        let own_end = log.acknowledgeable_end();
+        let records = (log.log_end_offset() - log.local_start_offset()).unsigned_abs().max(1);
+        let mut samples = Vec::new();
+        for progress in leader.followers() {
+            let Some(end) = progress.end.filter(|end| *end < own_end) else {
+                continue;
+            };
+            let blocks_commits = leader.waits_for(progress.replica);
+            if blocks_commits || progress.is_caught_up(own_end, now, SAMPLED_LAG_MAX) {
+                samples.push(LagSample {
+                    replica: progress.replica,
+                    position: (self.topic_id, self.name.partition, end),
+                    bytes: (own_end - end).unsigned_abs().min(records) * log.size_bytes().div_ceil(records),
+                    blocks_commits,
+                    is_in_isr: leader.is_in_isr(progress.replica),
+                    is_outlier: leader.in_sync_followers().any(|other| other.end > Some(end)),
+                });
+            }
+        }
+        Some(samples)
+    }
+
+    /// Returns the ISR change that removes `replica`, if it is excluded and the ISR can do without it.
+    pub(crate) fn remove_excluded(&self, replica: NodeId, rules: &SyncRules<'_>) -> Option<IsrChange> {
+        let state = self.state.lock_unless_hung().ok()?;
+        let mut spare = rules.spare_followers(&state);
+        drop(state);
+        spare.retain(|node| *node == replica);
+        self.remove_stalled(&spare, rules.active)
     }
 
     /// Returns the ISR change that removes stalled followers. The ISR keeps its minimum size and at least one follower.
@@ -209,6 +287,9 @@ impl Partition {
         Ok(leader.low_watermark(start, |node| active.contains_key(&node)))
     }
 }
+
+/// A replica outside the ISR that lags for longer may be throttled or offline, which is no evidence against its broker.
+const SAMPLED_LAG_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {

@@ -27,6 +27,7 @@ pub struct Leader {
     /// The progress of each follower.
     progress: Box<[Progress]>,
     isr: Isr,
+    is_reassigning: bool,
 }
 
 /// The in-sync replicas, including the leader.
@@ -88,6 +89,7 @@ impl Leader {
             epoch_start: own_end,
             progress: collect_exactly(progress, registration),
             isr: Isr::committed(&registration.isr),
+            is_reassigning: registration.is_reassigning(),
         }
     }
 
@@ -121,6 +123,7 @@ impl Leader {
         });
         self.progress = collect_exactly(progress, registration);
         self.isr = Isr::committed(&registration.isr);
+        self.is_reassigning = registration.is_reassigning();
         if is_new_epoch {
             self.epoch = registration.leader_epoch;
             self.epoch_start = own_end;
@@ -308,6 +311,25 @@ impl Leader {
         let stays = |node: &NodeId| *node == self.node || (!is_stalled(*node) && active(*node).is_some());
         let remaining: NodeList = self.isr.committed.iter().copied().filter(stays).collect();
         (remaining.len() >= size_min).then(|| self.propose(remaining, active))
+    }
+
+    /// Returns whether the ISR can do without `replica`: it has `size_min` other members on active brokers, and no
+    /// reassignment waits for it. A broker in controlled shutdown is not active.
+    pub(super) fn can_spare(&self, replica: NodeId, size_min: usize, is_active: impl Fn(NodeId) -> bool) -> bool {
+        let others = self
+            .isr
+            .committed
+            .iter()
+            .filter(|node| **node != replica && is_active(**node));
+        !self.is_reassigning && others.count() >= size_min
+    }
+
+    pub(super) fn is_in_isr(&self, replica: NodeId) -> bool {
+        self.isr.committed.contains(&replica)
+    }
+
+    pub(super) fn followers(&self) -> &[Progress] {
+        &self.progress
     }
 
     pub(super) fn in_sync_followers(&self) -> impl Iterator<Item = &Progress> {
@@ -756,6 +778,18 @@ mod tests {
             fetch(&mut leader, replica, offset, 9, 1);
             assert!(leader.start_idle_fetch(NodeId(replica), Offset(9), &clock).is_none());
         }
+    }
+
+    #[test]
+    fn an_isr_needs_a_follower_for_its_minimum_a_shutdown_or_a_reassignment() {
+        let mut leader = leader(&[1, 2, 3], &[1, 3], 9);
+        assert!(leader.can_spare(NodeId(2), 2, |_| true));
+        assert!(!leader.can_spare(NodeId(2), 3, |_| true));
+        assert!(!leader.can_spare(NodeId(2), 2, |node| node != NodeId(1)));
+        let mut reassigning = registration(5, &[1, 2, 3], &[1, 3]);
+        reassigning.adding_replicas = nodes(&[2]);
+        leader.continue_leading(&reassigning, Offset(9), at(1));
+        assert!(!leader.can_spare(NodeId(2), 2, |_| true));
     }
 
     #[test]

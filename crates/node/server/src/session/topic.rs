@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_log::{FileRegion, LogError};
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_replica::{FetchClock, FetchDecision, Partition, PartitionError, ReadRequest, ReplicaFetch};
-use klamm_types::{ErrorCode, Offset, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Uuid};
 
 use super::Session;
 use super::resources::Resources;
@@ -87,12 +87,17 @@ impl<'a> Session<'a> {
         fetches: impl IntoIterator<Item = (&'p Partition, ReplicaFetch, &'p ReadRequest)>,
         clock: Option<&FetchClock>,
     ) -> Vec<Result<FetchDecision, PartitionError>> {
-        let isr = self.resources().replicas.isr();
-        let mut fetches = fetches.into_iter().peekable();
-        if let Some((_, fetch, _)) = fetches.peek().filter(|_| self.call.client.runs_klamm()) {
-            isr.record_klamm_follower(fetch.replica, fetch.broker_epoch);
+        self.resources().replicas.isr().record_fetches(fetches, clock)
+    }
+
+    /// Reports the arrival of a follower's fetch request, which may wait for up to `max_wait`.
+    pub(crate) fn record_follower_request(&self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration) {
+        if self.call.client.runs_klamm() && self.allows(Operation::ClusterAction, Resource::Cluster) {
+            self.resources()
+                .replicas
+                .isr()
+                .record_klamm_follower(replica, epoch, max_wait);
         }
-        isr.record_fetches(fetches, clock)
     }
 
     /// Counts bytes of a partition sent to a consumer or a follower.

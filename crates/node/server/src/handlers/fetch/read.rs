@@ -159,6 +159,7 @@ impl Fetch<Unstarted> {
     /// Reports the follower's fetch positions to the partition leaders. Partitions that the follower may not read get their
     /// final result here and are not read.
     fn record_positions(&mut self, session: &Session<'_>, (replica, broker_epoch): Follower) {
+        session.record_follower_request(replica, broker_epoch, self.max_wait);
         let (reads, visits) = (std::mem::take(&mut self.reading.1), std::mem::take(&mut self.visits));
         self.reading.1.reserve(reads.len());
         self.visits.reserve(visits.len());

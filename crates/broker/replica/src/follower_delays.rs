@@ -1,0 +1,246 @@
+//! Decides which followers are excluded from the ISRs because they delay commits repeatedly, as on a lossy link.
+//!
+//! All durations are counted in checks, so a pause of this process is no evidence. See docs/decisions/0031-self-healing.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_types::{BrokerEpoch, NodeId, Offset, PartitionId, Uuid};
+
+/// The number of calls of [`crate::IsrTracker::check_delays`] per second.
+pub const DELAY_CHECKS_PER_SECOND: u32 = 4;
+
+/// A follower that lacks records of a partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LagSample {
+    pub(crate) replica: NodeId,
+    /// The partition, and the follower's log end offset.
+    pub(crate) position: (Uuid, PartitionId, Offset),
+    /// The estimated size of the missing records.
+    pub(crate) bytes: u64,
+    /// Whether the high watermark waits for this follower.
+    pub(crate) blocks_commits: bool,
+    pub(crate) is_in_isr: bool,
+    /// Whether another in-sync follower has more records, which shows that the leader works.
+    pub(crate) is_outlier: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DelayDetector {
+    followers: BTreeMap<NodeId, (BrokerEpoch, DelayHistory)>,
+}
+
+#[derive(Debug, Default)]
+struct DelayHistory {
+    /// The positions at which the follower lagged at the last check.
+    positions: BTreeSet<(Uuid, PartitionId, Offset)>,
+    /// The number of consecutive checks at which none of those positions had advanced.
+    unchanged_checks: u64,
+    /// The number of such checks that the size of the missing records explains.
+    transfer_checks: u64,
+    blocks_commits: bool,
+    /// Rises while the follower alone delays commits, and decays otherwise.
+    score: u64,
+    /// The length of the last exclusion.
+    backoff_checks: u64,
+    /// The number of prompt checks until the exclusion ends; zero if the follower is not excluded.
+    remaining_checks: u64,
+    checks_since_exclusion: u64,
+}
+
+impl DelayDetector {
+    /// Evaluates one round of samples and returns the excluded followers. `overdue` lists the Klamm followers. One is
+    /// excluded after it has delayed commits for about `checks_max` checks in total.
+    pub(crate) fn check(
+        &mut self,
+        samples: &[LagSample],
+        overdue: &BTreeMap<NodeId, (BrokerEpoch, Duration)>,
+        checks_max: u64,
+    ) -> BTreeMap<NodeId, BrokerEpoch> {
+        let mut excluded = BTreeMap::new();
+        let mut is_another_stalled = false;
+        for (&replica, &(epoch, overdue)) in overdue {
+            let (known_epoch, history) = self
+                .followers
+                .entry(replica)
+                .or_insert_with(|| (epoch, DelayHistory::default()));
+            if std::mem::replace(known_epoch, epoch) != epoch || overdue > ABSENCE_MAX {
+                *history = DelayHistory::default();
+            }
+            let own: Vec<_> = samples
+                .iter()
+                .filter(|sample| sample.replica == replica)
+                .copied()
+                .collect();
+            history.record_positions(&own);
+            if history.remaining_checks > 0 {
+                history.update_backoff(overdue);
+            } else {
+                history.update_score(&own, checks_max);
+            }
+            if history.remaining_checks > 0 {
+                excluded.insert(replica, epoch);
+            } else {
+                is_another_stalled |= history.blocks_commits && history.delayed_checks() >= checks_max;
+            }
+        }
+        // A stalled follower may be able to leave an ISR only after an excluded one has joined.
+        if is_another_stalled {
+            excluded.clear();
+        }
+        excluded
+    }
+
+    /// Returns whether the follower made no progress between the last two checks.
+    pub(crate) fn is_delayed(&self, replica: NodeId) -> bool {
+        self.followers
+            .get(&replica)
+            .is_some_and(|(_, history)| history.delayed_checks() > 0)
+    }
+}
+
+impl DelayHistory {
+    fn record_positions(&mut self, samples: &[LagSample]) {
+        let positions: BTreeSet<_> = samples.iter().map(|sample| sample.position).collect();
+        if !self.positions.is_empty() && self.positions.is_subset(&positions) {
+            self.unchanged_checks += 1;
+        } else {
+            let bytes: u64 = samples.iter().map(|sample| sample.bytes + PARTITION_COST_BYTES).sum();
+            self.unchanged_checks = 0;
+            self.transfer_checks = bytes / BYTES_PER_CHECK_MIN;
+        }
+        self.positions = positions;
+        self.blocks_commits = samples.iter().any(|sample| sample.blocks_commits);
+    }
+
+    fn delayed_checks(&self) -> u64 {
+        self.unchanged_checks.saturating_sub(self.transfer_checks)
+    }
+
+    fn update_score(&mut self, samples: &[LagSample], checks_max: u64) {
+        self.checks_since_exclusion += 1;
+        let blocking = || {
+            samples
+                .iter()
+                .filter(|sample| sample.blocks_commits && sample.is_outlier)
+        };
+        if self.delayed_checks() == 0 || blocking().next().is_none() {
+            self.score = self.score.saturating_sub(1);
+            return;
+        }
+        // A single pause of an ISR member cannot reach the limit, because the stall timeout applies to it.
+        if 3 * self.delayed_checks() <= 2 * checks_max || blocking().any(|sample| !sample.is_in_isr) {
+            self.score += DELAY_WEIGHT;
+        }
+        if self.score >= checks_max * DELAY_WEIGHT {
+            if std::mem::take(&mut self.checks_since_exclusion) > BACKOFF_MEMORY_CHECKS {
+                self.backoff_checks = 0;
+            }
+            self.backoff_checks = (2 * self.backoff_checks).clamp(BACKOFF_CHECKS_MIN, BACKOFF_CHECKS_MAX);
+            self.remaining_checks = self.backoff_checks;
+            self.score = 0;
+        }
+    }
+
+    fn update_backoff(&mut self, overdue: Duration) {
+        // An overdue fetch reveals the fault while no records are written.
+        if self.delayed_checks() > 0 || (self.positions.is_empty() && overdue > OVERDUE_MAX) {
+            self.remaining_checks = (self.remaining_checks + DELAY_WEIGHT).min(self.backoff_checks);
+        } else if self.unchanged_checks == 0 {
+            self.remaining_checks -= 1;
+        }
+    }
+}
+
+/// One delayed check outweighs this many prompt ones.
+const DELAY_WEIGHT: u64 = 8;
+/// A follower that copies 1 MiB per second is busy and not delayed.
+const BYTES_PER_CHECK_MIN: u64 = (1 << 20) / DELAY_CHECKS_PER_SECOND as u64;
+/// The fixed cost of an append, which may have to create files.
+const PARTITION_COST_BYTES: u64 = 4096;
+const BACKOFF_CHECKS_MIN: u64 = 10 * DELAY_CHECKS_PER_SECOND as u64;
+const BACKOFF_CHECKS_MAX: u64 = 8 * BACKOFF_CHECKS_MIN;
+const BACKOFF_MEMORY_CHECKS: u64 = 600 * DELAY_CHECKS_PER_SECOND as u64;
+const OVERDUE_MAX: Duration = Duration::from_millis(250);
+/// After this time without a fetch, a broker no longer counts as a follower.
+const ABSENCE_MAX: Duration = Duration::from_secs(600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LAG: LagSample = LagSample {
+        replica: NodeId(2),
+        position: (Uuid::ZERO, PartitionId(0), Offset(7)),
+        bytes: 1500,
+        blocks_commits: true,
+        is_in_isr: true,
+        is_outlier: true,
+    };
+
+    /// Runs `count` checks of followers 2 and 3, and returns whether follower 2 is excluded afterwards.
+    fn check(detector: &mut DelayDetector, samples: &[LagSample], count: u64) -> bool {
+        let overdue = BTreeMap::from([2, 3].map(|id| (NodeId(id), (BrokerEpoch(1), Duration::ZERO))));
+        let mut excluded = BTreeMap::new();
+        for _ in 0..count {
+            excluded = detector.check(samples, &overdue, 10);
+        }
+        excluded.contains_key(&NodeId(2))
+    }
+
+    /// Simulates five delays of one second, each after `prompt_checks` without lag.
+    fn repeat_delays(detector: &mut DelayDetector, sample: LagSample, prompt_checks: u64) -> bool {
+        let mut is_excluded = false;
+        for _ in 0..5 {
+            check(detector, &[], prompt_checks);
+            is_excluded = check(detector, &[sample], 5);
+        }
+        is_excluded
+    }
+
+    #[test]
+    fn repeated_delays_exclude_a_follower_for_a_growing_backoff() {
+        let mut detector = DelayDetector::default();
+        for backoff in [40, 80, 160, 320, 320] {
+            assert!(repeat_delays(&mut detector, LAG, 2));
+            assert!(check(&mut detector, &[], backoff - 1));
+            assert!(!check(&mut detector, &[], 1));
+        }
+    }
+
+    #[test]
+    fn rare_delays_bulk_load_and_a_slow_leader_exclude_no_follower() {
+        let bulk = LagSample { bytes: 8 << 20, ..LAG };
+        let slow_leader = LagSample {
+            is_outlier: false,
+            ..LAG
+        };
+        for (sample, prompt_checks) in [(LAG, 40), (bulk, 1), (slow_leader, 1)] {
+            assert!(!repeat_delays(&mut DelayDetector::default(), sample, prompt_checks));
+        }
+    }
+
+    #[test]
+    fn a_single_pause_excludes_only_a_joining_follower() {
+        assert!(!check(&mut DelayDetector::default(), &[LAG], 100));
+        let joining = LagSample {
+            is_in_isr: false,
+            ..LAG
+        };
+        assert!(check(&mut DelayDetector::default(), &[joining], 11));
+    }
+
+    #[test]
+    fn another_stall_suspends_an_exclusion_and_a_restart_ends_it() {
+        let mut detector = DelayDetector::default();
+        assert!(repeat_delays(&mut detector, LAG, 2));
+        let other = LagSample {
+            replica: NodeId(3),
+            ..LAG
+        };
+        assert!(!check(&mut detector, &[other], 11));
+        assert!(check(&mut detector, &[], 1));
+        let restarted = BTreeMap::from([(NodeId(2), (BrokerEpoch(2), Duration::ZERO))]);
+        assert!(detector.check(&[], &restarted, 10).is_empty());
+    }
+}
