@@ -33,4 +33,4 @@ pub(crate) const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL.union(SendFlags::DO
 /// The additional flag of a send that more bytes follow immediately.
 pub(crate) const SEND_MORE: SendFlags = SendFlags::MORE;
 /// The maximum number of bytes per [`send_file`] call.
-pub(crate) const SENDFILE_BYTES_MAX: u64 = 256 * 1024;
+pub(crate) const SENDFILE_BYTES_MAX: u64 = 64 * 1024;
