@@ -162,7 +162,7 @@ fn round_budget_bytes(backlog_bytes: u64, backlog_bytes_max: u64) -> u64 {
 }
 
 /// The largest range of one log that is written at a time. Appends to the log can wait while the file system maps it.
-const STEP_BYTES: u32 = 1 << 20;
+const STEP_BYTES: u32 = 4 << 20;
 /// Enough bytes to keep a fast disk busy, and few enough that a journal commit does not wait long behind them.
 const IN_FLIGHT_BYTES_MAX: u64 = 8 << 20;
 /// The bytes after which a round ends, so that the backlog is measured again and the disk thread is released.
