@@ -46,8 +46,9 @@ async fn describe_each<T>(
 ) -> Result<BTreeMap<String, T>, ClientError> {
     let is_broker = kind == resource_type::BROKER;
     let mut selected = BTreeMap::new();
-    // Each broker describes only its own configs.
-    for names in names.chunks(if is_broker { 1 } else { RESOURCES_PER_REQUEST_MAX }) {
+    // Each broker describes only its own configs, and the defaults if they follow its name.
+    let groups = names.chunk_by(|_, next| !is_broker || next.is_empty());
+    for names in groups.flat_map(|group| group.chunks(RESOURCES_PER_REQUEST_MAX)) {
         let broker = names.first().filter(|_| is_broker).and_then(|name| name.parse().ok());
         let resource = |name: &&str| DescribeConfigsResource {
             resource_type: kind,

@@ -93,10 +93,10 @@ async fn export_resources(
     backup: &mut Backup,
 ) -> Result<(), ClientError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut resources = read_overrides(admin, type_id(kind), &names).await?;
-    if type_id(kind) == resource_type::BROKER {
-        remove_balancer_changes(admin, &mut resources).await?;
-    }
+    let resources = match type_id(kind) {
+        resource_type::BROKER => read_without_balancer_changes(admin, &names).await?,
+        other => read_overrides(admin, other, &names).await?,
+    };
     for (name, overrides) in resources {
         let mut entry = ConfigEntry {
             kind,
@@ -111,15 +111,23 @@ async fn export_resources(
     Ok(())
 }
 
-/// Removes the balancer's state from broker configs, and replaces its throttles and cordons with the values from before. A
-/// restored cluster would otherwise keep them forever.
-async fn remove_balancer_changes(
+/// Reads broker configs without the balancer's state, and with the values from before its throttles and cordons. A restored
+/// cluster would otherwise keep them forever.
+async fn read_without_balancer_changes(
     admin: &Admin,
-    brokers: &mut BTreeMap<String, VisibleOverrides>,
-) -> Result<(), ClientError> {
-    let defaults = read_overrides(admin, resource_type::BROKER, &[""]).await?;
-    let state = klamm_balancer::Journal::from_keys(defaults.values().flat_map(BTreeMap::keys).map(String::as_str));
-    for (name, overrides) in brokers {
+    names: &[&str],
+) -> Result<BTreeMap<String, VisibleOverrides>, ClientError> {
+    let mut brokers = BTreeMap::new();
+    for &name in names {
+        // The state is stored in the defaults. It must come from the same response, because a run can end at any time.
+        let mut resources = vec![name, ""];
+        resources.dedup();
+        let mut described = read_overrides(admin, resource_type::BROKER, &resources).await?;
+        let default_keys = described.get("").into_iter().flat_map(BTreeMap::keys);
+        let state = klamm_balancer::Journal::from_keys(default_keys.map(String::as_str));
+        let Some(mut overrides) = described.remove(name) else {
+            continue;
+        };
         overrides.retain(|key, _| !key.starts_with(BALANCER_STATE_PREFIX));
         for (key, previous) in name.parse().into_iter().flat_map(|id| state.replaced_configs(id)) {
             match previous {
@@ -127,8 +135,9 @@ async fn remove_balancer_changes(
                 None => overrides.remove(key),
             };
         }
+        brokers.insert(name.to_owned(), overrides);
     }
-    Ok(())
+    Ok(brokers)
 }
 
 /// Returns the values that may be exported, and adds a description of each other key to `not_exported`.
