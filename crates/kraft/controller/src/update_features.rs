@@ -35,8 +35,10 @@ enum UpgradeType {
 impl Controller {
     pub(crate) fn update_features(&self, context: &RequestContext, request: UpdateFeaturesRequest) -> Decision {
         let mut records = Vec::new();
-        let mut response = UpdateFeaturesResponse::default();
-        response.error_message = None;
+        let mut response = UpdateFeaturesResponse {
+            error_message: None,
+            ..Default::default()
+        };
         match FeatureUpdates::new(self, context, &request).into_records() {
             Ok(updates) => {
                 records = updates;

@@ -787,7 +787,7 @@ mod tests {
         assert!(!leader.can_spare(NodeId(2), 3, |_| true));
         assert!(!leader.can_spare(NodeId(2), 2, |node| node != NodeId(1)));
         let mut reassigning = registration(5, &[1, 2, 3], &[1, 3]);
-        reassigning.adding_replicas = nodes(&[2]);
+        reassigning.adding_replicas = [NodeId(2)].into_iter().collect();
         leader.continue_leading(&reassigning, Offset(9), at(1));
         assert!(!leader.can_spare(NodeId(2), 2, |_| true));
     }
