@@ -92,9 +92,11 @@ impl Node {
         extra_properties: &[(&str, &str)],
     ) -> Result<Self> {
         let address = format!("127.0.0.1:{}", free_port()?);
-        let key = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
+        // With rcgen's default, P-384, the load program needs several times the server's CPU time for a handshake.
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let certificate = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()])?.self_signed(&key)?;
         let keystore = layout::scratch(KEYSTORE).display().to_string();
-        fs::write(&keystore, key.signing_key.serialize_pem() + &key.cert.pem())?;
+        fs::write(&keystore, key.serialize_pem() + &certificate.pem())?;
         let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,{protocol}:{protocol}");
         let tls_properties = [
             ("listener.security.protocol.map", protocols.as_str()),
