@@ -100,12 +100,12 @@ fn check(partitions: i32, limits: [Cost; 2]) {
 
 #[test]
 fn requests_for_one_partition_stay_within_their_limits() {
-    check(1, [[40, 1, 1], [50, 0, 1]]);
+    check(1, [[16, 1, 1], [17, 0, 1]]);
 }
 
 #[test]
 fn requests_for_twenty_partitions_stay_within_their_limits() {
-    check(20, [[200, 20, 1], [100, 0, 1]]);
+    check(20, [[28, 20, 1], [29, 0, 1]]);
 }
 
 #[test]
