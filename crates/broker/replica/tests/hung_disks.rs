@@ -169,6 +169,7 @@ impl ThreadedBroker {
     async fn create_topic_in(&mut self, number: usize, name: &str, id: Uuid) {
         let mut records = fixture::topic_records(name, id, 1);
         records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
+            partition_id: 0,
             topic_id: id,
             directories: Some(vec![directory_id(number)]),
             ..Default::default()
@@ -474,6 +475,7 @@ fn a_return_from_the_alias_is_repeated_once_if_no_leader_was_elected() {
         let real = directory_id(1);
         for (registered, expected) in [(real.offline_alias(), Some(real)), (real, Some(real)), (real, None)] {
             let change = PartitionChangeRecord {
+                partition_id: 0,
                 topic_id: topic_id(2),
                 leader: -1,
                 directories: Some(vec![registered]),

@@ -228,16 +228,20 @@ fn a_read_continues_when_its_future_is_dropped() {
         // No other metadata disk job runs on this node while the gate is closed.
         let (open, gate) = std::sync::mpsc::channel::<()>();
         let gate = Arc::new(Mutex::new(gate));
+        let (entered, has_entered) = std::sync::mpsc::channel();
         let closed = [(); QUORUM_THREADS].map(|()| {
+            let entered = entered.clone();
             let (disk_threads, gate) = (io.disk_threads.clone(), gate.clone());
             io.tasks.spawn(TaskKind::Workload, async move {
                 disk_threads
-                    .run_for_quorum(move || gate.lock().unwrap().recv().is_err())
+                    .run_for_quorum(move || entered.send(()).is_ok() && gate.lock().unwrap().recv().is_err())
                     .await;
             })
         });
-        while io.disk_threads.job_count() < QUORUM_THREADS {
-            klamm_io::time::yield_now().await;
+        for _ in 0..QUORUM_THREADS {
+            while has_entered.try_recv().is_err() {
+                klamm_io::time::yield_now().await;
+            }
         }
         let before = io.disk_threads.job_count();
         for _ in 0..20 {

@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn each_side_presents_the_certificate_for_its_role() {
         let [server, client] = [ServerAuth, ClientAuth].map(|role| {
-            let key = rcgen::KeyPair::generate().unwrap();
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             let mut params = rcgen::CertificateParams::default();
             params.extended_key_usages.push(role);
             let certificate = params.self_signed(&key).unwrap();
