@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use klamm_protocol::Records;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use klamm_builders::requests;
+use klamm_protocol::messages::produce_request::ProduceRequest;
 use klamm_records::{Batches, DecompressionLimits};
 use klamm_testkit::Connection;
 use serde_json::{Value, json};
@@ -102,22 +101,7 @@ pub(crate) fn produce_in_transaction(connection: &mut Connection, topic: &str, b
 }
 
 pub(crate) fn request(topic: &str, partition: i32, batch: Vec<u8>, acks: i16) -> ProduceRequest {
-    let data = PartitionProduceData {
-        index: partition,
-        records: Some(Records::from(batch)),
-        ..Default::default()
-    };
-    let topic = TopicProduceData {
-        name: topic.to_owned(),
-        partition_data: vec![data],
-        ..Default::default()
-    };
-    ProduceRequest {
-        acks,
-        timeout_ms: 20_000,
-        topic_data: vec![topic],
-        ..Default::default()
-    }
+    requests::produce(topic, partition, batch, acks, 20_000)
 }
 
 fn send(connection: &mut Connection, version: i16, request: &ProduceRequest) -> Result<(i64, i64)> {
@@ -146,25 +130,7 @@ pub(crate) fn fetch(
     partition: i32,
     offset: i64,
 ) -> Result<(Vec<u8>, i64, i64)> {
-    let partition = FetchPartition {
-        partition,
-        fetch_offset: offset,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    };
-    let topic = FetchTopic {
-        topic: topic.to_owned(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = FetchRequest {
-        replica_id: -1,
-        max_wait_ms: 0,
-        min_bytes: 0,
-        topics: vec![topic],
-        session_epoch: -1,
-        ..Default::default()
-    };
+    let request = requests::fetch(topic, partition, offset, 1 << 20);
     let deadline = Instant::now() + LEADER_TIMEOUT;
     while Instant::now() < deadline {
         let response = connection.call(FETCH_VERSION, &request)?;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::{ClientError, Connection, ConnectionConfig};
 use klamm_io::Io;
 use klamm_protocol::Request;
-use klamm_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_protocol::messages::metadata_response::MetadataResponse;
 use klamm_types::{ErrorCode, NodeId, Uuid};
@@ -156,11 +156,7 @@ impl Link {
     }
 
     async fn find_coordinator_of(&mut self, key_type: KeyType, key: &str) -> Option<NodeId> {
-        let request = FindCoordinatorRequest {
-            key_type: key_type as i8,
-            coordinator_keys: vec![key.to_owned()],
-            ..FindCoordinatorRequest::default()
-        };
+        let request = requests::find_coordinator(key_type as i8, key);
         let response = self.call_any(&request).await.ok()?;
         let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
         let node = NodeId(found.node_id);

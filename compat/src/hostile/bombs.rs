@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use flate2::write::GzEncoder;
+use klamm_builders::requests;
 use klamm_protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
 use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
 use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_protocol::messages::{AlterClientQuotasRequest, CreatePartitionsRequest, MetadataRequest, ProduceRequest};
 use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionType};
@@ -219,10 +219,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         "{grown} KiB of additional memory for a batch of {mebibytes} MiB"
     );
     check_latency_during(&node, |connection| {
-        let topic = |number: usize| MetadataRequestTopic {
-            name: Some(format!("absent-{number}")),
-            ..Default::default()
-        };
+        let topic = |number: usize| requests::metadata_topic(&format!("absent-{number}"));
         let request = MetadataRequest {
             topics: Some((0..NAMES).map(topic).collect()),
             allow_auto_topic_creation: false,

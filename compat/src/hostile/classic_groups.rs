@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::requests::{self, sync_group};
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
@@ -83,7 +84,7 @@ pub(super) fn join_and_sync_with(
         joined = connection.call(7, &request)?;
     }
     ensure!(joined.error_code == 0, "join {group}: {joined:?}");
-    let mut request = sync(group, &joined.member_id, joined.generation_id);
+    let mut request = sync_group(group, &joined.member_id, joined.generation_id);
     request.group_instance_id = instance.map(str::to_owned);
     request.assignments = vec![SyncGroupRequestAssignment {
         member_id: joined.member_id.clone(),
@@ -124,32 +125,11 @@ fn join(group: &str, member: &str, metadata: &[u8]) -> JoinGroupRequest {
 }
 
 fn protocol(name: &str, metadata: &[u8]) -> JoinGroupRequestProtocol {
-    JoinGroupRequestProtocol {
-        name: name.to_owned(),
-        metadata: metadata.to_vec().into(),
-        ..Default::default()
-    }
-}
-
-fn sync(group: &str, member: &str, generation: i32) -> SyncGroupRequest {
-    SyncGroupRequest {
-        group_id: group.to_owned(),
-        generation_id: generation,
-        member_id: member.to_owned(),
-        protocol_type: Some("consumer".to_owned()),
-        protocol_name: Some("range".to_owned()),
-        ..Default::default()
-    }
+    requests::group_protocol(name, metadata.to_vec())
 }
 
 fn heartbeat_request(group: &str, member: &str, generation: i32, instance: Option<&str>) -> HeartbeatRequest {
-    HeartbeatRequest {
-        group_id: group.to_owned(),
-        generation_id: generation,
-        member_id: member.to_owned(),
-        group_instance_id: instance.map(str::to_owned),
-        ..Default::default()
-    }
+    requests::heartbeat(group, member, generation, instance.map(str::to_owned))
 }
 
 pub(super) fn describe(groups: &[&str]) -> DescribeGroupsRequest {
@@ -292,7 +272,7 @@ fn joins_with_protocols(member: &str) -> Result<Vec<Row>> {
 fn syncs(member: &str) -> Result<Vec<Row>> {
     let row =
         |name: &str, version, request: &SyncGroupRequest| Row::typed(&format!("SyncGroup: {name}"), version, request);
-    let valid = || sync(GROUP, member, 1);
+    let valid = || sync_group(GROUP, member, 1);
     let with_instance = |request: SyncGroupRequest, instance: &str| SyncGroupRequest {
         group_instance_id: Some(instance.to_owned()),
         ..request
@@ -307,16 +287,16 @@ fn syncs(member: &str) -> Result<Vec<Row>> {
         rows.push(row(
             &format!("unknown group, version {version}"),
             version,
-            &sync(MISSING_GROUP, member, 1),
+            &sync_group(MISSING_GROUP, member, 1),
         )?);
     }
     rows.extend([
-        row("empty group", 5, &sync("", member, 1))?,
-        row("unknown member", 5, &sync(GROUP, "stranger", 1))?,
-        row("no member", 5, &sync(GROUP, "", 1))?,
-        row("generation of the past", 5, &sync(GROUP, member, 0))?,
-        row("generation of the future", 5, &sync(GROUP, member, 2))?,
-        row("generation -1", 5, &sync(GROUP, member, -1))?,
+        row("empty group", 5, &sync_group("", member, 1))?,
+        row("unknown member", 5, &sync_group(GROUP, "stranger", 1))?,
+        row("no member", 5, &sync_group(GROUP, "", 1))?,
+        row("generation of the past", 5, &sync_group(GROUP, member, 0))?,
+        row("generation of the future", 5, &sync_group(GROUP, member, 2))?,
+        row("generation -1", 5, &sync_group(GROUP, member, -1))?,
         row("another protocol type", 5, &with_type(Some("connect"), Some("range")))?,
         row("another protocol", 5, &with_type(Some("consumer"), Some("sticky")))?,
         row("neither protocol type nor name", 5, &with_type(None, None))?,
@@ -325,7 +305,7 @@ fn syncs(member: &str) -> Result<Vec<Row>> {
         row(
             "instance of another member",
             5,
-            &with_instance(sync(STATIC_GROUP, "stranger", 1), INSTANCE),
+            &with_instance(sync_group(STATIC_GROUP, "stranger", 1), INSTANCE),
         )?,
         row("once more", 5, &valid())?,
     ]);
@@ -482,7 +462,7 @@ fn rebalances(member: &str, static_member_id: &str) -> Result<Vec<Row>> {
             assignment: b"\xff\xfegarbage".as_slice().into(),
             ..Default::default()
         }],
-        ..sync(GROUP, member, 5)
+        ..sync_group(GROUP, member, 5)
     };
     Ok(vec![
         static_member,
@@ -509,14 +489,7 @@ fn deletions() -> Result<Vec<Row>> {
         };
         Row::typed(&format!("DeleteGroups: {name}"), 2, &request)
     };
-    let leave = LeaveGroupRequest {
-        group_id: STATIC_GROUP.to_owned(),
-        members: vec![MemberIdentity {
-            group_instance_id: Some(INSTANCE.to_owned()),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let leave = requests::leave_group(STATIC_GROUP, String::new(), Some(INSTANCE.to_owned()));
     Ok(vec![
         row("unknown group", &[MISSING_GROUP])?,
         row("empty group id", &[""])?,

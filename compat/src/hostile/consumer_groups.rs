@@ -2,8 +2,9 @@
 //! members, and invalid regular expressions. Also sends classic protocol requests to a consumer group.
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::requests::{self, consumer_heartbeat};
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
-use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
+use klamm_protocol::messages::join_group_request::JoinGroupRequest;
 use klamm_protocol::messages::*;
 use klamm_testkit::Connection;
 use klamm_types::Uuid;
@@ -45,7 +46,7 @@ fn join_and_sync(connection: &mut Connection) -> Result<i32> {
         for (index, (member, instance)) in [("a", None), ("s", Some(INSTANCE))].into_iter().enumerate() {
             let mut request = match epochs[index] {
                 0 => join_heartbeat(GROUP, member, TOPIC),
-                epoch => heartbeat_request(GROUP, member, epoch),
+                epoch => consumer_heartbeat(GROUP, member, epoch),
             };
             if epochs[index] != 0 {
                 request.topic_partitions = Some(owned[index].clone());
@@ -73,21 +74,7 @@ fn join_and_sync(connection: &mut Connection) -> Result<i32> {
 }
 
 pub(crate) fn join_heartbeat(group: &str, member: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
-    ConsumerGroupHeartbeatRequest {
-        rebalance_timeout_ms: 60_000,
-        subscribed_topic_names: Some(vec![topic.to_owned()]),
-        topic_partitions: Some(Vec::new()),
-        ..heartbeat_request(group, member, 0)
-    }
-}
-
-fn heartbeat_request(group: &str, member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
-    ConsumerGroupHeartbeatRequest {
-        group_id: group.to_owned(),
-        member_id: member.to_owned(),
-        member_epoch: epoch,
-        ..Default::default()
-    }
+    requests::join_consumer_group(group, member, topic)
 }
 
 fn row(name: &str, version: i16, request: &ConsumerGroupHeartbeatRequest) -> Result<Row> {
@@ -121,10 +108,10 @@ fn fields_without_a_member(version: i16) -> Result<Vec<Row>> {
     };
     Ok(vec![
         row("nothing at all", &ConsumerGroupHeartbeatRequest::default())?,
-        row("no member, epoch 1", &heartbeat_request(MISSING_GROUP, "", 1))?,
-        row("no member, epoch -1", &heartbeat_request(MISSING_GROUP, "", -1))?,
-        row("no member, epoch -2", &heartbeat_request(MISSING_GROUP, "", -2))?,
-        row("no member, epoch -3", &heartbeat_request(MISSING_GROUP, "", -3))?,
+        row("no member, epoch 1", &consumer_heartbeat(MISSING_GROUP, "", 1))?,
+        row("no member, epoch -1", &consumer_heartbeat(MISSING_GROUP, "", -1))?,
+        row("no member, epoch -2", &consumer_heartbeat(MISSING_GROUP, "", -2))?,
+        row("no member, epoch -3", &consumer_heartbeat(MISSING_GROUP, "", -3))?,
         row("no member, no group", &join_heartbeat("", "", TOPIC))?,
         row("no member, empty instance", &instance)?,
         row("no member, no timeout", &without_member_id(no_timeout()))?,
@@ -149,7 +136,7 @@ fn fields(version: i16, id: Uuid) -> Result<Vec<Row>> {
     };
     let instance = |text: &str, epoch| ConsumerGroupHeartbeatRequest {
         instance_id: Some(text.to_owned()),
-        ..heartbeat_request(MISSING_GROUP, "x", epoch)
+        ..consumer_heartbeat(MISSING_GROUP, "x", epoch)
     };
     let rack = ConsumerGroupHeartbeatRequest {
         rack_id: Some(String::new()),
@@ -175,11 +162,11 @@ fn fields(version: i16, id: Uuid) -> Result<Vec<Row>> {
         row("no owned partitions", &no_partitions)?,
         row("owned partitions in the first", &owning)?,
         row("no topics", &no_topics)?,
-        row("epoch -2 without instance", &heartbeat_request(MISSING_GROUP, "x", -2))?,
-        row("epoch -3", &heartbeat_request(MISSING_GROUP, "x", -3))?,
-        row("epoch -2147483648", &heartbeat_request(MISSING_GROUP, "x", i32::MIN))?,
-        row("unknown group, epoch 1", &heartbeat_request(MISSING_GROUP, "x", 1))?,
-        row("unknown group, epoch -1", &heartbeat_request(MISSING_GROUP, "x", -1))?,
+        row("epoch -2 without instance", &consumer_heartbeat(MISSING_GROUP, "x", -2))?,
+        row("epoch -3", &consumer_heartbeat(MISSING_GROUP, "x", -3))?,
+        row("epoch -2147483648", &consumer_heartbeat(MISSING_GROUP, "x", i32::MIN))?,
+        row("unknown group, epoch 1", &consumer_heartbeat(MISSING_GROUP, "x", 1))?,
+        row("unknown group, epoch -1", &consumer_heartbeat(MISSING_GROUP, "x", -1))?,
         row("unknown group, epoch -2", &instance("two", -2))?,
     ])
 }
@@ -230,18 +217,22 @@ fn members(id: Uuid, epoch: i32) -> Result<Vec<Row>> {
             partitions: partitions.to_vec(),
             ..Default::default()
         }]),
-        ..heartbeat_request(GROUP, "a", epoch)
+        ..consumer_heartbeat(GROUP, "a", epoch)
     };
     let with_instance = |request: ConsumerGroupHeartbeatRequest, instance: &str| ConsumerGroupHeartbeatRequest {
         instance_id: Some(instance.to_owned()),
         ..request
     };
     Ok(vec![
-        row("unknown member, epoch 1", 1, &heartbeat_request(GROUP, "stranger", 1))?,
-        row("unknown member, epoch -1", 1, &heartbeat_request(GROUP, "stranger", -1))?,
-        row("epoch of the past", 1, &heartbeat_request(GROUP, "a", epoch - 1))?,
-        row("epoch of the future", 1, &heartbeat_request(GROUP, "a", epoch + 1))?,
-        row("epoch 2147483647", 1, &heartbeat_request(GROUP, "a", i32::MAX))?,
+        row("unknown member, epoch 1", 1, &consumer_heartbeat(GROUP, "stranger", 1))?,
+        row(
+            "unknown member, epoch -1",
+            1,
+            &consumer_heartbeat(GROUP, "stranger", -1),
+        )?,
+        row("epoch of the past", 1, &consumer_heartbeat(GROUP, "a", epoch - 1))?,
+        row("epoch of the future", 1, &consumer_heartbeat(GROUP, "a", epoch + 1))?,
+        row("epoch 2147483647", 1, &consumer_heartbeat(GROUP, "a", i32::MAX))?,
         row(
             "owned partition that does not exist",
             1,
@@ -256,27 +247,27 @@ fn members(id: Uuid, epoch: i32) -> Result<Vec<Row>> {
         row(
             "unknown instance, epoch 1",
             1,
-            &with_instance(heartbeat_request(GROUP, "a", epoch), "two"),
+            &with_instance(consumer_heartbeat(GROUP, "a", epoch), "two"),
         )?,
         row(
             "unknown instance, epoch -2",
             1,
-            &with_instance(heartbeat_request(GROUP, "a", -2), "two"),
+            &with_instance(consumer_heartbeat(GROUP, "a", -2), "two"),
         )?,
         row(
             "instance of another member, epoch 1",
             1,
-            &with_instance(heartbeat_request(GROUP, "a", epoch), INSTANCE),
+            &with_instance(consumer_heartbeat(GROUP, "a", epoch), INSTANCE),
         )?,
         row(
             "instance of another member, epoch -2",
             1,
-            &with_instance(heartbeat_request(GROUP, "a", -2), INSTANCE),
+            &with_instance(consumer_heartbeat(GROUP, "a", -2), INSTANCE),
         )?,
         row(
             "instance of another member, epoch -1",
             1,
-            &with_instance(heartbeat_request(GROUP, "a", -1), INSTANCE),
+            &with_instance(consumer_heartbeat(GROUP, "a", -1), INSTANCE),
         )?,
         row(
             "instance that is taken",
@@ -305,11 +296,9 @@ fn subscriptions() -> Result<Vec<Row>> {
 /// Returns rows in which classic protocol clients join a consumer group.
 fn classic_joins() -> Result<Vec<Row>> {
     let join = |name: &str, version, member: &str, protocol_type: &str, protocols: &[(&str, &[u8])]| {
-        let protocols = protocols.iter().map(|(name, metadata)| JoinGroupRequestProtocol {
-            name: (*name).to_owned(),
-            metadata: metadata.to_vec().into(),
-            ..Default::default()
-        });
+        let protocols = protocols
+            .iter()
+            .map(|(name, metadata)| requests::group_protocol(name, metadata.to_vec()));
         let request = JoinGroupRequest {
             group_id: GROUP.to_owned(),
             session_timeout_ms: 45_000,
@@ -362,23 +351,11 @@ fn classic_joins() -> Result<Vec<Row>> {
 
 fn classic_members() -> Result<Vec<Row>> {
     let heartbeat = |name: &str, member: &str, generation| {
-        let request = HeartbeatRequest {
-            group_id: GROUP.to_owned(),
-            member_id: member.to_owned(),
-            generation_id: generation,
-            ..Default::default()
-        };
+        let request = requests::heartbeat(GROUP, member, generation, None);
         Row::typed(&format!("Heartbeat in a consumer group: {name}"), 4, &request)
     };
     let sync = |name: &str, member: &str, generation| {
-        let request = SyncGroupRequest {
-            group_id: GROUP.to_owned(),
-            member_id: member.to_owned(),
-            generation_id: generation,
-            protocol_type: Some("consumer".to_owned()),
-            protocol_name: Some("range".to_owned()),
-            ..Default::default()
-        };
+        let request = requests::sync_group(GROUP, member, generation);
         Row::typed(&format!("SyncGroup in a consumer group: {name}"), 5, &request)
     };
     Ok(vec![
@@ -401,10 +378,7 @@ fn others() -> Result<Vec<Row>> {
         groups: vec![GROUP.to_owned()],
         ..Default::default()
     };
-    let delete = DeleteGroupsRequest {
-        groups_names: vec![GROUP.to_owned()],
-        ..Default::default()
-    };
+    let delete = requests::delete_group(GROUP);
     Ok(vec![
         describe("unknown group", &[MISSING_GROUP])?,
         describe("empty group id", &[""])?,
@@ -412,7 +386,11 @@ fn others() -> Result<Vec<Row>> {
         Row::typed("DescribeGroups: a consumer group, version 5", 5, &classic)?,
         Row::typed("DescribeGroups: a consumer group, version 6", 6, &classic)?,
         Row::typed("DeleteGroups: a consumer group with members", 2, &delete)?,
-        row("the dynamic member leaves", 1, &heartbeat_request(GROUP, "a", -1))?,
-        row("the dynamic member leaves again", 1, &heartbeat_request(GROUP, "a", -1))?,
+        row("the dynamic member leaves", 1, &consumer_heartbeat(GROUP, "a", -1))?,
+        row(
+            "the dynamic member leaves again",
+            1,
+            &consumer_heartbeat(GROUP, "a", -1),
+        )?,
     ])
 }

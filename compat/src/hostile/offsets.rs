@@ -1,6 +1,7 @@
 //! Tests OffsetCommit, OffsetFetch and OffsetDelete with groups, members, topics and partitions that do not exist.
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::requests;
 use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use klamm_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -49,14 +50,7 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
 }
 
 fn join_heartbeat() -> ConsumerGroupHeartbeatRequest {
-    ConsumerGroupHeartbeatRequest {
-        group_id: GROUP.to_owned(),
-        member_id: "a".to_owned(),
-        rebalance_timeout_ms: 60_000,
-        subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
-        topic_partitions: Some(Vec::new()),
-        ..Default::default()
-    }
+    requests::join_consumer_group(GROUP, "a", TOPIC)
 }
 
 fn partition(index: i32, offset: i64, metadata: Option<&str>) -> OffsetCommitRequestPartition {
@@ -69,15 +63,7 @@ fn partition(index: i32, offset: i64, metadata: Option<&str>) -> OffsetCommitReq
 }
 
 fn commit(group: &str, topic: &str, index: i32, offset: i64) -> OffsetCommitRequest {
-    OffsetCommitRequest {
-        group_id: group.to_owned(),
-        topics: vec![OffsetCommitRequestTopic {
-            name: topic.to_owned(),
-            partitions: vec![partition(index, offset, Some(""))],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
+    requests::commit_offsets(group, topic, vec![partition(index, offset, Some(""))])
 }
 
 fn commit_row(name: &str, version: i16, request: &OffsetCommitRequest) -> Result<Row> {

@@ -1,8 +1,9 @@
 //! Tests Produce requests with corrupt, inconsistent or forbidden batches.
 
 use anyhow::Result;
+use klamm_builders::requests;
 use klamm_protocol::Records;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};
 use klamm_records::{BATCH_OVERHEAD_BYTES, BatchBuilder, BatchSpec, Compression};
 use klamm_types::{Timestamp, Uuid};
 
@@ -59,17 +60,7 @@ fn request(topic: &str, partition: i32, records: Option<Vec<u8>>) -> ProduceRequ
         records: records.map(Records::from),
         ..PartitionProduceData::default()
     };
-    let topic = TopicProduceData {
-        name: topic.to_owned(),
-        partition_data: vec![partition],
-        ..Default::default()
-    };
-    ProduceRequest {
-        acks: -1,
-        timeout_ms: 10_000,
-        topic_data: vec![topic],
-        ..ProduceRequest::default()
-    }
+    requests::produce_to_partitions(topic, vec![partition], -1, 10_000)
 }
 
 fn request_row(name: &str, version: i16, request: &ProduceRequest) -> Result<Row> {

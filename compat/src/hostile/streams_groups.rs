@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use klamm_builders::requests;
 use klamm_protocol::messages::streams_group_heartbeat_request::{
     CopartitionGroup, StreamsGroupHeartbeatRequest, Subtopology, TaskIds, TopicInfo, Topology,
 };
@@ -249,21 +250,10 @@ fn members(epoch: i32) -> Result<Vec<Row>> {
 
 fn offsets(epoch: i32) -> Result<Vec<Row>> {
     let commit = |name: &str, version, member: &str, epoch| {
-        let partition = offset_commit_request::OffsetCommitRequestPartition {
-            committed_offset: 0,
-            ..Default::default()
-        };
-        let topic = offset_commit_request::OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
         let request = OffsetCommitRequest {
-            group_id: GROUP.to_owned(),
             member_id: member.to_owned(),
             generation_id_or_member_epoch: epoch,
-            topics: vec![topic],
-            ..Default::default()
+            ..requests::commit_offset(GROUP, TOPIC, 0, 0)
         };
         Row::typed(&format!("OffsetCommit in a streams group: {name}"), version, &request)
     };
@@ -285,10 +275,7 @@ fn others() -> Result<Vec<Row>> {
         };
         Row::typed(&format!("StreamsGroupDescribe: {name}"), 0, &request)
     };
-    let delete = DeleteGroupsRequest {
-        groups_names: vec![GROUP.to_owned()],
-        ..Default::default()
-    };
+    let delete = requests::delete_group(GROUP);
     let forget = OffsetDeleteRequest {
         group_id: GROUP.to_owned(),
         topics: vec![offset_delete_request::OffsetDeleteRequestTopic {
@@ -296,14 +283,7 @@ fn others() -> Result<Vec<Row>> {
             partitions: vec![Default::default()],
         }],
     };
-    let consumer = consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest {
-        group_id: GROUP.to_owned(),
-        member_id: "x".to_owned(),
-        rebalance_timeout_ms: 60_000,
-        subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
-        topic_partitions: Some(Vec::new()),
-        ..Default::default()
-    };
+    let consumer = requests::join_consumer_group(GROUP, "x", TOPIC);
     Ok(vec![
         describe("a group with a member", &[GROUP])?,
         describe("unknown group", &[MISSING_GROUP])?,

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
+use klamm_builders::requests;
 use klamm_client::{ClientError, ClientSecurity, Connection, ConnectionConfig};
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{ConnectOptions, Disk, Io, SocketAddr, TaskKind, time};
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use klamm_protocol::messages::{IncrementalAlterConfigsRequest, MetadataRequest};
+use klamm_protocol::messages::MetadataRequest;
+use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_sasl::ClientSasl;
 use klamm_tls::{ClientTls, SslSettings};
 use rcgen::{CertificateParams, KeyPair};
@@ -78,15 +79,7 @@ impl Fixture {
             value: Some((*value).to_owned()),
             ..Default::default()
         });
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![AlterConfigsResource {
-                resource_type: 4,
-                resource_name: "1".to_owned(),
-                configs: configs.collect(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::alter_configs(4, "1", configs.collect());
         let connection = Connection::open(&self.client, "broker", port, ConnectionConfig::default()).await;
         let result = connection.unwrap().send(&request).await.unwrap().responses.remove(0);
         time::sleep(Duration::from_secs(1)).await;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
+use klamm_builders::requests;
 use klamm_client::{
     Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, PartitionConsumer, Producer, ProducerConfig,
     ProducerRecord, StartOffset, Target,
@@ -13,9 +14,6 @@ use klamm_client::{
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Disk, TaskKind, time};
-use klamm_protocol::messages::create_topics_request::CreatableTopic;
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use klamm_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use klamm_types::{ErrorCode, TopicPartition};
 use tokio::sync::oneshot;
 
@@ -141,38 +139,15 @@ fn exhaust_disk(host: &SimHost) {
 }
 
 async fn create_topic(client: &Client, name: &str) -> bool {
-    let topic = CreatableTopic {
-        name: name.to_owned(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms: 5_000,
-        ..Default::default()
-    };
+    let topic = requests::new_topic(name, 1, 1);
+    let request = requests::create_topic(topic, 5_000);
     let response = client.send(Target::Any, &request, |_| ErrorCode::NONE).await;
     response.is_ok_and(|response| response.topics.iter().all(|topic| topic.error_code == 0))
 }
 
 /// Sets `retention.bytes` of the topic `t`.
 async fn set_retention(client: &Client, bytes: &str) -> bool {
-    let entry = AlterableConfig {
-        name: "retention.bytes".to_owned(),
-        config_operation: 0,
-        value: Some(bytes.to_owned()),
-        ..Default::default()
-    };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: 2,
-            resource_name: "t".to_owned(),
-            configs: vec![entry],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::set_config(2, "t", "retention.bytes", bytes);
     let response = client.send(Target::Any, &request, |_| ErrorCode::NONE).await;
     response.is_ok_and(|response| response.responses.iter().all(|resource| resource.error_code == 0))
 }

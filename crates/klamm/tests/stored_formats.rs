@@ -12,13 +12,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use klamm_builders::requests;
 use klamm_protocol::Request;
-use klamm_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use klamm_protocol::messages::fetch_response::PartitionData;
-use klamm_protocol::messages::{
-    DescribeConfigsRequest, FetchRequest, InitProducerIdRequest, MetadataRequest, OffsetFetchRequest,
-};
+use klamm_protocol::messages::{FetchRequest, OffsetFetchRequest};
 use klamm_records::{Batches, DecompressionLimits, Record};
 use klamm_testkit::{Connection, ConnectionOptions, NodeExit};
 use serde_json::{Value, json};
@@ -160,21 +157,12 @@ fn check_node(directory: &Path, port: u16, expected: &Value) {
 /// Aborts the open transaction unless it has already timed out, so that the test result does not depend on the current
 /// date.
 fn abort_transaction(client: &mut Client, transactional_id: &str) {
-    let request = InitProducerIdRequest {
-        transactional_id: Some(transactional_id.to_owned()),
-        transaction_timeout_ms: 60_000,
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
-    };
+    let request = requests::init_transactions(transactional_id, 60_000);
     client.call_until(&request, 4, |response| response.error_code == 0);
 }
 
 fn check_partition_list(client: &mut Client, expected: &[Value]) {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = requests::metadata_of_all_topics();
     let mut found = BTreeSet::new();
     let topics = client.call(&request, 9).topics;
     for topic in topics
@@ -232,22 +220,10 @@ fn check_partition(client: &mut Client, expected: &Value) {
 
 /// Waits until the partition is loaded, all its transactions are complete, and any remote records have arrived.
 fn fetch(client: &mut Client, expected: &Value, offset: i64) -> PartitionData {
-    let partition = FetchPartition {
-        partition: number(&expected["partition"]) as i32,
-        fetch_offset: offset,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    };
+    let partition = number(&expected["partition"]) as i32;
     let request = FetchRequest {
-        replica_id: -1,
         isolation_level: READ_COMMITTED,
-        session_epoch: -1,
-        topics: vec![FetchTopic {
-            topic: text(&expected["topic"]).to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::fetch(text(&expected["topic"]), partition, offset, 1 << 20)
     };
     let mut response = client.call_until(&request, 12, |response| {
         let data = &response.responses[0].partitions[0];
@@ -272,15 +248,7 @@ fn record_json(record: &Record<'_>) -> Value {
 
 /// Returns the settings that were set on the topic itself.
 fn topic_configs(client: &mut Client, topic: &str) -> Value {
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: topic.to_owned(),
-            configuration_keys: None,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::describe_configs(TOPIC_RESOURCE, topic);
     let result = client.call(&request, 4).results.remove(0);
     assert_eq!(result.error_code, 0, "{topic}");
     let own = result

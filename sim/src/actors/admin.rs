@@ -4,16 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::ClientError;
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
 use klamm_io::time;
-use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
-use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use klamm_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_types::ErrorCode;
 
 use crate::checkers::metadata::{self, TOPIC};
@@ -151,24 +148,14 @@ fn create_request(
     replication_factor: i16,
     configs: &BTreeMap<String, String>,
 ) -> CreateTopicsRequest {
-    CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: partitions,
-            replication_factor,
-            configs: configs
-                .iter()
-                .map(|(name, value)| CreatableTopicConfig {
-                    name: name.clone(),
-                    value: Some(value.clone()),
-                    ..CreatableTopicConfig::default()
-                })
-                .collect(),
-            ..CreatableTopic::default()
-        }],
-        timeout_ms: 3000,
-        ..CreateTopicsRequest::default()
-    }
+    let topic = CreatableTopic {
+        configs: configs
+            .iter()
+            .map(|(name, value)| requests::topic_config(name, value))
+            .collect(),
+        ..requests::new_topic(name, partitions, replication_factor)
+    };
+    requests::create_topic(topic, 3000)
 }
 
 fn replication_factor(world: &World, random: &SimRandom) -> i16 {
@@ -181,14 +168,7 @@ fn replication_factor(world: &World, random: &SimRandom) -> i16 {
 }
 
 async fn delete(world: &World, link: &mut Link, name: &str) {
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopicState {
-            name: Some(name.to_owned()),
-            ..DeleteTopicState::default()
-        }],
-        timeout_ms: 3000,
-        ..DeleteTopicsRequest::default()
-    };
+    let request = requests::delete_topic(name, 3000);
     // Collect every ID that the topic may have, because the checkers must ignore responses about a topic that may have been
     // deleted.
     let ids: Vec<_> = world
@@ -236,16 +216,7 @@ async fn add_partitions(world: &World, link: &mut Link, random: &SimRandom, name
     if count > PARTITIONS_MAX {
         return;
     }
-    let request = CreatePartitionsRequest {
-        topics: vec![CreatePartitionsTopic {
-            name: name.to_owned(),
-            count,
-            assignments: None,
-            ..CreatePartitionsTopic::default()
-        }],
-        timeout_ms: 3000,
-        ..CreatePartitionsRequest::default()
-    };
+    let request = requests::create_partitions(name, count, 3000);
     let reply = link.call(Route::Any, &request, NEWEST).await;
     let code = reply.map(|response| response.results.first().map(|r| ErrorCode(r.error_code)));
     let code = code.map(|code| code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
@@ -272,20 +243,13 @@ async fn add_partitions(world: &World, link: &mut Link, random: &SimRandom, name
 
 async fn alter(world: &World, link: &mut Link, random: &SimRandom, name: &str) {
     let (key, value) = swarm::altered_config(random);
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: TOPIC,
-            resource_name: name.to_owned(),
-            configs: vec![AlterableConfig {
-                name: key.to_owned(),
-                config_operation: if value.is_some() { SET } else { DELETE },
-                value: value.clone(),
-                ..AlterableConfig::default()
-            }],
-            ..AlterConfigsResource::default()
-        }],
-        ..IncrementalAlterConfigsRequest::default()
+    let config = AlterableConfig {
+        name: key.to_owned(),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value: value.clone(),
+        ..AlterableConfig::default()
     };
+    let request = requests::alter_configs(TOPIC, name, vec![config]);
     let reply = link.call(Route::Any, &request, NEWEST).await;
     let code = reply.map(|response| response.responses.first().map(|r| ErrorCode(r.error_code)));
     let code = code.map(|code| code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));

@@ -9,12 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
-use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use klamm_types::ErrorCode;
 
@@ -397,13 +396,7 @@ impl ClassicConsumer {
     }
 
     async fn heartbeat(&mut self) -> NextAction {
-        let request = HeartbeatRequest {
-            group_id: self.group.clone(),
-            generation_id: self.generation,
-            member_id: self.id.clone(),
-            group_instance_id: self.instance_id.clone(),
-            ..Default::default()
-        };
+        let request = requests::heartbeat(&self.group, &self.id, self.generation, self.instance_id.clone());
         let sent = self.world.moment();
         let Ok(response) = self.link.call(Route::Coordinator(&self.group), &request, NEWEST).await else {
             return NextAction::Step;
@@ -501,15 +494,7 @@ impl ClassicConsumer {
 
     async fn leave(&mut self) {
         self.world.ownership.release_all(&self.holder());
-        let request = LeaveGroupRequest {
-            group_id: self.group.clone(),
-            members: vec![MemberIdentity {
-                group_instance_id: self.instance_id.clone(),
-                member_id: std::mem::take(&mut self.id),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::leave_group(&self.group, std::mem::take(&mut self.id), self.instance_id.clone());
         // If the request is lost, the member is removed when its session expires.
         let _ = self.link.call(Route::Coordinator(&self.group), &request, NEWEST).await;
     }

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
 use klamm_io::time;
-use klamm_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 
 use super::{list_offsets, pick};
 use crate::coverage::Coverage;
@@ -36,19 +34,7 @@ async fn delete(world: &World, link: &mut Link, random: &SimRandom, topic: &Live
     let offset = start + random.below((end - start).unsigned_abs() + 1) as i64;
     world.history.may_delete_to(key, offset);
     let call = world.history.call();
-    let request = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: topic.name.clone(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index: partition,
-                offset,
-                ..DeleteRecordsPartition::default()
-            }],
-            ..DeleteRecordsTopic::default()
-        }],
-        timeout_ms: 2000,
-        ..DeleteRecordsRequest::default()
-    };
+    let request = requests::delete_records(&topic.name, partition, offset, 2000);
     let Ok(response) = link.call(Route::Leader(topic.id, partition), &request, NEWEST).await else {
         return;
     };

@@ -1,6 +1,7 @@
 //! Parses one partition of a Fetch response like the Java consumer.
 
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_builders::requests;
+use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_records::Batches;
 use klamm_types::{ErrorCode, NodeId};
@@ -28,18 +29,7 @@ pub fn sessionless_request(topic: &LiveTopic, partition: i32, offset: i64) -> Fe
         min_bytes: 1,
         max_bytes: 1 << 20,
         session_epoch: SESSIONLESS,
-        topics: vec![FetchTopic {
-            topic: topic.name.clone(),
-            topic_id: topic.id,
-            partitions: vec![FetchPartition {
-                partition,
-                fetch_offset: offset,
-                partition_max_bytes: 1 << 20,
-                ..FetchPartition::default()
-            }],
-            ..FetchTopic::default()
-        }],
-        ..FetchRequest::default()
+        ..requests::fetch((topic.name.as_str(), topic.id), partition, offset, 1 << 20)
     }
 }
 

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
 use klamm_io::time;
 use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
-use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
+use klamm_protocol::messages::join_group_request::JoinGroupRequest;
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
-use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use klamm_types::ErrorCode;
 
@@ -211,10 +211,7 @@ impl GroupMember {
             member_id: self.id.clone(),
             group_instance_id: self.instance_id.clone(),
             protocol_type: "sim".to_owned(),
-            protocols: vec![JoinGroupRequestProtocol {
-                name: "rounds".to_owned(),
-                ..Default::default()
-            }],
+            protocols: vec![requests::group_protocol("rounds", Vec::new())],
             ..Default::default()
         };
         let response = self
@@ -302,13 +299,7 @@ impl GroupMember {
     }
 
     fn heartbeat_request(&self, membership: &Membership) -> HeartbeatRequest {
-        HeartbeatRequest {
-            group_id: self.group.clone(),
-            generation_id: membership.generation,
-            member_id: self.id.clone(),
-            group_instance_id: self.instance_id.clone(),
-            ..Default::default()
-        }
+        requests::heartbeat(&self.group, &self.id, membership.generation, self.instance_id.clone())
     }
 
     async fn commit(&mut self, membership: &Membership) -> bool {
@@ -335,15 +326,7 @@ impl GroupMember {
 
     async fn leave(&mut self) {
         self.world.ownership.release_all(&self.holder());
-        let request = LeaveGroupRequest {
-            group_id: self.group.clone(),
-            members: vec![MemberIdentity {
-                group_instance_id: self.instance_id.clone(),
-                member_id: std::mem::take(&mut self.id),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::leave_group(&self.group, std::mem::take(&mut self.id), self.instance_id.clone());
         // If the request is lost, the member is removed when its session expires.
         let _ = self.link.call(Route::Coordinator(&self.group), &request, NEWEST).await;
     }

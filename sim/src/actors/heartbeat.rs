@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use klamm_builders::requests;
 use klamm_client::ClientError;
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use klamm_protocol::messages::streams_group_heartbeat_request::{
@@ -66,11 +67,8 @@ impl Heartbeat {
 
     async fn send_as_consumer(&self, link: &mut Link) -> Result<HeartbeatResult, ClientError> {
         let mut request = ConsumerGroupHeartbeatRequest {
-            group_id: self.group.clone(),
-            member_id: self.member_id.clone(),
-            member_epoch: self.epoch,
             instance_id: self.instance_id.clone(),
-            ..Default::default()
+            ..requests::consumer_heartbeat(&self.group, &self.member_id, self.epoch)
         };
         if let Some(full_state) = &self.full_state {
             request.rebalance_timeout_ms = REBALANCE_TIMEOUT_MS as i32;

@@ -1,7 +1,7 @@
 //! A client that queries the earliest and latest offsets of partitions.
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use klamm_types::ErrorCode;
 
 use super::{pick, think};
@@ -36,20 +36,7 @@ pub async fn run(world: World, mut link: Link, random: SimRandom) {
 
 /// Returns the offset for `timestamp`, which is [`EARLIEST`] or [`LATEST`].
 pub async fn call(link: &mut Link, topic: &LiveTopic, partition: i32, timestamp: i64) -> Result<i64, String> {
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: topic.name.clone(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: partition,
-                current_leader_epoch: -1,
-                timestamp,
-                ..ListOffsetsPartition::default()
-            }],
-            ..ListOffsetsTopic::default()
-        }],
-        ..ListOffsetsRequest::default()
-    };
+    let request = requests::list_offsets(&topic.name, partition, timestamp);
     let response = link
         .call(Route::Leader(topic.id, partition), &request, NEWEST)
         .await

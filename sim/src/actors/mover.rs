@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
 use klamm_io::time;
-use klamm_protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-};
 use klamm_types::ErrorCode;
 
 use super::pick;
@@ -29,18 +27,7 @@ pub async fn run(world: World, mut link: Link, random: SimRandom) {
 async fn start_move(world: &World, link: &mut Link, random: &SimRandom, topic: &LiveTopic, partition: i32) {
     let dirs = &world.swarm.log_dirs;
     let path = dirs[random.below(dirs.len() as u64) as usize].clone();
-    let request = AlterReplicaLogDirsRequest {
-        dirs: vec![AlterReplicaLogDir {
-            path: path.clone(),
-            topics: vec![AlterReplicaLogDirTopic {
-                name: topic.name.clone(),
-                partitions: vec![partition],
-                ..AlterReplicaLogDirTopic::default()
-            }],
-            ..AlterReplicaLogDir::default()
-        }],
-        ..AlterReplicaLogDirsRequest::default()
-    };
+    let request = requests::alter_replica_log_dir(&topic.name, partition, &path);
     let to = if random.one_in(2) {
         Route::Leader(topic.id, partition)
     } else {

@@ -1,10 +1,9 @@
 //! Offset commits and fetches for members of both group protocols. Each commit sends a higher offset than the last.
 
+use klamm_builders::requests;
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
-use klamm_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition};
 use klamm_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
@@ -44,22 +43,17 @@ pub async fn commit(
     let before = world.groups.expectation(world.moment(), offset_key);
     let value = world.groups.next(world.moment(), offset_key);
     let (group, topic, partition) = offset_key;
+    let committed = OffsetCommitRequestPartition {
+        partition_index: *partition,
+        committed_offset: value,
+        committed_metadata: Some(value.to_string()),
+        ..Default::default()
+    };
     let request = OffsetCommitRequest {
-        group_id: group.clone(),
         generation_id_or_member_epoch: committer.epoch,
         member_id: committer.id.to_owned(),
         group_instance_id: committer.instance_id.map(str::to_owned),
-        topics: vec![OffsetCommitRequestTopic {
-            name: topic.clone(),
-            partitions: vec![OffsetCommitRequestPartition {
-                partition_index: *partition,
-                committed_offset: value,
-                committed_metadata: Some(value.to_string()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::commit_offsets(group, topic.as_str(), vec![committed])
     };
     let to = Route::Coordinator(group);
     let response = link.call(to, &request, TOPIC_NAME_VERSION).await.ok()?;

@@ -1,10 +1,9 @@
 //! Sends one batch to one partition and classifies the response.
 
 use bytes::Bytes;
+use klamm_builders::requests;
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
-use klamm_protocol::Records;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
@@ -118,21 +117,8 @@ pub async fn call(
     random: &SimRandom,
 ) -> ProduceOutcome {
     let by_name = topic.is_stable && random.one_in(3);
-    let request = ProduceRequest {
-        acks,
-        timeout_ms: 2000,
-        topic_data: vec![TopicProduceData {
-            name: topic.name.clone(),
-            topic_id: topic.id,
-            partition_data: vec![PartitionProduceData {
-                index: partition,
-                records: Some(Records::Bytes(batch.bytes.clone())),
-                ..PartitionProduceData::default()
-            }],
-            ..TopicProduceData::default()
-        }],
-        ..ProduceRequest::default()
-    };
+    let records = batch.bytes.to_vec();
+    let request = requests::produce((topic.name.as_str(), topic.id), partition, records, acks, 2000);
     let to = Route::Leader(topic.id, partition);
     if acks == 0 {
         let sent = link.send_unanswered(to, &request).await;

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
-use klamm_protocol::Records;
-use klamm_protocol::messages::ProduceRequest;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Uuid};
 
@@ -37,20 +35,7 @@ async fn write(world: &World, link: &mut Link, random: &SimRandom, topic: Uuid) 
     for _ in 0..count {
         batch.push(world.swarm.wall(link.io()), None, Some(b"to do"));
     }
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 2000,
-        topic_data: vec![TopicProduceData {
-            name: TOPIC.to_owned(),
-            partition_data: vec![PartitionProduceData {
-                index: partition,
-                records: Some(Records::Bytes(batch.build().into())),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::produce(TOPIC, partition, batch.build(), -1, 2000);
     let Ok(reply) = link
         .call(Route::Leader(topic, partition), &request, TOPIC_NAME_VERSION)
         .await

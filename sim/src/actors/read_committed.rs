@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
 use klamm_protocol::Records;
 use klamm_protocol::messages::FetchRequest;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_records::control::ControlRecord;
 use klamm_records::{Batches, DecompressionLimits, Record};
@@ -74,17 +74,7 @@ pub async fn fetch(
         min_bytes: 1,
         max_bytes: 1 << 20,
         isolation_level: 1,
-        topics: vec![FetchTopic {
-            topic_id: topic,
-            partitions: vec![FetchPartition {
-                partition,
-                fetch_offset: from,
-                partition_max_bytes: 1 << 20,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::fetch(topic, partition, from, 1 << 20)
     };
     let reply = link
         .call(to, &request, NEWEST)

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
-use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
-use klamm_protocol::messages::{AlterPartitionReassignmentsRequest, MetadataRequest};
 
 use crate::coverage::Coverage;
 use crate::link::{Link, NEWEST, Route};
@@ -53,10 +52,7 @@ impl Reassigner {
 
     /// Picks a partition of a topic that is never deleted.
     async fn pick_partition(&mut self) -> Option<(String, i32)> {
-        let request = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let request = requests::metadata_of_all_topics();
         let mut topics = self.link.call(Route::Any, &request, NEWEST).await.ok()?.topics;
         topics.retain(|topic| topic.name.as_ref().is_some_and(|name| !name.starts_with("churn-")));
         let topic = topics.get(self.random.below(topics.len().max(1) as u64) as usize)?;
@@ -87,19 +83,7 @@ impl Reassigner {
         self.world
             .verdict
             .trace(|| format!("reassign {topic}-{partition} to {replicas:?}"));
-        let request = AlterPartitionReassignmentsRequest {
-            timeout_ms: 3000,
-            topics: vec![ReassignableTopic {
-                name: topic.to_owned(),
-                partitions: vec![ReassignablePartition {
-                    partition_index: partition,
-                    replicas,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::reassign(topic, partition, replicas, 3000);
         let response = self.link.call(Route::Any, &request, NEWEST).await.ok()?;
         let code = response.responses.first()?.partitions.first()?.error_code;
         (code == 0).then(|| self.world.counters.hit(counter))

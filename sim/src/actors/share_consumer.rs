@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use klamm_protocol::messages::{
-    IncrementalAlterConfigsRequest, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
-    share_acknowledge_request, share_fetch_request, share_fetch_response,
+    ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, share_acknowledge_request,
+    share_fetch_request, share_fetch_response,
 };
 use klamm_records::Batches;
 use klamm_types::{ErrorCode, NodeId, Uuid};
@@ -68,19 +68,7 @@ type Acknowledgements = BTreeMap<i64, AckType>;
 
 /// Sets `share.auto.offset.reset=earliest` for a group. Returns whether that succeeded.
 pub async fn read_from_earliest(link: &mut Link, group: &str) -> bool {
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: GROUP_RESOURCE,
-            resource_name: group.to_owned(),
-            configs: vec![AlterableConfig {
-                name: "share.auto.offset.reset".to_owned(),
-                value: Some("earliest".to_owned()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::set_config(GROUP_RESOURCE, group, "share.auto.offset.reset", "earliest");
     let reply = link.call(Route::Any, &request, NEWEST).await;
     reply.is_ok_and(|reply| reply.responses.iter().all(|result| result.error_code == 0))
 }

@@ -7,16 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
-use klamm_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use klamm_protocol::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
+use klamm_protocol::Request;
 use klamm_protocol::messages::*;
-use klamm_protocol::{Records, Request};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Uuid};
 
@@ -95,11 +90,7 @@ impl TransactionalProducer {
 
     async fn start(&mut self) -> Result<(), ReinitializeError> {
         let before = self.world.transactions.committed(&self.name);
-        let request = InitProducerIdRequest {
-            transactional_id: Some(self.name.clone()),
-            transaction_timeout_ms: TIMEOUT_MS,
-            ..Default::default()
-        };
+        let request = requests::init_transactions(&self.name, TIMEOUT_MS);
         let started = self.call_coordinator(&request, 5).await?;
         self.check(started.error_code)?;
         let next = committed(&mut self.link, &self.name).await.ok_or(ReinitializeError)?;
@@ -153,17 +144,7 @@ impl TransactionalProducer {
 
     async fn add_partition(&mut self, partition: i32) -> Result<(), ReinitializeError> {
         let (producer_id, epoch) = self.producer()?;
-        let request = AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: self.name.clone(),
-            v3_and_below_producer_id: producer_id,
-            v3_and_below_producer_epoch: epoch,
-            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
-                name: TOPIC.to_owned(),
-                partitions: vec![partition],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::add_partition_to_txn(&self.name, producer_id, epoch, TOPIC, partition);
         for _ in 0..TRIES_MAX {
             let added = self.call_coordinator(&request, 3).await?;
             let topic = added.results_by_topic_v3_and_below.first().ok_or(ReinitializeError)?;
@@ -194,18 +175,7 @@ impl TransactionalProducer {
         batch.push(self.link.io().clock.wall(), None, Some(value.as_bytes()));
         let request = ProduceRequest {
             transactional_id: Some(self.name.clone()),
-            acks: -1,
-            timeout_ms: 2000,
-            topic_data: vec![TopicProduceData {
-                name: TOPIC.to_owned(),
-                partition_data: vec![PartitionProduceData {
-                    index: partition,
-                    records: Some(Records::Bytes(batch.build().into())),
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
+            ..requests::produce(TOPIC, partition, batch.build(), -1, 2000)
         };
         let version = if self.uses_transaction_v2 { 12 } else { 11 };
         for _ in 0..TRIES_MAX {
@@ -241,31 +211,11 @@ impl TransactionalProducer {
     async fn commit_offset(&mut self, offset: i64) -> Result<(), ReinitializeError> {
         let (producer_id, epoch) = self.producer()?;
         if !self.uses_transaction_v2 {
-            let request = AddOffsetsToTxnRequest {
-                transactional_id: self.name.clone(),
-                producer_id,
-                producer_epoch: epoch,
-                group_id: self.name.clone(),
-                ..Default::default()
-            };
+            let request = requests::add_offsets_to_txn(&self.name, producer_id, epoch, &self.name);
             let added = self.call_coordinator(&request, NEWEST).await?;
             self.check(added.error_code)?;
         }
-        let request = TxnOffsetCommitRequest {
-            transactional_id: self.name.clone(),
-            group_id: self.name.clone(),
-            producer_id,
-            producer_epoch: epoch,
-            topics: vec![TxnOffsetCommitRequestTopic {
-                name: TOPIC.to_owned(),
-                partitions: vec![TxnOffsetCommitRequestPartition {
-                    committed_offset: offset,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::commit_txn_offset(&self.name, producer_id, epoch, &self.name, TOPIC, offset);
         let version = if self.uses_transaction_v2 { 5 } else { 4 };
         let name = self.name.clone();
         let committed = self
@@ -280,13 +230,7 @@ impl TransactionalProducer {
     /// Sends EndTxn and retries until the outcome is known.
     async fn end_transaction(&mut self, committed: bool) -> Result<(), ReinitializeError> {
         let (producer_id, epoch) = self.producer()?;
-        let request = EndTxnRequest {
-            transactional_id: self.name.clone(),
-            producer_id,
-            producer_epoch: epoch,
-            committed,
-            ..Default::default()
-        };
+        let request = requests::end_txn(&self.name, producer_id, epoch, committed);
         let version = if self.uses_transaction_v2 { 5 } else { 4 };
         for _ in 0..TRIES_MAX {
             if let Ok(ended) = self.call_coordinator(&request, version).await {
@@ -346,17 +290,8 @@ impl TransactionalProducer {
 /// Returns the committed offset of a transactional ID's group, or `None` if the request fails.
 pub async fn committed(link: &mut Link, transactional_id: &str) -> Option<i64> {
     let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: transactional_id.to_owned(),
-            topics: Some(vec![OffsetFetchRequestTopics {
-                name: TOPIC.to_owned(),
-                partition_indexes: vec![0],
-                ..Default::default()
-            }]),
-            ..Default::default()
-        }],
         require_stable: true,
-        ..Default::default()
+        ..requests::fetch_offset(transactional_id, TOPIC, 0)
     };
     let response = link
         .call(Route::Coordinator(transactional_id), &request, TOPIC_NAME_VERSION)

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
 use klamm_protocol::messages::add_raft_voter_request::Listener;
-use klamm_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use klamm_protocol::messages::{AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest};
+use klamm_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
 use crate::coverage::Coverage;
 use crate::link::{Link, NEWEST, Route};
@@ -22,14 +22,7 @@ pub async fn run(world: World, mut link: Link, random: SimRandom) {
 
 /// Adds a controller that is an observer, or else removes a voter if more than two remain.
 async fn change(world: &World, link: &mut Link, random: &SimRandom) -> Option<()> {
-    let describe = DescribeQuorumRequest {
-        topics: vec![TopicData {
-            topic_name: "__cluster_metadata".to_owned(),
-            partitions: vec![PartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let describe = requests::describe_quorum("__cluster_metadata");
     let response = link.call(Route::Any, &describe, NEWEST).await.ok()?;
     let quorum = response.topics.first()?.partitions.first()?;
     let removed = quorum.observers.iter().find_map(|observer| {

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::DescribeShareGroupOffsetsRequest;
-use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use klamm_types::ErrorCode;
 
 use super::wait_reason::WaitReason;
@@ -56,14 +55,7 @@ pub fn name(number: u64) -> String {
 
 /// Returns the group's lag for each partition, with -1 where it is unknown.
 pub async fn fetch_lag(world: &World, link: &mut Link, group: &str) -> Option<Vec<i64>> {
-    let request = DescribeShareGroupOffsetsRequest {
-        groups: vec![DescribeShareGroupOffsetsRequestGroup {
-            group_id: group.to_owned(),
-            topics: None,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::describe_share_offsets(group);
     let called = world.history.call();
     let reply = link.call(Route::Coordinator(group), &request, NEWEST).await.ok()?;
     let span = Span {

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::metadata_request::MetadataRequest;
 
 use crate::actors::dedicated_topic;
@@ -72,15 +72,7 @@ async fn observe(link: &mut Link) -> Result<BTreeMap<String, Topic>, String> {
 
 /// Returns the topic-level configuration overrides, without the throttles of the balancer.
 pub async fn configs(link: &mut Link, topic: &str) -> Result<BTreeMap<String, String>, String> {
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: TOPIC,
-            resource_name: topic.to_owned(),
-            configuration_keys: None,
-            ..DescribeConfigsResource::default()
-        }],
-        ..DescribeConfigsRequest::default()
-    };
+    let request = requests::describe_configs(TOPIC, topic);
     let response = link
         .call(Route::Any, &request, NEWEST)
         .await

@@ -3,19 +3,14 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
-use klamm_protocol::messages::alter_share_group_offsets_request::{
-    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
-};
 use klamm_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
 use klamm_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
-use klamm_protocol::messages::{
-    AlterShareGroupOffsetsRequest, DeleteGroupsRequest, ShareAcknowledgeRequest, ShareFetchRequest,
-    ShareGroupHeartbeatRequest,
-};
+use klamm_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
 use klamm_types::{ErrorCode, Uuid};
 
 use crate::actors::share_consumer;
@@ -173,10 +168,7 @@ async fn heartbeat(link: &mut Link, member: &str, epoch: &mut i32) -> bool {
 }
 
 async fn delete(link: &mut Link) -> bool {
-    let request = DeleteGroupsRequest {
-        groups_names: vec![GROUP.to_owned()],
-        ..Default::default()
-    };
+    let request = requests::delete_group(GROUP);
     let response = link.call(Route::Coordinator(GROUP), &request, NEWEST).await;
     let Some(code) = response
         .ok()
@@ -190,15 +182,7 @@ async fn delete(link: &mut Link) -> bool {
 }
 
 async fn reset(link: &mut Link) -> bool {
-    let request = AlterShareGroupOffsetsRequest {
-        group_id: GROUP.to_owned(),
-        topics: vec![AlterShareGroupOffsetsRequestTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![AlterShareGroupOffsetsRequestPartition::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::alter_share_offset(GROUP, TOPIC, 0, 0);
     let Ok(response) = link.call(Route::Coordinator(GROUP), &request, NEWEST).await else {
         return false;
     };

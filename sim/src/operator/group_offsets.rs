@@ -1,8 +1,6 @@
 //! Creates and deletes groups with one committed offset each, which are the keys and tombstones of `__consumer_offsets`.
 
-use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use klamm_protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
+use klamm_builders::requests;
 
 use super::context::{Context, RETAINED, choose, sleep_between};
 use super::model::{Content, KeyState};
@@ -47,19 +45,7 @@ pub(super) async fn check(context: &Context, link: &mut Link) -> Option<()> {
 async fn commit(context: &Context, link: &mut Link) -> Option<()> {
     let key = context.groups.lock().add(context.now_ms(), KeyState::Unknown);
     let offset = key as i64;
-    let request = OffsetCommitRequest {
-        group_id: name(key),
-        generation_id_or_member_epoch: -1,
-        topics: vec![OffsetCommitRequestTopic {
-            name: RETAINED.to_owned(),
-            partitions: vec![OffsetCommitRequestPartition {
-                committed_offset: offset,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::commit_offset(&name(key), RETAINED, 0, offset);
     let response = link
         .call(Route::Coordinator(&name(key)), &request, TOPIC_NAME_VERSION)
         .await
@@ -72,10 +58,7 @@ async fn commit(context: &Context, link: &mut Link) -> Option<()> {
 
 async fn delete(context: &Context, link: &mut Link, key: usize) -> Option<()> {
     context.groups.lock().set(key, KeyState::Unknown);
-    let request = DeleteGroupsRequest {
-        groups_names: vec![name(key)],
-        ..Default::default()
-    };
+    let request = requests::delete_group(&name(key));
     let response = link.call(Route::Coordinator(&name(key)), &request, NEWEST).await.ok()?;
     link.check("DeleteGroups", response.results.first()?.error_code).ok()?;
     context.world.verdict.trace(|| format!("writer: deletes {}", name(key)));
@@ -84,14 +67,7 @@ async fn delete(context: &Context, link: &mut Link, key: usize) -> Option<()> {
 }
 
 async fn fetch(link: &mut Link, group: &str) -> Result<Option<i64>, String> {
-    let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: group.to_owned(),
-            topics: None,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::fetch_all_offsets(group);
     let response = link.call(Route::Coordinator(group), &request, TOPIC_NAME_VERSION).await;
     let response = response.map_err(|error| error.to_string())?;
     let result = response.groups.first().ok_or("OffsetFetch returned no group")?;

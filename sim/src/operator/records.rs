@@ -1,7 +1,6 @@
 //! Checks that a `read_committed` consumer finds the keys of the model, and the same keys on every in-sync replica.
 
-use klamm_protocol::messages::ListOffsetsRequest;
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use klamm_builders::requests;
 use klamm_types::{NodeId, PartitionId};
 
 use super::context::{COMPACTED, Context, EXPIRING, Partition};
@@ -125,20 +124,7 @@ pub(super) async fn list_offset(
     (topic, index): (&str, i32),
     timestamp: i64,
 ) -> Result<i64, String> {
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: topic.to_owned(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: index,
-                current_leader_epoch: -1,
-                timestamp,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::list_offsets(topic, index, timestamp);
     let response = link
         .call(Route::Leader(context.topic_id(topic)?, index), &request, NEWEST)
         .await;

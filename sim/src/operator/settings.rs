@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_metadata::{ConfigResource, MetadataImage, ResourceType};
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_types::{ErrorCode, NodeId};
 
 use super::context::{COMPACTED, Context, EXPIRING, RETAINED, choose, sleep_between};
@@ -142,15 +141,7 @@ async fn alter(context: &Context, link: &mut Link, resource: &ConfigResource, va
         value: value.clone(),
         ..Default::default()
     });
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: resource.kind.id(),
-            resource_name: resource.name.clone(),
-            configs: configs.collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::alter_configs(resource.kind.id(), &resource.name, configs.collect());
     let route = resource.name.parse().map_or(Route::Any, |id| Route::Node(NodeId(id)));
     let response = link
         .call(route, &request, NEWEST)

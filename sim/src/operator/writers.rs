@@ -1,10 +1,9 @@
 //! The producers of an operator run. They write keys, tombstones and transactions, and record each outcome in the model.
 
+use klamm_builders::requests;
 use klamm_client::new_topic;
 use klamm_io::sim::SimRandom;
-use klamm_protocol::Records;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use klamm_protocol::messages::{CreateTopicsRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest};
+use klamm_protocol::messages::ProduceRequest;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence};
 
@@ -37,11 +36,7 @@ pub(super) async fn create_topic(
     }
     let mut topic = new_topic(name, &configs);
     topic.num_partitions = partitions;
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms: 3000,
-        ..Default::default()
-    };
+    let request = requests::create_topic(topic, 3000);
     let response = link.call(Route::Any, &request, NEWEST).await;
     context
         .topic_id(name)
@@ -92,11 +87,7 @@ pub(super) async fn write_transactions(context: &Context, mut link: Link) {
 
 /// Starts a new producer epoch, which aborts an open transaction.
 pub(super) async fn init_producer(link: &mut Link) -> Result<Producer, String> {
-    let request = InitProducerIdRequest {
-        transactional_id: Some(TRANSACTIONAL_ID.to_owned()),
-        transaction_timeout_ms: 10_000,
-        ..Default::default()
-    };
+    let request = requests::init_transactions(TRANSACTIONAL_ID, 10_000);
     let response = link.call(COORDINATOR, &request, TRANSACTION_VERSION).await;
     let response = response.map_err(|error| error.to_string())?;
     link.check("InitProducerId", response.error_code)?;
@@ -127,13 +118,7 @@ async fn transact(
     for (partition, key, _) in &written {
         partition.model.lock().set(*key, KeyState::Unknown);
     }
-    let request = EndTxnRequest {
-        transactional_id: TRANSACTIONAL_ID.to_owned(),
-        producer_id: producer.0,
-        producer_epoch: producer.1,
-        committed,
-        ..Default::default()
-    };
+    let request = requests::end_txn(TRANSACTIONAL_ID, producer.0, producer.1, committed);
     let response = link.call(COORDINATOR, &request, TRANSACTION_VERSION).await;
     let response = response.map_err(|error| error.to_string())?;
     context.world.verdict.trace(|| {
@@ -169,18 +154,7 @@ async fn produce(
     let (topic, index) = (partition.topic, partition.index);
     let request = ProduceRequest {
         transactional_id: producer.map(|_| TRANSACTIONAL_ID.to_owned()),
-        acks: -1,
-        timeout_ms: 1000,
-        topic_data: vec![TopicProduceData {
-            name: topic.to_owned(),
-            partition_data: vec![PartitionProduceData {
-                index,
-                records: Some(Records::Bytes(batch.build().into())),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::produce(topic, index, batch.build(), -1, 1000)
     };
     let response = link
         .call(

@@ -52,6 +52,7 @@ const LEVELS: &[(&str, u8, bool)] = &[
     ("klamm", 11, false),
     // The test kit is on the same level as `klamm`, so that it cannot depend on the node whose tests use it.
     ("klamm-testkit", 11, false),
+    ("klamm-builders", 11, true),
     ("klamm-sim", 12, false),
     ("klamm-compat", 12, false),
     ("klamm-bench", 12, false),

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use klamm_builders::requests;
 use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use klamm_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
-use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
+use klamm_protocol::messages::join_group_request::JoinGroupRequest;
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
@@ -53,11 +54,8 @@ impl Member {
 
     pub(super) fn request(&self) -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest {
-            group_id: self.group.to_owned(),
-            member_id: self.id.to_owned(),
             instance_id: self.instance.map(str::to_owned),
-            member_epoch: self.epoch,
-            ..Default::default()
+            ..requests::consumer_heartbeat(self.group, self.id, self.epoch)
         }
     }
 
@@ -92,11 +90,7 @@ pub(super) fn static_join(
 }
 
 pub(super) fn join(group: &str, member: &str, reason: Option<&str>) -> JoinGroupRequest {
-    let protocol = JoinGroupRequestProtocol {
-        name: "range".to_owned(),
-        metadata: subscription().into(),
-        ..Default::default()
-    };
+    let protocol = requests::group_protocol("range", subscription());
     JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: LONG_TIMEOUT_MS,
@@ -156,14 +150,9 @@ pub(super) fn sync_as(
         ..Default::default()
     });
     let request = SyncGroupRequest {
-        group_id: group.to_owned(),
-        generation_id: generation,
-        member_id: member.to_owned(),
         group_instance_id: instance.map(str::to_owned),
-        protocol_type: Some("consumer".to_owned()),
-        protocol_name: Some("range".to_owned()),
         assignments: assignments.collect(),
-        ..Default::default()
+        ..requests::sync_group(group, member, generation)
     };
     let response = connection.call(5, &request)?;
     ensure!(response.error_code == 0, "sync {group}: {response:?}");

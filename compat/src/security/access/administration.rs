@@ -1,6 +1,7 @@
 //! Builds the test client's administrative requests: the cluster, topic and configuration APIs, and the controller APIs
 //! that normally only nodes call.
 
+use klamm_builders::requests;
 use klamm_protocol::messages::*;
 
 use super::grants::{GROUP, MISSING_TOPIC, TOPIC};
@@ -8,14 +9,7 @@ use super::requests::{Requests, UNKNOWN_NODE_ID};
 
 pub(super) fn descriptions(requests: &mut Requests) {
     requests.add_for_broker(|version| MetadataRequest {
-        topics: Some(
-            [TOPIC, MISSING_TOPIC]
-                .map(|name| metadata_request::MetadataRequestTopic {
-                    name: Some(name.to_owned()),
-                    ..Default::default()
-                })
-                .into(),
-        ),
+        topics: Some([TOPIC, MISSING_TOPIC].map(requests::metadata_topic).into()),
         include_cluster_authorized_operations: (8..=10).contains(&version),
         include_topic_authorized_operations: version >= 8,
         ..Default::default()
@@ -77,26 +71,14 @@ pub(super) fn configurations(requests: &mut Requests) {
         host_filter: None,
         ..Default::default()
     });
-    requests.add_for_both(|_| DescribeQuorumRequest {
-        topics: vec![describe_quorum_request::TopicData {
-            topic_name: "__cluster_metadata".to_owned(),
-            partitions: vec![Default::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    });
+    requests.add_for_both(|_| requests::describe_quorum("__cluster_metadata"));
     requests.add_for_both(|_| ListPartitionReassignmentsRequest::default());
 }
 
 pub(super) fn topic_changes(requests: &mut Requests) {
     requests.add_for_both(|_| CreateTopicsRequest {
         topics: [TOPIC, MISSING_TOPIC]
-            .map(|name| create_topics_request::CreatableTopic {
-                name: name.to_owned(),
-                num_partitions: 1,
-                replication_factor: 1,
-                ..Default::default()
-            })
+            .map(|name| requests::new_topic(name, 1, 1))
             .into(),
         validate_only: true,
         ..Default::default()
@@ -141,26 +123,8 @@ pub(super) fn replica_changes(requests: &mut Requests) {
         }]),
         ..Default::default()
     });
-    requests.add_for_both(|_| AlterPartitionReassignmentsRequest {
-        topics: vec![alter_partition_reassignments_request::ReassignableTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![Default::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    });
-    requests.add_for_broker(|_| AlterReplicaLogDirsRequest {
-        dirs: vec![alter_replica_log_dirs_request::AlterReplicaLogDir {
-            path: "/nowhere".to_owned(),
-            topics: vec![alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
-                name: TOPIC.to_owned(),
-                partitions: vec![0],
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    });
+    requests.add_for_both(|_| requests::reassign(TOPIC, 0, None, 60_000));
+    requests.add_for_broker(|_| requests::alter_replica_log_dir(TOPIC, 0, "/nowhere"));
 }
 
 pub(super) fn cluster_changes(requests: &mut Requests) {
@@ -203,14 +167,7 @@ pub(super) fn cluster_changes(requests: &mut Requests) {
     });
     requests.add_for_both(|_| CreateAclsRequest {
         // This ACL is invalid, so the request creates nothing.
-        creations: vec![create_acls_request::AclCreation {
-            resource_type: 4,
-            resource_name: "none".to_owned(),
-            principal: "User:a".to_owned(),
-            operation: 3,
-            permission_type: 3,
-            ..Default::default()
-        }],
+        creations: vec![requests::allow(4, "none", "User:a", "", 3)],
         ..Default::default()
     });
     requests.add_for_both(|_| DeleteAclsRequest {

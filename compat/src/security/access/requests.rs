@@ -2,6 +2,7 @@
 //! missing topic, a group and a transactional ID. No request changes state that a later request depends on.
 
 use anyhow::{Context, Result};
+use klamm_builders::requests;
 use klamm_protocol::Request;
 use klamm_protocol::messages::*;
 use klamm_types::Uuid;
@@ -119,16 +120,7 @@ fn produce_and_fetch(requests: &mut Requests, ids: &AssignedIds) {
     });
     requests.add_for_broker(|_| FetchRequest {
         max_bytes: 1_000,
-        topics: vec![fetch_request::FetchTopic {
-            topic: TOPIC.to_owned(),
-            topic_id: ids.topic_id,
-            partitions: vec![fetch_request::FetchPartition {
-                partition_max_bytes: 1_000,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::fetch((TOPIC, ids.topic_id), 0, 0, 1_000)
     });
     requests.add_labeled_for_broker("a follower", |version| FetchRequest {
         replica_id: if version < 15 { UNKNOWN_NODE_ID } else { -1 },
@@ -136,13 +128,7 @@ fn produce_and_fetch(requests: &mut Requests, ids: &AssignedIds) {
             replica_id: if version < 15 { -1 } else { UNKNOWN_NODE_ID },
             ..Default::default()
         },
-        topics: vec![fetch_request::FetchTopic {
-            topic: TOPIC.to_owned(),
-            topic_id: ids.topic_id,
-            partitions: vec![Default::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::fetch((TOPIC, ids.topic_id), 0, 0, 0)
     });
 }
 
@@ -193,17 +179,11 @@ fn transactional_id() -> String {
 }
 
 fn committed_offsets(requests: &mut Requests, ids: &AssignedIds) {
+    let topic = |version: i16| (TOPIC, if version < 10 { Uuid::ZERO } else { ids.topic_id });
     requests.add_for_broker(|version| OffsetCommitRequest {
-        group_id: group(),
         generation_id_or_member_epoch: 5,
         member_id: "nobody".to_owned(),
-        topics: vec![offset_commit_request::OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            topic_id: if version < 10 { Uuid::ZERO } else { ids.topic_id },
-            partitions: vec![Default::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::commit_offset(GROUP, topic(version), 0, 0)
     });
     requests.add_for_broker(|version| match version {
         ..8 => OffsetFetchRequest {
@@ -215,19 +195,7 @@ fn committed_offsets(requests: &mut Requests, ids: &AssignedIds) {
             }]),
             ..Default::default()
         },
-        8.. => OffsetFetchRequest {
-            groups: vec![offset_fetch_request::OffsetFetchRequestGroup {
-                group_id: group(),
-                topics: Some(vec![offset_fetch_request::OffsetFetchRequestTopics {
-                    name: TOPIC.to_owned(),
-                    topic_id: if version < 10 { Uuid::ZERO } else { ids.topic_id },
-                    partition_indexes: vec![0],
-                    ..Default::default()
-                }]),
-                ..Default::default()
-            }],
-            ..Default::default()
-        },
+        8.. => requests::fetch_offset(GROUP, topic(version), 0),
     });
 }
 
@@ -249,11 +217,7 @@ fn members(requests: &mut Requests) {
         protocols: vec![Default::default()],
         ..Default::default()
     });
-    requests.add_for_broker(|_| HeartbeatRequest {
-        group_id: group(),
-        member_id: "nobody".to_owned(),
-        ..Default::default()
-    });
+    requests.add_for_broker(|_| requests::heartbeat(GROUP, "nobody", 0, None));
     requests.add_for_broker(|_| SyncGroupRequest {
         group_id: group(),
         member_id: "nobody".to_owned(),
@@ -286,10 +250,7 @@ fn groups(requests: &mut Requests) {
         ..Default::default()
     });
     requests.add_for_broker(|_| ListGroupsRequest::default());
-    requests.add_for_broker(|_| DeleteGroupsRequest {
-        groups_names: vec![group()],
-        ..Default::default()
-    });
+    requests.add_for_broker(|_| requests::delete_group(GROUP));
     requests.add_for_broker(|_| OffsetDeleteRequest {
         group_id: group(),
         topics: vec![offset_delete_request::OffsetDeleteRequestTopic {
@@ -298,11 +259,8 @@ fn groups(requests: &mut Requests) {
         }],
     });
     requests.add_for_broker(|_| ConsumerGroupHeartbeatRequest {
-        group_id: group(),
-        member_id: "nobody".to_owned(),
-        member_epoch: 5,
         subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
-        ..Default::default()
+        ..requests::consumer_heartbeat(GROUP, "nobody", 5)
     });
     requests.add_for_broker(|_| ConsumerGroupDescribeRequest {
         group_ids: vec![group()],
@@ -395,31 +353,14 @@ fn transactions(requests: &mut Requests) {
             },
         }
     });
-    requests.add_for_broker(|_| AddOffsetsToTxnRequest {
-        transactional_id: transactional_id(),
-        producer_id: 5,
-        group_id: GROUP.to_owned(),
-        ..Default::default()
-    });
-    requests.add_for_broker(|_| EndTxnRequest {
-        transactional_id: transactional_id(),
-        producer_id: 5,
-        ..Default::default()
-    });
+    requests.add_for_broker(|_| requests::add_offsets_to_txn(TRANSACTIONAL_ID, 5, 0, GROUP));
+    requests.add_for_broker(|_| requests::end_txn(TRANSACTIONAL_ID, 5, 0, false));
 }
 
 fn transaction_markers_and_queries(requests: &mut Requests, ids: &AssignedIds) {
-    requests.add_for_broker(|version| TxnOffsetCommitRequest {
-        transactional_id: transactional_id(),
-        group_id: GROUP.to_owned(),
-        producer_id: 5,
-        topics: vec![txn_offset_commit_request::TxnOffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            topic_id: if version < 6 { Uuid::ZERO } else { ids.topic_id },
-            partitions: vec![Default::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
+    requests.add_for_broker(|version| {
+        let topic_id = if version < 6 { Uuid::ZERO } else { ids.topic_id };
+        requests::commit_txn_offset(TRANSACTIONAL_ID, 5, 0, GROUP, (TOPIC, topic_id), 0)
     });
     requests.add_for_broker(|_| WriteTxnMarkersRequest {
         markers: vec![write_txn_markers_request::WritableTxnMarker {

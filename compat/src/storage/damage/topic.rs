@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_builders::requests;
 use klamm_records::{Batch, BatchBuilder, BatchSpec, DecompressionLimits};
 use klamm_testkit::Connection;
 use klamm_types::{ErrorCode, Timestamp};
@@ -172,22 +172,7 @@ impl Topic {
 
     /// Fetches the batch at `offset`. Returns no bytes if the leader cannot serve that offset.
     pub(super) fn fetch_batch(&self, leader: &mut Connection, offset: i64) -> Result<Vec<u8>> {
-        let partition = FetchPartition {
-            fetch_offset: offset,
-            partition_max_bytes: BATCH_BYTES as i32,
-            ..Default::default()
-        };
-        let topic = FetchTopic {
-            topic: self.name.clone(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = FetchRequest {
-            replica_id: -1,
-            topics: vec![topic],
-            session_epoch: -1,
-            ..Default::default()
-        };
+        let request = requests::fetch(self.name.as_str(), 0, offset, BATCH_BYTES as i32);
         let response = leader.call(12, &request)?;
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.context("no partition in the Fetch response")?;

@@ -9,9 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use klamm_protocol::Records;
-use klamm_protocol::messages::ProduceRequest;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use klamm_builders::requests;
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_testkit::{ConnectionOptions, PipedNode};
 use klamm_types::{ErrorCode, Timestamp};
@@ -91,19 +89,7 @@ impl Host {
 
     /// Produces a batch to the topic `orders`.
     fn produce(&self, batch: &[u8]) -> ErrorCode {
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 60_000,
-            topic_data: vec![TopicProduceData {
-                name: "orders".to_owned(),
-                partition_data: vec![PartitionProduceData {
-                    records: Some(Records::Bytes(batch.to_vec().into())),
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::produce("orders", 0, batch.to_vec(), -1, 60_000);
         let options = ConnectionOptions {
             client_id: "log-test",
             connect_timeout: None,

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
+use klamm_builders::requests;
+use klamm_protocol::Request;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_protocol::messages::*;
-use klamm_protocol::{Records, Request};
 use klamm_testkit::{Connection, ConnectionOptions, NodeProcess, Signal, decode_response};
 use klamm_types::ErrorCode;
 
@@ -153,11 +152,8 @@ impl Client {
     /// Creates topics and returns the first error code, or `None` if the node closes the connection.
     pub(crate) fn create_topics(&mut self, names: &[String], configs: &[CreatableTopicConfig]) -> Option<ErrorCode> {
         let topic = |name: &String| CreatableTopic {
-            name: name.clone(),
-            num_partitions: 1,
-            replication_factor: 1,
             configs: configs.to_vec(),
-            ..Default::default()
+            ..requests::new_topic(name, 1, 1)
         };
         let request = CreateTopicsRequest {
             topics: names.iter().map(topic).collect(),
@@ -171,21 +167,7 @@ impl Client {
 
     /// Produces and returns the error code and offset, or `None` if the node closes the connection.
     pub(crate) fn produce(&mut self, topic: &str, records: &[u8]) -> Option<(ErrorCode, i64)> {
-        let partition = PartitionProduceData {
-            index: 0,
-            records: Some(Records::Bytes(records.to_vec().into())),
-            ..Default::default()
-        };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 10_000,
-            topic_data: vec![TopicProduceData {
-                name: topic.to_owned(),
-                partition_data: vec![partition],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::produce(topic, 0, records.to_vec(), -1, 10_000);
         let start_time = Instant::now();
         loop {
             let response = self.try_call(&request, 9)?;
@@ -201,20 +183,7 @@ impl Client {
     }
 
     pub(crate) fn log_end_offset(&mut self, topic: &str) -> i64 {
-        let latest = ListOffsetsPartition {
-            timestamp: -1,
-            current_leader_epoch: -1,
-            ..Default::default()
-        };
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            topics: vec![ListOffsetsTopic {
-                name: topic.to_owned(),
-                partitions: vec![latest],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::list_offsets(topic, 0, -1);
         let response = self.call(&request, 6);
         let partition = &response.topics[0].partitions[0];
         assert_eq!(partition.error_code, 0);
@@ -222,10 +191,7 @@ impl Client {
     }
 
     pub(crate) fn topics(&mut self) -> Vec<String> {
-        let all = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let all = requests::metadata_of_all_topics();
         let topics = self.call(&all, 9).topics;
         topics.into_iter().filter_map(|topic| topic.name).collect()
     }

@@ -4,7 +4,7 @@
 //! In both Kafka and Klamm, a failed append returns KAFKA_STORAGE_ERROR and takes the directory offline. If all log
 //! directories or the metadata log directory are offline, the process exits with code 1.
 
-use klamm_protocol::messages::create_topics_request::CreatableTopicConfig;
+use klamm_builders::requests;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -59,11 +59,7 @@ fn a_failed_metadata_log_write_stops_the_node() {
     let mut created = Vec::new();
     loop {
         let names: Vec<String> = (0..20).map(|n| format!("topic-{:04}", created.len() + n)).collect();
-        let long = CreatableTopicConfig {
-            name: "follower.replication.throttled.replicas".to_owned(),
-            value: Some("1:1,".repeat(8000)),
-            ..Default::default()
-        };
+        let long = requests::topic_config("follower.replication.throttled.replicas", &"1:1,".repeat(8000));
         match client.create_topics(&names, &[long]) {
             Some(ErrorCode::NONE) => created.extend(names),
             _ => break,

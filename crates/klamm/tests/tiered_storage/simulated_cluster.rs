@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
+use klamm_builders::requests;
 use klamm_client::{
     Admin, Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, IsolationLevel, PartitionConsumer, Producer,
     ProducerConfig, ProducerRecord, StartOffset, Target, new_topic, resource_type,
@@ -15,9 +16,6 @@ use klamm_io::object_store::StoreErrorKind;
 use klamm_io::sim::{BucketBehavior, SimBucket, SimHost, Simulation};
 use klamm_io::{Disk, TaskKind, time};
 use klamm_protocol::messages::create_topics_request::CreatableReplicaAssignment;
-use klamm_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use klamm_remote::{SegmentStorage, StorageSettings, tools};
 use klamm_types::{NodeId, TopicPartition};
 use tokio::sync::oneshot;
@@ -163,20 +161,7 @@ impl Cluster {
 
     /// Deletes the records below `offset` from the first partition of a topic, which broker 1 must lead.
     pub(super) async fn delete_records(&self, topic: &str, offset: i64) {
-        let partition = DeleteRecordsPartition {
-            offset,
-            ..Default::default()
-        };
-        let topic = DeleteRecordsTopic {
-            name: topic.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = DeleteRecordsRequest {
-            topics: vec![topic],
-            timeout_ms: 10_000,
-            ..Default::default()
-        };
+        let request = requests::delete_records(topic, 0, offset, 10_000);
         let response = self.client.send_once(Target::Node(1), &request).await.unwrap();
         assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
     }

@@ -1,10 +1,10 @@
 //! Tests authorization on a node with ACLs. All clients are `User:ANONYMOUS`, and connections from the node's own address
 //! may perform every operation.
 
+use klamm_builders::requests;
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_protocol::Request;
 use klamm_protocol::messages::create_acls_request::AclCreation;
-use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
@@ -22,24 +22,12 @@ const ALL: i8 = 2;
 const DESCRIBE: i8 = 8;
 
 fn allow(resource_type: i8, name: &str, host: &str, operation: i8) -> AclCreation {
-    AclCreation {
-        resource_type,
-        resource_name: name.to_owned(),
-        resource_pattern_type: 3,
-        principal: "User:ANONYMOUS".to_owned(),
-        host: host.to_owned(),
-        operation,
-        permission_type: 3,
-        ..Default::default()
-    }
+    requests::allow(resource_type, name, "User:ANONYMOUS", host, operation)
 }
 
 async fn create_acls(node: &Node, creations: Vec<AclCreation>) {
     let count = node.metadata.load().image.acls.len() + creations.len();
-    let request = CreateAclsRequest {
-        creations,
-        ..Default::default()
-    };
+    let request = requests::create_acls(creations);
     let created = node.send(&request).await;
     assert!(
         created.results.iter().all(|result| result.error_code == 0),
@@ -65,10 +53,7 @@ async fn deny_other_hosts(node: &Node) {
 
 fn metadata_request(topic: &str) -> MetadataRequest {
     MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic {
-            name: Some(topic.to_owned()),
-            ..Default::default()
-        }]),
+        topics: Some(vec![requests::metadata_topic(topic)]),
         include_topic_authorized_operations: true,
         ..Default::default()
     }
@@ -97,10 +82,7 @@ fn a_topic_is_hidden_without_describe_permission() {
                 "{topic}"
             );
         }
-        let all = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let all = requests::metadata_of_all_topics();
         assert_eq!(send_from_other_host(&node, CLIENT_PORT, &all).await.topics, []);
         create_acls(&node, vec![allow(TOPIC, "t", "*", DESCRIBE)]).await;
         assert_eq!(describe("t").await, (ErrorCode::NONE, 1 << DESCRIBE));
@@ -112,10 +94,7 @@ fn a_topic_is_hidden_without_describe_permission() {
 fn creating_acls_requires_permission_on_both_listeners() {
     with_node(AUTHORIZER, |node| async move {
         deny_other_hosts(&node).await;
-        let request = CreateAclsRequest {
-            creations: vec![allow(CLUSTER, "kafka-cluster", "*", ALL)],
-            ..Default::default()
-        };
+        let request = requests::create_acls(vec![allow(CLUSTER, "kafka-cluster", "*", ALL)]);
         for port in [CLIENT_PORT, CONTROLLER_PORT] {
             let response = send_from_other_host(&node, port, &request).await;
             let code = ErrorCode(response.results[0].error_code);
@@ -182,10 +161,7 @@ fn an_acl_code_of_zero_closes_the_connection() {
                 let result = node.connect(port).await.send(&request).await;
                 assert_eq!(result.is_ok(), expects_response, "{operation} by port {port}");
             }
-            let creation = CreateAclsRequest {
-                creations: vec![allow(0, "t", "*", ALL)],
-                ..Default::default()
-            };
+            let creation = requests::create_acls(vec![allow(0, "t", "*", ALL)]);
             assert!(node.connect(port).await.send(&creation).await.is_err());
         }
     });
@@ -204,10 +180,7 @@ fn acl_requests_are_rejected_without_an_authorizer() {
         let disabled = ErrorCode::SECURITY_DISABLED.0;
         assert_eq!(node.send(&any).await.error_code, disabled);
         assert_eq!(node.send_to_controller(&any).await.error_code, disabled);
-        let create_acls = CreateAclsRequest {
-            creations: vec![allow(TOPIC, "t", "*", ALL)],
-            ..Default::default()
-        };
+        let create_acls = requests::create_acls(vec![allow(TOPIC, "t", "*", ALL)]);
         assert_eq!(node.send(&create_acls).await.results[0].error_code, disabled);
     });
 }
@@ -221,27 +194,12 @@ fn full_topic_access_cannot_erase_the_audit_topic() {
         deny_other_hosts(&node).await;
         create_acls(&node, vec![allow(TOPIC, "*", "*", ALL)]).await;
         let delete_records = async |topic: &str| {
-            let request = DeleteRecordsRequest {
-                topics: vec![delete_records_request::DeleteRecordsTopic {
-                    name: topic.to_owned(),
-                    partitions: vec![Default::default()],
-                    ..Default::default()
-                }],
-                timeout_ms: 1000,
-                ..Default::default()
-            };
+            let request = requests::delete_records(topic, 0, 0, 1000);
             let response = send_from_other_host(&node, CLIENT_PORT, &request).await;
             ErrorCode(response.topics[0].partitions[0].error_code)
         };
         let delete = async |topic: &str, port: u16| {
-            let request = DeleteTopicsRequest {
-                topics: vec![delete_topics_request::DeleteTopicState {
-                    name: Some(topic.to_owned()),
-                    ..Default::default()
-                }],
-                timeout_ms: 1000,
-                ..Default::default()
-            };
+            let request = requests::delete_topic(topic, 1000);
             ErrorCode(send_from_other_host(&node, port, &request).await.responses[0].error_code)
         };
         assert_eq!(delete_records("t").await, ErrorCode::NONE);

@@ -3,11 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::Connection;
 use klamm_io::time;
-use klamm_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use klamm_protocol::messages::create_topics_request::CreatableTopic;
-use klamm_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
@@ -40,33 +38,12 @@ fn events_about<'a>(events: &'a [Value], api: &str, name: &str) -> Vec<&'a Value
 }
 
 fn creation(name: &str) -> CreateTopicsRequest {
-    CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        }],
-        timeout_ms: 1000,
-        ..Default::default()
-    }
+    requests::create_topic(requests::new_topic(name, 1, 1), 1000)
 }
 
 /// Builds a request that deletes no records.
 fn deletion(topic: &str, partition_index: i32) -> DeleteRecordsRequest {
-    DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: topic.to_owned(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index,
-                offset: 0,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        timeout_ms: 1000,
-        ..Default::default()
-    }
+    requests::delete_records(topic, partition_index, 0, 1000)
 }
 
 fn config_change(kind: i8, name: &str, key: &str, value: &str) -> AlterConfigsResource {
@@ -222,15 +199,7 @@ fn the_audit_topic_cannot_be_added_to_a_transaction() {
     with_node("", |node| async move {
         let topic = "__klamm_audit";
         assert_eq!(node.create_topic(topic, 1).await, ErrorCode::NONE);
-        let request = AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: "producer".to_owned(),
-            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
-                name: topic.to_owned(),
-                partitions: vec![0],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::add_partition_to_txn("producer", 0, 0, topic, 0);
         let response = node.connect(CLIENT_PORT).await.send_version(&request, 3).await.unwrap();
         let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
         assert_eq!(results[0].partition_error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
-use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use klamm_protocol::messages::delete_topics_request::DeleteTopicState;
 use klamm_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -15,10 +15,7 @@ use klamm_types::{ErrorCode, NodeId, Uuid};
 use super::node::{CLIENT_PORT, CLUSTER_ID, CONTROLLER_PORT, with_node};
 
 fn topics_named(names: &[&str]) -> MetadataRequest {
-    let topics = names.iter().map(|name| MetadataRequestTopic {
-        name: Some((*name).to_owned()),
-        ..Default::default()
-    });
+    let topics = names.iter().map(|name| requests::metadata_topic(name));
     MetadataRequest {
         topics: Some(topics.collect()),
         allow_auto_topic_creation: false,
@@ -101,16 +98,7 @@ fn topics_are_created_and_described() {
 fn topics_are_expanded_and_deleted() {
     with_node("", |node| async move {
         assert_eq!(node.create_topic("t", 3).await, ErrorCode::NONE);
-        let grow = CreatePartitionsRequest {
-            topics: vec![create_partitions_request::CreatePartitionsTopic {
-                name: "t".to_owned(),
-                count: 5,
-                assignments: None,
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
+        let grow = requests::create_partitions("t", 5, 1000);
         assert_eq!(node.send(&grow).await.results[0].error_code, 0);
         node.wait_until(|image| {
             image
@@ -120,14 +108,7 @@ fn topics_are_expanded_and_deleted() {
         })
         .await;
 
-        let delete = DeleteTopicsRequest {
-            topics: vec![delete_topics_request::DeleteTopicState {
-                name: Some("t".to_owned()),
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
+        let delete = requests::delete_topic("t", 1000);
         assert_eq!(node.send(&delete).await.responses[0].error_code, 0);
         node.wait_until(|image| image.topics.id("t").is_none()).await;
     });
@@ -257,17 +238,15 @@ fn producer_ids_ascend_and_transactional_ids_go_to_their_coordinator() {
             last = response.producer_id;
         }
         assert_eq!(last, 1499, "no ID is skipped between the two blocks");
-        let check = |id: &str, timeout_ms: i32| InitProducerIdRequest {
-            transactional_id: Some(id.to_owned()),
-            transaction_timeout_ms: timeout_ms,
-            ..Default::default()
-        };
         for (id, timeout_ms, expected) in [
             ("tx", 1000, ErrorCode::NOT_COORDINATOR),
             ("tx", 0, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
             ("", 1000, ErrorCode::INVALID_REQUEST),
         ] {
-            let response = connection.send_version(&check(id, timeout_ms), 4).await.unwrap();
+            let response = connection
+                .send_version(&requests::init_transactions(id, timeout_ms), 4)
+                .await
+                .unwrap();
             assert_eq!(ErrorCode(response.error_code), expected, "{id:?}");
         }
     });
@@ -313,14 +292,7 @@ fn the_cluster_is_described_by_each_kind_of_node() {
 #[test]
 fn the_quorum_is_described_through_the_broker() {
     with_node("", |node| async move {
-        let describe = |topic: &str| DescribeQuorumRequest {
-            topics: vec![describe_quorum_request::TopicData {
-                topic_name: topic.to_owned(),
-                partitions: vec![Default::default()],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let describe = requests::describe_quorum;
         let response = node.send(&describe("__cluster_metadata")).await;
         let partition = &response.topics[0].partitions[0];
         assert_eq!(
@@ -535,19 +507,7 @@ fn a_controller_cannot_unregister_itself_on_either_listener() {
 fn reassignments_are_validated_and_listed() {
     with_node("", |node| async move {
         assert_eq!(node.create_topic("orders", 1).await, ErrorCode::NONE);
-        let alter = |replicas: Option<Vec<i32>>| AlterPartitionReassignmentsRequest {
-            timeout_ms: 30_000,
-            topics: vec![ReassignableTopic {
-                name: "orders".to_owned(),
-                partitions: vec![ReassignablePartition {
-                    partition_index: 0,
-                    replicas,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let alter = |replicas: Option<Vec<i32>>| requests::reassign("orders", 0, replicas, 30_000);
         for (replicas, expected) in [
             (Some(vec![1]), ErrorCode::NONE),
             (Some(vec![7]), ErrorCode::INVALID_REPLICA_ASSIGNMENT),

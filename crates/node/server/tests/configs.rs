@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_config::keys;
-use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
@@ -22,21 +23,11 @@ fn resource(kind: i8, name: &str) -> DescribeConfigsResource {
 #[test]
 fn topic_configs_are_described_with_their_sources() {
     with_node("log.retention.ms=5000\n", |node| async move {
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: "t".to_owned(),
-                num_partitions: 1,
-                replication_factor: 1,
-                configs: vec![CreatableTopicConfig {
-                    name: "segment.bytes".to_owned(),
-                    value: Some("1048577".to_owned()),
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
+        let topic = CreatableTopic {
+            configs: vec![requests::topic_config("segment.bytes", "1048577")],
+            ..requests::new_topic("t", 1, 1)
         };
+        let request = requests::create_topic(topic, 1000);
         assert_eq!(node.send(&request).await.topics[0].error_code, 0);
         node.wait_until(|image| image.topics.id("t").is_some()).await;
         let request = DescribeConfigsRequest {
@@ -97,21 +88,14 @@ pub(crate) fn set(
     key: &str,
     value: Option<&str>,
 ) -> IncrementalAlterConfigsRequest {
-    use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: kind,
-            resource_name: name.to_owned(),
-            configs: vec![AlterableConfig {
-                name: key.to_owned(),
-                config_operation: operation,
-                value: value.map(str::to_owned),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
+    use incremental_alter_configs_request::AlterableConfig;
+    let config = AlterableConfig {
+        name: key.to_owned(),
+        config_operation: operation,
+        value: value.map(str::to_owned),
         ..Default::default()
-    }
+    };
+    requests::alter_configs(kind, name, vec![config])
 }
 
 #[test]

@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use klamm_builders::requests;
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_io::{ConnectOptions, Io, Part, Stream, time};
 use klamm_protocol::frame;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
@@ -142,21 +141,11 @@ fn a_slow_reader_is_not_closed_as_idle() {
 fn the_idle_timeout_closes_a_connection_with_a_waiting_fetch() {
     with_node(IDLE, |node| async move {
         assert_eq!(node.create_topic("t", 1).await, ErrorCode::NONE);
-        let partition = FetchPartition {
-            partition_max_bytes: 1000,
-            ..Default::default()
-        };
-        let topic = FetchTopic {
-            topic: "t".to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
         let fetch = FetchRequest {
             max_wait_ms: i32::MAX,
             min_bytes: 1,
             max_bytes: 1000,
-            topics: vec![topic],
-            ..Default::default()
+            ..requests::fetch("t", 0, 0, 1000)
         };
         let mut stream = open(&node.io(), CLIENT_PORT).await;
         send(&mut stream, &frame::request(&fetch, 12, 7, None).unwrap())
@@ -340,20 +329,7 @@ async fn set(node: &Node, key: &str, value: &str) {
     let connection = Connection::open(&node.other_host.io(), "node", CONTROLLER_PORT, config)
         .await
         .unwrap();
-    let config = AlterableConfig {
-        name: key.to_owned(),
-        value: Some(value.to_owned()),
-        ..Default::default()
-    };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: 4,
-            resource_name: String::new(),
-            configs: vec![config],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::set_config(4, "", key, value);
     let response = connection.send(&request).await.unwrap();
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     time::sleep(PROMPTLY).await;

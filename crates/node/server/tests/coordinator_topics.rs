@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::CreatePartitionsRequest;
-use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use klamm_types::ErrorCode;
 
 use super::groups::{await_coordinator, commit, committed, groups, topic};
@@ -19,16 +18,7 @@ fn properties(extra_properties: &str) -> &'static str {
 }
 
 async fn grow(node: &Node, name: &str, count: i32) {
-    let request = CreatePartitionsRequest {
-        topics: vec![CreatePartitionsTopic {
-            name: name.to_owned(),
-            count,
-            assignments: None,
-            ..Default::default()
-        }],
-        timeout_ms: 1000,
-        ..Default::default()
-    };
+    let request = requests::create_partitions(name, count, 1000);
     assert_eq!(node.send(&request).await.results[0].error_code, 0);
     time::sleep(Duration::from_millis(200)).await;
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::CreateTopicsRequest;
 use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_types::ErrorCode;
 
@@ -32,19 +32,14 @@ fn a_cordon_takes_effect_before_the_next_regular_heartbeat() {
 #[test]
 fn a_manual_assignment_to_a_cordoned_broker_is_rejected() {
     with_node("cordoned.log.dirs=*", |node| async move {
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: "t".to_owned(),
-                num_partitions: -1,
-                replication_factor: -1,
-                assignments: vec![CreatableReplicaAssignment {
-                    broker_ids: vec![1],
-                    ..Default::default()
-                }],
+        let topic = CreatableTopic {
+            assignments: vec![CreatableReplicaAssignment {
+                broker_ids: vec![1],
                 ..Default::default()
             }],
-            ..Default::default()
+            ..requests::new_topic("t", -1, -1)
         };
+        let request = requests::create_topic(topic, 60_000);
         let message = node.send(&request).await.topics.remove(0).error_message;
         let expected = "The manual partition assignment includes broker 1, but all its log directories are cordoned.";
         assert_eq!(message.as_deref(), Some(expected));

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use klamm_builders::requests;
 use klamm_client::{ClientError, ClientSasl, ClientSecurity, Connection, ConnectionConfig};
 use klamm_config::Properties;
 use klamm_io::time;
 use klamm_protocol::Request;
 use klamm_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
-use klamm_protocol::messages::create_acls_request::AclCreation;
 use klamm_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use klamm_protocol::messages::*;
 use klamm_sasl::{ITERATIONS_MIN, ScramMechanism};
@@ -104,19 +104,8 @@ async fn count_visible_tokens(connection: &Connection, owner: Option<&str>) -> R
 }
 
 async fn allow(node: &Node, resource_type: i8, name: &str, user: &str, operation: i8) {
-    let request = CreateAclsRequest {
-        creations: vec![AclCreation {
-            resource_type,
-            resource_name: name.to_owned(),
-            resource_pattern_type: 3,
-            principal: format!("User:{user}"),
-            host: "*".to_owned(),
-            operation,
-            permission_type: 3,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let acl = requests::allow(resource_type, name, &format!("User:{user}"), "*", operation);
+    let request = requests::create_acls(vec![acl]);
     let count = node.metadata.load().image.acls.len() + 1;
     assert_eq!(node.send(&request).await.results[0].error_code, 0);
     node.wait_until(|image| image.acls.len() == count).await;

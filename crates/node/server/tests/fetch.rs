@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use klamm_builders::requests;
 use klamm_client::Connection;
 use klamm_io::Part;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use klamm_protocol::messages::fetch_response::PartitionData;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use klamm_protocol::messages::{DeleteTopicsRequest, FetchRequest, FetchResponse, ProduceRequest};
+use klamm_protocol::messages::{FetchRequest, FetchResponse};
 use klamm_protocol::{Records, frame};
 use klamm_records::{BatchBuilder, BatchHeader, BatchSpec};
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
@@ -26,20 +26,7 @@ const NO_SUCH_ID: Uuid = Uuid([7; 16]);
 pub(crate) async fn produce(node: &Node, topic: &str, partition: i32, bytes: usize) {
     let mut builder = BatchBuilder::new(BatchSpec::default());
     builder.push(Timestamp(1_700_000_000_000), None, Some(&vec![7; bytes]));
-    let request = ProduceRequest {
-        acks: 1,
-        timeout_ms: 1000,
-        topic_data: vec![TopicProduceData {
-            topic_id: id(node, topic),
-            partition_data: vec![PartitionProduceData {
-                index: partition,
-                records: Some(Records::Bytes(builder.build().into())),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::produce(id(node, topic), partition, builder.build(), 1, 1000);
     let response = node.send(&request).await;
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
@@ -230,14 +217,7 @@ fn a_topic_deletion_ends_the_wait_of_a_session_only_once() {
         };
         let delete = async {
             klamm_io::time::sleep(WAIT / 3).await;
-            let request = DeleteTopicsRequest {
-                topics: vec![klamm_protocol::messages::delete_topics_request::DeleteTopicState {
-                    name: Some("goes".to_owned()),
-                    ..Default::default()
-                }],
-                timeout_ms: 1000,
-                ..Default::default()
-            };
+            let request = requests::delete_topic("goes", 1000);
             assert_eq!(node.send(&request).await.responses[0].error_code, 0);
         };
         let request = next(1);

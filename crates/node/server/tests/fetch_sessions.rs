@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::Connection;
 use klamm_io::time;
-use klamm_protocol::messages::create_acls_request::AclCreation;
-use klamm_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic, ReplicaState};
-use klamm_protocol::messages::{CreateAclsRequest, DeleteRecordsRequest, FetchRequest, FetchResponse};
+use klamm_protocol::messages::{FetchRequest, FetchResponse};
 use klamm_records::Batches;
 use klamm_types::{ErrorCode, PartitionId, Uuid};
 
@@ -94,19 +93,7 @@ fn follower_request(broker_epoch: i64, topics: Vec<FetchTopic>) -> FetchRequest 
 }
 
 async fn delete_records(node: &Node, partition_index: i32) {
-    let request = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: "t".to_owned(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index,
-                offset: -1,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        timeout_ms: 1000,
-        ..Default::default()
-    };
+    let request = requests::delete_records("t", partition_index, -1, 1000);
     assert_eq!(node.send(&request).await.topics[0].partitions[0].error_code, 0);
 }
 
@@ -216,20 +203,8 @@ fn a_new_acl_denies_an_idle_partition() {
     with_node(properties, |node| async move {
         node.create_topic("t", 1).await;
         let mut consumer = SessionClient::open(&node, fetch(from_start(id(&node, "t"), 1))).await;
-        let allow_only_alice = AclCreation {
-            resource_type: 2,
-            resource_name: "t".to_owned(),
-            resource_pattern_type: 3,
-            principal: "User:alice".to_owned(),
-            host: "*".to_owned(),
-            operation: 2,
-            permission_type: 3,
-            ..Default::default()
-        };
-        let request = CreateAclsRequest {
-            creations: vec![allow_only_alice],
-            ..Default::default()
-        };
+        let allow_only_alice = requests::allow(2, "t", "User:alice", "*", 2);
+        let request = requests::create_acls(vec![allow_only_alice]);
         node.send(&request).await;
         node.wait_until(|image| image.acls.len() == 1).await;
         let response = consumer.fetch().await;

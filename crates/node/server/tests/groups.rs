@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_config::keys;
 use klamm_io::time;
 use klamm_protocol::messages::find_coordinator_response::Coordinator;
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use klamm_protocol::messages::*;
 use klamm_types::{ErrorCode, Uuid};
 
@@ -16,10 +15,7 @@ use super::node::{CLIENT_PORT, Node, with_node};
 const ONE_REPLICA: &str = "offsets.topic.replication.factor=1\n";
 
 async fn find(node: &Node, group: &str) -> Coordinator {
-    let request = FindCoordinatorRequest {
-        coordinator_keys: vec![group.to_owned()],
-        ..Default::default()
-    };
+    let request = requests::find_coordinator(0, group);
     let mut found = node.send(&request).await;
     found.coordinators.remove(0)
 }
@@ -38,34 +34,12 @@ pub(crate) async fn topic(node: &Node, name: &str) -> Uuid {
 }
 
 pub(crate) async fn commit(node: &Node, group: &str, topic_id: Uuid, offset: i64) -> ErrorCode {
-    let request = OffsetCommitRequest {
-        group_id: group.to_owned(),
-        topics: vec![OffsetCommitRequestTopic {
-            topic_id,
-            partitions: vec![OffsetCommitRequestPartition {
-                committed_offset: offset,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::commit_offset(group, topic_id, 0, offset);
     ErrorCode(node.send(&request).await.topics[0].partitions[0].error_code)
 }
 
 pub(crate) async fn committed(node: &Node, group: &str, topic_id: Uuid) -> i64 {
-    let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: group.to_owned(),
-            topics: Some(vec![OffsetFetchRequestTopics {
-                topic_id,
-                partition_indexes: vec![0],
-                ..Default::default()
-            }]),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::fetch_offset(group, topic_id, 0);
     node.send(&request).await.groups[0].topics[0].partitions[0].committed_offset
 }
 
@@ -84,19 +58,7 @@ async fn groups_in_states(node: &Node, states: &str) -> Vec<String> {
 }
 
 pub(crate) async fn set(node: &Node, resource_type: i8, resource: &str, name: &str, value: &str) -> ErrorCode {
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type,
-            resource_name: resource.to_owned(),
-            configs: vec![AlterableConfig {
-                name: name.to_owned(),
-                value: Some(value.to_owned()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::set_config(resource_type, resource, name, value);
     let code = ErrorCode(node.send(&request).await.responses[0].error_code);
     // The committed change reaches the coordinators shortly afterward.
     time::sleep(Duration::from_millis(100)).await;
@@ -106,13 +68,10 @@ pub(crate) async fn set(node: &Node, resource_type: i8, resource: &str, name: &s
 async fn heartbeat(node: &Node, member: &str, epoch: i32) -> ConsumerGroupHeartbeatResponse {
     let is_joining = epoch == 0;
     let request = ConsumerGroupHeartbeatRequest {
-        group_id: "g".to_owned(),
-        member_id: member.to_owned(),
-        member_epoch: epoch,
         rebalance_timeout_ms: if is_joining { 60_000 } else { -1 },
         subscribed_topic_names: is_joining.then(|| vec!["t".to_owned()]),
         topic_partitions: is_joining.then(Vec::new),
-        ..Default::default()
+        ..requests::consumer_heartbeat("g", member, epoch)
     };
     let response = node.send(&request).await;
     assert_eq!(response.error_code, 0, "{response:?}");
@@ -220,24 +179,10 @@ fn deleting_a_topic_deletes_its_offsets() {
         let topic_id = topic(&node, "t").await;
         await_coordinator(&node, "g").await;
         assert_eq!(commit(&node, "g", topic_id, 5).await, ErrorCode::NONE);
-        let request = DeleteTopicsRequest {
-            topics: vec![delete_topics_request::DeleteTopicState {
-                topic_id,
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
+        let request = requests::delete_topic_by_id(topic_id, 1000);
         assert_eq!(node.send(&request).await.responses[0].error_code, 0);
         time::sleep(Duration::from_millis(500)).await;
-        let all = OffsetFetchRequest {
-            groups: vec![OffsetFetchRequestGroup {
-                group_id: "g".to_owned(),
-                topics: None,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let all = requests::fetch_all_offsets("g");
         assert_eq!(node.send(&all).await.groups[0].topics, []);
         let topic_id = topic(&node, "t").await;
         assert_eq!(
@@ -291,29 +236,11 @@ fn offsets_of_a_deleted_topic_do_not_apply_to_a_recreated_one() {
         let topic_type = 2;
         let code = set(&node, topic_type, "__consumer_offsets", "max.message.bytes", "1").await;
         assert_eq!(code, ErrorCode::NONE);
-        let request = DeleteTopicsRequest {
-            topics: vec![delete_topics_request::DeleteTopicState {
-                topic_id,
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
+        let request = requests::delete_topic_by_id(topic_id, 1000);
         assert_eq!(node.send(&request).await.responses[0].error_code, 0);
         node.wait_until(|image| image.topics.id("t").is_none()).await;
         topic(&node, "t").await;
-        let by_name = OffsetFetchRequest {
-            groups: vec![OffsetFetchRequestGroup {
-                group_id: "g".to_owned(),
-                topics: Some(vec![OffsetFetchRequestTopics {
-                    name: "t".to_owned(),
-                    partition_indexes: vec![0],
-                    ..Default::default()
-                }]),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let by_name = requests::fetch_offset("g", "t", 0);
         let connection = node.connect(CLIENT_PORT).await;
         let fetched = connection.send_version(&by_name, 9).await.unwrap();
         assert_eq!(fetched.groups[0].topics[0].partitions[0].committed_offset, -1);
@@ -330,11 +257,8 @@ fn another_server_assignor_raises_the_group_epoch() {
             let mut epoch = heartbeat(&node, "a", 0).await.member_epoch;
             for (assignor, increase) in [("uniform", 0), ("range", 1), ("range", 0)] {
                 let request = ConsumerGroupHeartbeatRequest {
-                    group_id: "g".to_owned(),
-                    member_id: "a".to_owned(),
-                    member_epoch: epoch,
                     server_assignor: Some(assignor.to_owned()),
-                    ..Default::default()
+                    ..requests::consumer_heartbeat("g", "a", epoch)
                 };
                 epoch += increase;
                 assert_eq!(node.send(&request).await.member_epoch, epoch, "{assignor}");

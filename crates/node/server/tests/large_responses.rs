@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
 use klamm_protocol::Request;
 use klamm_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
-use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use klamm_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use klamm_protocol::messages::{
     DescribeConfigsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest, ListGroupsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetFetchRequest,
+    OffsetFetchRequest,
 };
 use klamm_types::{ErrorCode, Uuid};
 
@@ -117,15 +118,7 @@ fn only_large_results_of_a_coordinator_are_offloaded() {
             partition_index,
             ..Default::default()
         });
-        let request = OffsetCommitRequest {
-            group_id: "many".to_owned(),
-            topics: vec![OffsetCommitRequestTopic {
-                topic_id,
-                partitions: partitions.collect(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::commit_offsets("many", topic_id, partitions.collect());
         node.send(&request).await;
         for (group, expected) in [("few", 1), ("many", MANY)] {
             let request = OffsetFetchRequest {

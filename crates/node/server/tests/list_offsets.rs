@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use klamm_protocol::messages::{DeleteRecordsRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest};
+use klamm_protocol::messages::{DeleteRecordsRequest, ListOffsetsRequest};
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -17,33 +15,11 @@ const BASE_MS: i64 = 1_700_000_000_000;
 
 /// Queries partition 0 of the topic `t`.
 pub(crate) fn list_offsets(timestamp: i64) -> ListOffsetsRequest {
-    ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: "t".to_owned(),
-            partitions: vec![ListOffsetsPartition {
-                timestamp,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
+    requests::list_offsets("t", 0, timestamp)
 }
 
 fn delete_records(offset: i64) -> DeleteRecordsRequest {
-    DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: "t".to_owned(),
-            partitions: vec![DeleteRecordsPartition {
-                offset,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        timeout_ms: 1_000,
-        ..Default::default()
-    }
+    requests::delete_records("t", 0, offset, 1_000)
 }
 
 #[test]
@@ -83,19 +59,7 @@ fn no_query_returns_a_deleted_record() {
 
 /// Sets a configuration of the topic `t`, and waits for its replica to apply it.
 async fn configure_topic(node: &Node, name: &str, value: &str) {
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: 2,
-            resource_name: "t".to_owned(),
-            configs: vec![AlterableConfig {
-                name: name.to_owned(),
-                value: Some(value.to_owned()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::set_config(2, "t", name, value);
     assert_eq!(node.send(&request).await.responses[0].error_code, 0);
     time::sleep(Duration::from_secs(1)).await;
 }

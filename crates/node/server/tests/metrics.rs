@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::metrics::Reading;
 use klamm_io::{ConnectOptions, Part, time};
-use klamm_protocol::Records;
-use klamm_protocol::messages::delete_topics_request::DeleteTopicState;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_protocol::messages::*;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Timestamp};
@@ -40,32 +38,13 @@ fn invalid_produce(node: &Node, acks: i16, partitions: &[i32]) -> ProduceRequest
     let partition_data = partitions.iter().map(|index| {
         let mut builder = BatchBuilder::new(BatchSpec::default());
         builder.push(Timestamp(i64::MAX / 2), None, Some(b"value"));
-        PartitionProduceData {
-            index: *index,
-            records: Some(Records::Bytes(builder.build().into())),
-            ..Default::default()
-        }
+        requests::produce_partition(*index, builder.build())
     });
-    ProduceRequest {
-        acks,
-        topic_data: vec![TopicProduceData {
-            topic_id: id(node, "t"),
-            partition_data: partition_data.collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
+    requests::produce_to_partitions(id(node, "t"), partition_data.collect(), acks, 0)
 }
 
 async fn delete_topic(node: &Node, name: &str) {
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopicState {
-            name: Some(name.to_owned()),
-            ..Default::default()
-        }],
-        timeout_ms: 1000,
-        ..Default::default()
-    };
+    let request = requests::delete_topic(name, 1000);
     assert_eq!(node.send(&request).await.responses[0].error_code, 0);
     node.wait_until(|image| image.topics.id(name).is_none()).await;
 }
@@ -158,16 +137,7 @@ fn the_isr_counts_of_a_topic_follow_its_changes() {
         };
         node.create_topic("t", 2).await;
         check(Some(2.0));
-        let grow = CreatePartitionsRequest {
-            topics: vec![create_partitions_request::CreatePartitionsTopic {
-                name: "t".to_owned(),
-                count: 5,
-                assignments: None,
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
+        let grow = requests::create_partitions("t", 5, 1000);
         node.send(&grow).await;
         node.wait_until(|image| image.topics.partitions_count() == 5).await;
         check(Some(5.0));

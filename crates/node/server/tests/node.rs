@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_config::{NodeConfig, Properties};
 use klamm_controller::{Activation, ControllerConfig};
@@ -18,8 +19,6 @@ use klamm_lifecycle::{
 use klamm_log::LogDir;
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::Request;
-use klamm_protocol::messages::CreateTopicsRequest;
-use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_quorum::{
     BootstrapMetadata, ControllerHandle, FormatOptions, MetadataCache, MetadataPublisher, Quorum, QuorumConfig,
     QuorumHandle, SnapshotConfig, format,
@@ -249,16 +248,7 @@ impl Node {
 
     /// Creates a topic, and waits until the node knows it.
     pub(crate) async fn create_topic(&self, name: &str, partitions: i32) -> ErrorCode {
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: name.to_owned(),
-                num_partitions: partitions,
-                replication_factor: 1,
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
+        let request = requests::create_topic(requests::new_topic(name, partitions, 1), 1000);
         let response = self.send(&request).await;
         let code = ErrorCode(response.topics[0].error_code);
         if code == ErrorCode::NONE {

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::{Part, Stream, time};
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::header::decode_response_header;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use klamm_protocol::messages::{ListGroupsRequest, MetadataRequest, ProduceRequest, ProduceResponse};
-use klamm_protocol::{ApiKey, Decoder, Message, MetadataRecord, Records, frame};
+use klamm_protocol::messages::{ListGroupsRequest, MetadataRequest, ProduceResponse};
+use klamm_protocol::{ApiKey, Decoder, Message, MetadataRecord, frame};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 use tokio::io::AsyncReadExt;
@@ -32,22 +32,9 @@ fn produce_within(timeout_ms: i32, id: i32, acks: i16, partitions: &[(i32, &str)
             let last = batch.len() - 1;
             batch[last] ^= 1;
         }
-        PartitionProduceData {
-            index: *index,
-            records: Some(Records::Bytes(batch.into())),
-            ..Default::default()
-        }
+        requests::produce_partition(*index, batch)
     });
-    let request = ProduceRequest {
-        acks,
-        timeout_ms,
-        topic_data: vec![TopicProduceData {
-            name: "t".to_owned(),
-            partition_data: partition_data.collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::produce_to_partitions("t", partition_data.collect(), acks, timeout_ms);
     frame::request(&request, VERSION, id, None).unwrap()
 }
 

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_io::{Io, TaskKind, time};
 use klamm_protocol::Records;
 use klamm_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
-use klamm_protocol::messages::create_topics_request::CreatableTopic;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use klamm_protocol::messages::{CreateTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest};
+use klamm_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 
@@ -61,41 +58,15 @@ fn produce(topic_id: Uuid, size: usize) -> ProduceRequest {
     let mut builder = BatchBuilder::new(BatchSpec::default());
     // The timestamp is the start of the simulation, so that retention keeps the record.
     builder.push(Timestamp(1_735_689_600_000), None, Some(&vec![b'x'; size]));
-    let records = PartitionProduceData {
-        records: Some(Records::Bytes(builder.build().into())),
-        ..Default::default()
-    };
-    ProduceRequest {
-        acks: 1,
-        timeout_ms: 1000,
-        topic_data: vec![TopicProduceData {
-            name: "t".to_owned(),
-            topic_id,
-            partition_data: vec![records],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
+    requests::produce(("t", topic_id), 0, builder.build(), 1, 1000)
 }
 
 fn fetch(topic_id: Uuid, offset: i64) -> FetchRequest {
-    let partition = FetchPartition {
-        fetch_offset: offset,
-        partition_max_bytes: i32::MAX,
-        ..Default::default()
-    };
     FetchRequest {
         max_wait_ms: 500,
         min_bytes: 1,
         max_bytes: i32::MAX,
-        topics: vec![FetchTopic {
-            topic: "t".to_owned(),
-            topic_id,
-            partitions: vec![partition],
-            ..Default::default()
-        }],
-        session_epoch: -1,
-        ..Default::default()
+        ..requests::fetch(("t", topic_id), 0, offset, i32::MAX)
     }
 }
 
@@ -199,15 +170,8 @@ fn a_consumer_is_throttled_to_its_quota() {
 fn the_controller_mutation_quota_throttles_only_its_client() {
     with_node("", |node| async move {
         set_quota(&node, ("client-id", Some("maker")), "controller_mutation_rate", 1.0).await;
-        let create = |name: &str, num_partitions: i32| CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: name.to_owned(),
-                num_partitions,
-                replication_factor: 1,
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
+        let create = |name: &str, num_partitions: i32| {
+            requests::create_topic(requests::new_topic(name, num_partitions, 1), 1000)
         };
         let (io, creator, other) = (node.io(), connect(&node, "maker").await, connect(&node, "other").await);
         let first = creator.send(&create("a", 15)).await.unwrap();
@@ -245,10 +209,7 @@ fn auto_created_topics_count_against_the_clients_quota() {
         set_quota(&node, ("client-id", Some("maker")), "controller_mutation_rate", 1.0).await;
         let (creator, other) = (connect(&node, "maker").await, connect(&node, "other").await);
         let metadata_request = |name: &str| MetadataRequest {
-            topics: Some(vec![MetadataRequestTopic {
-                name: Some(name.to_owned()),
-                ..Default::default()
-            }]),
+            topics: Some(vec![requests::metadata_topic(name)]),
             allow_auto_topic_creation: true,
             ..Default::default()
         };

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::Connection;
 use klamm_io::time;
 use klamm_protocol::messages::share_acknowledge_request::{
@@ -185,36 +186,14 @@ pub(crate) async fn produce(node: &Node, count: usize) {
 }
 
 pub(crate) async fn produce_to(node: &Node, index: i32, builder: BatchBuilder) {
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 1000,
-        topic_data: vec![produce_request::TopicProduceData {
-            topic_id: id(node, "t"),
-            partition_data: vec![produce_request::PartitionProduceData {
-                index,
-                records: Some(Records::Bytes(builder.build().into())),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::produce(id(node, "t"), index, builder.build(), -1, 1000);
     let response = node.send(&request).await;
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
 /// Returns the group's start offset and lag.
 pub(crate) async fn offsets(node: &Node) -> (i64, i64) {
-    let request = DescribeShareGroupOffsetsRequest {
-        groups: vec![
-            describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
-                group_id: "g".to_owned(),
-                topics: None,
-                ..Default::default()
-            },
-        ],
-        ..Default::default()
-    };
+    let request = requests::describe_share_offsets("g");
     let response = node.send(&request).await;
     let found = response.groups[0].topics.first().map(|topic| &topic.partitions[0]);
     found.map_or((-1, -1), |partition| (partition.start_offset, partition.lag))
@@ -228,10 +207,7 @@ pub(crate) async fn with_topic(node: &Node) {
 /// Sets `share.auto.offset.reset` to `reset` and waits until the group has a coordinator.
 pub(crate) async fn with_coordinator(node: &Node, reset: &str) {
     configure(node, &[("share.auto.offset.reset", reset)]).await;
-    let find = FindCoordinatorRequest {
-        coordinator_keys: vec!["g".to_owned()],
-        ..Default::default()
-    };
+    let find = requests::find_coordinator(0, "g");
     while node.send(&find).await.coordinators[0].error_code != 0 {
         time::sleep(Duration::from_millis(10)).await;
     }
@@ -246,15 +222,7 @@ pub(crate) async fn configure(node: &Node, configs: &[(&str, &str)]) {
             value: Some((*value).to_owned()),
             ..Default::default()
         });
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![incremental_alter_configs_request::AlterConfigsResource {
-            resource_type: 32,
-            resource_name: "g".to_owned(),
-            configs: configs.collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::alter_configs(32, "g", configs.collect());
     assert_eq!(node.send(&request).await.responses[0].error_code, 0);
 }
 
@@ -341,20 +309,7 @@ fn an_administrator_can_reset_the_offsets_of_an_empty_group() {
         let mut a = Member::join(&node, "a").await;
         assert_eq!(a.fetch(&[]).await, [(0, 4, 1)]);
         assert_eq!(a.fetch(&[(0, 4, ACCEPT)]).await, []);
-        let alter = |start_offset| AlterShareGroupOffsetsRequest {
-            group_id: "g".to_owned(),
-            topics: vec![alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
-                topic_name: "t".to_owned(),
-                partitions: vec![
-                    alter_share_group_offsets_request::AlterShareGroupOffsetsRequestPartition {
-                        start_offset,
-                        ..Default::default()
-                    },
-                ],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let alter = |start_offset| requests::alter_share_offset("g", "t", 0, start_offset);
         assert_eq!(
             ErrorCode(node.send(&alter(3)).await.error_code),
             ErrorCode::NON_EMPTY_GROUP
@@ -371,10 +326,7 @@ fn an_administrator_can_reset_the_offsets_of_an_empty_group() {
         assert_eq!(b.fetch(&[]).await, [(3, 4, 1)]);
         b.leave().await;
         drop(b);
-        let delete = DeleteGroupsRequest {
-            groups_names: vec!["g".to_owned()],
-            ..Default::default()
-        };
+        let delete = requests::delete_group("g");
         assert_eq!(node.send(&delete).await.results[0].error_code, 0);
         assert_eq!(offsets(&node).await, (-1, -1));
         let mut c = Member::join(&node, "c").await;

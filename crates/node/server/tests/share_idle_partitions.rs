@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
+use klamm_protocol::messages::ShareFetchRequest;
 use klamm_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
-use klamm_protocol::messages::{DeleteTopicsRequest, ShareFetchRequest, delete_topics_request};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -113,14 +114,7 @@ fn the_deletion_of_a_topic_is_reported_for_its_idle_partitions() {
     with_node(PROPERTIES, |node| async move {
         create_topic(&node).await;
         let mut member = idle_member(&node, "a").await;
-        let request = DeleteTopicsRequest {
-            topics: vec![delete_topics_request::DeleteTopicState {
-                name: Some("t".to_owned()),
-                ..Default::default()
-            }],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
+        let request = requests::delete_topic("t", 1000);
         let first = fetch_during(&node, &mut member, node.send(&request)).await;
         assert!(
             !first.is_empty() && first.iter().all(|(_, error, _)| *error != ErrorCode::NONE),

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
 use klamm_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
@@ -21,24 +22,12 @@ use super::share_groups::{
 use super::share_waiting::metric_value;
 
 async fn create_topic(node: &Node, name: &str, configs: &[(&str, &str)]) {
-    let configs = configs
-        .iter()
-        .map(|(name, value)| create_topics_request::CreatableTopicConfig {
-            name: (*name).to_owned(),
-            value: Some((*value).to_owned()),
-            ..Default::default()
-        });
-    let request = CreateTopicsRequest {
-        topics: vec![create_topics_request::CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: configs.collect(),
-            ..Default::default()
-        }],
-        timeout_ms: 1000,
-        ..Default::default()
+    let configs = configs.iter().map(|(name, value)| requests::topic_config(name, value));
+    let topic = create_topics_request::CreatableTopic {
+        configs: configs.collect(),
+        ..requests::new_topic(name, 1, 1)
     };
+    let request = requests::create_topic(topic, 1000);
     assert_eq!(node.send(&request).await.topics[0].error_code, 0);
     node.wait_until(|image| image.topics.id(name).is_some()).await;
 }
@@ -196,21 +185,10 @@ fn a_stale_session_keeps_no_state_of_a_reset_or_deleted_group() {
             assert_eq!(a.fetch(&[(0, 9, ACCEPT)]).await, []);
             a.leave().await;
             if is_deleted {
-                let delete = DeleteGroupsRequest {
-                    groups_names: vec!["g".to_owned()],
-                    ..Default::default()
-                };
+                let delete = requests::delete_group("g");
                 assert_eq!(node.send(&delete).await.results[0].error_code, 0);
             } else {
-                let alter = AlterShareGroupOffsetsRequest {
-                    group_id: "g".to_owned(),
-                    topics: vec![alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
-                        topic_name: "t".to_owned(),
-                        partitions: vec![Default::default()],
-                        ..Default::default()
-                    }],
-                    ..Default::default()
-                };
+                let alter = requests::alter_share_offset("g", "t", 0, 0);
                 assert_eq!(node.send(&alter).await.error_code, 0);
             }
             let mut b = Member::join(&node, "b").await;

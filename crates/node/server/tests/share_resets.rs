@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use klamm_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
@@ -34,10 +34,7 @@ impl Reset {
         let (group_id, topic_name) = ("g".to_owned(), "t".to_owned());
         let code = match self {
             Self::DeleteGroup => {
-                let request = DeleteGroupsRequest {
-                    groups_names: vec![group_id],
-                    ..Default::default()
-                };
+                let request = requests::delete_group(&group_id);
                 node.send(&request).await.results[0].error_code
             }
             Self::DeleteOffsets => {
@@ -52,15 +49,7 @@ impl Reset {
                 node.send(&request).await.responses[0].error_code
             }
             Self::AlterOffsets => {
-                let request = AlterShareGroupOffsetsRequest {
-                    group_id,
-                    topics: vec![AlterShareGroupOffsetsRequestTopic {
-                        topic_name,
-                        partitions: vec![Default::default()],
-                        ..Default::default()
-                    }],
-                    ..Default::default()
-                };
+                let request = requests::alter_share_offset(&group_id, &topic_name, 0, 0);
                 node.send(&request).await.responses[0].partitions[0].error_code
             }
             Self::SameEpoch(start_offset) => initialize(node, start_offset).await,
@@ -70,19 +59,7 @@ impl Reset {
 }
 
 async fn initialize(node: &Node, start_offset: i64) -> i16 {
-    let request = InitializeShareGroupStateRequest {
-        group_id: "g".to_owned(),
-        topics: vec![initialize_share_group_state_request::InitializeStateData {
-            topic_id: id(node, "t"),
-            partitions: vec![initialize_share_group_state_request::PartitionData {
-                state_epoch: state(node).await.0,
-                start_offset,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::initialize_share_state("g", id(node, "t"), state(node).await.0, start_offset);
     node.send(&request).await.results[0].partitions[0].error_code
 }
 

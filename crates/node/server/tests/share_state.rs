@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
 use klamm_protocol::messages::{
-    DeleteShareGroupStateRequest, FindCoordinatorRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
-    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, delete_share_group_state_request,
-    initialize_share_group_state_request, read_share_group_state_request, read_share_group_state_summary_request,
-    write_share_group_state_request,
+    DeleteShareGroupStateRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest,
+    WriteShareGroupStateRequest, delete_share_group_state_request, read_share_group_state_request,
+    read_share_group_state_summary_request, write_share_group_state_request,
 };
 use klamm_types::{ErrorCode, Offset, PartitionId, Uuid};
 
@@ -21,31 +21,14 @@ const PROPERTIES: &str = "share.coordinator.state.topic.replication.factor=1\nsh
 
 /// Waits until a share partition has a coordinator.
 async fn find_coordinator(node: &Node, topic_id: Uuid) {
-    let find = FindCoordinatorRequest {
-        key_type: 2,
-        coordinator_keys: vec![format!("group:{topic_id}:0")],
-        ..Default::default()
-    };
+    let find = requests::find_coordinator(2, &format!("group:{topic_id}:0"));
     while node.send(&find).await.coordinators[0].error_code != 0 {
         time::sleep(Duration::from_millis(10)).await;
     }
 }
 
 async fn initialize(node: &Node, topic_id: Uuid, state_epoch: i32) -> ErrorCode {
-    let request = InitializeShareGroupStateRequest {
-        group_id: "group".to_owned(),
-        topics: vec![initialize_share_group_state_request::InitializeStateData {
-            topic_id,
-            partitions: vec![initialize_share_group_state_request::PartitionData {
-                partition: 0,
-                state_epoch,
-                start_offset: -1,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::initialize_share_state("group", topic_id, state_epoch, -1);
     loop {
         let response = node.send(&request).await;
         match ErrorCode(response.results[0].partitions[0].error_code) {

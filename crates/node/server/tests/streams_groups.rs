@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::time;
 use klamm_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 use klamm_protocol::messages::*;
@@ -51,10 +52,7 @@ async fn heartbeat(node: &Node, source: &str, epoch: i32, replication_factor: i1
             return response;
         }
         // The offsets topic is created on the first coordinator lookup.
-        let find = FindCoordinatorRequest {
-            coordinator_keys: vec!["g".to_owned()],
-            ..Default::default()
-        };
+        let find = requests::find_coordinator(0, "g");
         node.send(&find).await;
         time::sleep(Duration::from_millis(100)).await;
     }

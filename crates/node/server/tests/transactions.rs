@@ -2,15 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_client::Connection;
 use klamm_io::time;
-use klamm_protocol::Records;
-use klamm_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use klamm_protocol::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
 use klamm_protocol::messages::*;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -52,19 +46,11 @@ impl TransactionProtocol {
 impl TransactionalProducer {
     pub(crate) async fn new(node: &Node, protocol: TransactionProtocol) -> Self {
         let connection = node.connect(CLIENT_PORT).await;
-        let find = FindCoordinatorRequest {
-            key_type: 1,
-            coordinator_keys: vec!["producer".to_owned()],
-            ..Default::default()
-        };
+        let find = requests::find_coordinator(1, "producer");
         while connection.send(&find).await.unwrap().coordinators[0].error_code != 0 {
             time::sleep(Duration::from_millis(10)).await;
         }
-        let init = InitProducerIdRequest {
-            transactional_id: Some("producer".to_owned()),
-            transaction_timeout_ms: 2_000,
-            ..Default::default()
-        };
+        let init = requests::init_transactions("producer", 2_000);
         loop {
             let started = connection.send_version(&init, 5).await.unwrap();
             match ErrorCode(started.error_code) {
@@ -87,17 +73,7 @@ impl TransactionalProducer {
     }
 
     async fn add(&self, partition: i32) -> ErrorCode {
-        let request = AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: "producer".to_owned(),
-            v3_and_below_producer_id: self.producer_id,
-            v3_and_below_producer_epoch: self.epoch,
-            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
-                name: "t".to_owned(),
-                partitions: vec![partition],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::add_partition_to_txn("producer", self.producer_id, self.epoch, "t", partition);
         let response = self.connection.send_version(&request, 3).await.unwrap();
         let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
         ErrorCode(results[0].partition_error_code)
@@ -118,21 +94,12 @@ impl TransactionalProducer {
         });
         batch.push(self.now, None, Some(b"a record"));
         let batch = batch.build();
-        let partition_data = partitions.iter().map(|partition| PartitionProduceData {
-            index: *partition,
-            records: Some(Records::Bytes(batch.clone().into())),
-            ..Default::default()
-        });
+        let partition_data = partitions
+            .iter()
+            .map(|partition| requests::produce_partition(*partition, batch.clone()));
         let request = ProduceRequest {
             transactional_id: Some("producer".to_owned()),
-            acks: -1,
-            timeout_ms: 1_000,
-            topic_data: vec![TopicProduceData {
-                name: "t".to_owned(),
-                partition_data: partition_data.collect(),
-                ..Default::default()
-            }],
-            ..Default::default()
+            ..requests::produce_to_partitions("t", partition_data.collect(), -1, 1_000)
         };
         let response = self.connection.send_version(&request, version).await.unwrap();
         let results = response.responses[0].partition_responses.iter();
@@ -150,13 +117,7 @@ impl TransactionalProducer {
     }
 
     pub(crate) async fn end(&mut self, committed: bool) -> ErrorCode {
-        let request = EndTxnRequest {
-            transactional_id: "producer".to_owned(),
-            producer_id: self.producer_id,
-            producer_epoch: self.epoch,
-            committed,
-            ..Default::default()
-        };
+        let request = requests::end_txn("producer", self.producer_id, self.epoch, committed);
         let response = self
             .connection
             .send_version(&request, self.protocol.pick(4, 5))
@@ -174,30 +135,10 @@ impl TransactionalProducer {
 
     async fn commit_offset(&self, group: &str, offset: i64) -> ErrorCode {
         if self.protocol == TransactionProtocol::V1 {
-            let request = AddOffsetsToTxnRequest {
-                transactional_id: "producer".to_owned(),
-                producer_id: self.producer_id,
-                producer_epoch: self.epoch,
-                group_id: group.to_owned(),
-                ..Default::default()
-            };
+            let request = requests::add_offsets_to_txn("producer", self.producer_id, self.epoch, group);
             assert_eq!(self.connection.send(&request).await.unwrap().error_code, 0);
         }
-        let request = TxnOffsetCommitRequest {
-            transactional_id: "producer".to_owned(),
-            group_id: group.to_owned(),
-            producer_id: self.producer_id,
-            producer_epoch: self.epoch,
-            topics: vec![TxnOffsetCommitRequestTopic {
-                name: "t".to_owned(),
-                partitions: vec![TxnOffsetCommitRequestPartition {
-                    committed_offset: offset,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::commit_txn_offset("producer", self.producer_id, self.epoch, group, "t", offset);
         let response = self
             .connection
             .send_version(&request, self.protocol.pick(4, 5))
@@ -257,26 +198,14 @@ fn offsets_take_effect_when_their_transaction_commits() {
             let topic_id = id(&node, "t");
             let committed = async |require_stable: bool| {
                 let request = OffsetFetchRequest {
-                    groups: vec![OffsetFetchRequestGroup {
-                        group_id: "g".to_owned(),
-                        topics: Some(vec![OffsetFetchRequestTopics {
-                            topic_id,
-                            partition_indexes: vec![0],
-                            ..Default::default()
-                        }]),
-                        ..Default::default()
-                    }],
                     require_stable,
-                    ..Default::default()
+                    ..requests::fetch_offset("g", topic_id, 0)
                 };
                 let fetched = node.send(&request).await.groups.remove(0);
                 let partition = fetched.topics[0].partitions[0].clone();
                 (ErrorCode(partition.error_code), partition.committed_offset)
             };
-            let find = FindCoordinatorRequest {
-                coordinator_keys: vec!["g".to_owned()],
-                ..Default::default()
-            };
+            let find = requests::find_coordinator(0, "g");
             while node.send(&find).await.coordinators[0].error_code != 0 {
                 wait_for_markers().await;
             }

@@ -1,0 +1,5 @@
+//! Builds the requests and record batches that tests and the simulator send.
+//!
+//! Unlike `klamm-testkit`, this crate performs no I/O and depends only on the wire formats.
+
+pub mod requests;
