@@ -30,13 +30,9 @@ impl Scenario {
         }
         self.cluster.nodes[node].stop(StopKind::Kill).await;
         let counter = if is_full {
-            let fault = Fault {
-                op: None,
-                path_contains: dirs[affected].clone(),
-                after: self.random.below(10),
-                times: u64::MAX,
-                kind: FaultKind::NoSpace,
-            };
+            let fault = Fault::on_every_change(FaultKind::NoSpace)
+                .on_path(dirs[affected].clone())
+                .after(self.random.below(10));
             self.cluster.nodes[node].disk().inject(fault);
             Coverage::DirectoryFull
         } else {
@@ -57,11 +53,9 @@ impl Scenario {
     pub(crate) async fn fail_directory(&mut self, node: usize, duration: Duration) {
         let dirs = &self.world.swarm.log_dirs;
         let failing = &dirs[1 + self.random.below(dirs.len() as u64 - 1) as usize];
-        self.cluster.nodes[node].disk().inject(Fault {
-            path_contains: failing.clone(),
-            times: u64::MAX,
-            ..Fault::once(DiskOp::Write, FaultKind::Io)
-        });
+        self.cluster.nodes[node]
+            .disk()
+            .inject(Fault::always(DiskOp::Write, FaultKind::Io).on_path(failing.clone()));
         self.run_for(duration).await;
         self.world.counters.hit(Coverage::DirectoryFailed);
         let stop_kind = if self.random.one_in(2) {
@@ -75,10 +69,10 @@ impl Scenario {
     /// Lets one log directory hang. In a third of the cases, the node is killed before the disk returns.
     pub(crate) async fn hang_disk(&mut self, node: usize, duration: Duration) {
         let dirs = &self.world.swarm.log_dirs;
-        self.cluster.nodes[node].disk().inject(Fault {
-            path_contains: dirs[self.random.below(dirs.len() as u64) as usize].clone(),
-            ..Fault::once(DiskOp::Write, FaultKind::Hang)
-        });
+        self.cluster.nodes[node].disk().inject(
+            Fault::once(DiskOp::Write, FaultKind::Hang)
+                .on_path(dirs[self.random.below(dirs.len() as u64) as usize].clone()),
+        );
         self.run_for(duration).await;
         self.cluster.nodes[node].disk().clear_faults();
         self.world.counters.hit(Coverage::DiskHung);

@@ -79,11 +79,9 @@ async fn fail_disk(scenario: &mut Scenario, shell: &mut Shell<'_>, link: &mut Li
         .world
         .verdict
         .trace(|| format!("fault: {directory} of broker {id} fails"));
-    scenario.cluster.nodes[node].disk().inject(Fault {
-        path_contains: directory.clone(),
-        times: u64::MAX,
-        ..Fault::once(DiskOp::Write, FaultKind::Io)
-    });
+    scenario.cluster.nodes[node]
+        .disk()
+        .inject(Fault::always(DiskOp::Write, FaultKind::Io).on_path(directory.clone()));
     let offline = || offline_replicas(&context.timeline.newest().image, id);
     let detection = context
         .retry(DETECTION_MS_MAX, async || offline().pop_first().ok_or_else(String::new))

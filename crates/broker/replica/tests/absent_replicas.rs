@@ -185,11 +185,10 @@ fn a_full_disk_delays_a_reconciliation_but_keeps_the_directory_online() {
     sim::run(5, |simulation| async move {
         let (mut cluster, host) = miss_tombstone_and_markers(&simulation).await;
         cluster.restart(2, host).await;
-        cluster.brokers[&2].host.disk.inject(Fault {
-            path_contains: ".cleaned".to_owned(),
-            times: u64::MAX,
-            ..Fault::once(DiskOp::Write, FaultKind::NoSpace)
-        });
+        cluster.brokers[&2]
+            .host
+            .disk
+            .inject(Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path(".cleaned"));
         time::sleep(Duration::from_secs(5)).await;
         assert!(is_marked(&cluster.brokers[&2].host));
         cluster.brokers[&2].host.disk.clear_faults();

@@ -237,11 +237,9 @@ fn a_corrupt_segment_is_no_longer_counted_after_retention_deletes_it() {
 fn compaction_waits_for_the_recovery_point_checkpoint() {
     sim::run(1, |simulation| async move {
         let mut broker = start_broker(&simulation, "compact").await;
-        broker.disk().inject(sim::Fault {
-            path_contains: "recovery-point".to_owned(),
-            times: u64::MAX,
-            ..sim::Fault::once(sim::DiskOp::Open, sim::FaultKind::OutOfDescriptors)
-        });
+        broker
+            .disk()
+            .inject(sim::Fault::always(sim::DiskOp::Open, sim::FaultKind::OutOfDescriptors).on_path("recovery-point"));
         append(&broker, 0..100);
         time::sleep(Duration::from_secs(10)).await;
         broker.disk().clear_faults();
@@ -260,11 +258,11 @@ fn retention_resumes_once_file_descriptors_are_available() {
             .apply(&[topic_config_record("orders", "retention.bytes", "1")])
             .await;
         // Inject the fault again, because the log closes idle files and retries once.
-        broker.disk().inject(sim::Fault {
-            path_contains: "orders-0".to_owned(),
-            times: 2,
-            ..sim::Fault::once(sim::DiskOp::SyncDir, sim::FaultKind::OutOfDescriptors)
-        });
+        broker.disk().inject(
+            sim::Fault::once(sim::DiskOp::SyncDir, sim::FaultKind::OutOfDescriptors)
+                .on_path("orders-0")
+                .times(2),
+        );
         time::sleep(Duration::from_secs(1000)).await;
         let entries = broker.disk().list(&directory(0).join("orders-0")).unwrap();
         let logs = entries.iter().filter(|entry| entry.name.ends_with(".log"));

@@ -269,10 +269,9 @@ fn a_failed_sync_among_many_logs_leaves_no_clean_shutdown_marker() {
         for partition in 0..40 {
             broker.append("orders", partition, &["a"]).unwrap();
         }
-        broker.disk().inject(Fault {
-            path_contains: format!("orders-17/{SEGMENT}"),
-            ..Fault::once(DiskOp::Sync, FaultKind::Io)
-        });
+        broker
+            .disk()
+            .inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path(format!("orders-17/{SEGMENT}")));
         broker.manager.close(BrokerEpoch(5)).await;
         assert_eq!(previous_broker_epoch_at_startup(&mut broker), None);
     });
@@ -501,10 +500,7 @@ fn a_follower_keeps_a_gap_that_its_leader_has_too() {
         let last_segment = orders_dir().join("00000000000000000004.log");
         cluster.elect(1, &[1]).await;
         cluster.restart(2, follower).await;
-        disk.inject(Fault {
-            path_contains: last_segment.display().to_string(),
-            ..Fault::once(DiskOp::Rename, FaultKind::Io)
-        });
+        disk.inject(Fault::once(DiskOp::Rename, FaultKind::Io).on_path(last_segment.display().to_string()));
         cluster.restart(1, leader).await;
         time::sleep(Duration::from_secs(5)).await;
         cluster.append_and_commit(1, &["g"]).await;

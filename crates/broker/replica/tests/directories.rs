@@ -349,13 +349,9 @@ fn a_new_partition_avoids_a_full_disk_and_blocks_no_request_if_all_are_full() {
         for directory_count in [1, 2] {
             let mut broker = TestBroker::new(&simulation, directory_count);
             let orders = directory(0).join("orders").display().to_string();
-            broker.disk().inject(Fault {
-                op: None,
-                path_contains: orders,
-                after: 0,
-                times: u64::MAX,
-                kind: FaultKind::NoSpace,
-            });
+            broker
+                .disk()
+                .inject(Fault::on_every_change(FaultKind::NoSpace).on_path(orders));
             broker.apply_without_waiting(&topic_records("orders", topic_id(1), 4));
             time::sleep(Duration::from_secs(2)).await;
             let expected = if directory_count == 1 { 0 } else { 4 };
@@ -379,13 +375,9 @@ fn a_new_partition_avoids_a_full_disk_and_blocks_no_request_if_all_are_full() {
 fn a_shutdown_does_not_wait_for_disk_space() {
     sim::run(13, |simulation| async move {
         let mut broker = TestBroker::new(&simulation, 1);
-        broker.disk().inject(Fault {
-            op: None,
-            path_contains: directory(0).join("orders").display().to_string(),
-            after: 0,
-            times: u64::MAX,
-            kind: FaultKind::NoSpace,
-        });
+        broker.disk().inject(
+            Fault::on_every_change(FaultKind::NoSpace).on_path(directory(0).join("orders").display().to_string()),
+        );
         broker.apply_without_waiting(&topic_records("orders", topic_id(1), 1));
         time::sleep(Duration::from_secs(1)).await;
         let tasks = broker.host.io().tasks;
@@ -399,13 +391,11 @@ fn new_partitions_use_another_directory_if_their_disk_fails_during_creation() {
     for after in [0, 1] {
         sim::run(8, |simulation| async move {
             let mut broker = TestBroker::new(&simulation, 2);
-            broker.disk().inject(Fault {
-                op: None,
-                path_contains: directory(0).join("orders").display().to_string(),
-                after,
-                times: u64::MAX,
-                kind: FaultKind::Io,
-            });
+            broker.disk().inject(
+                Fault::on_every_change(FaultKind::Io)
+                    .on_path(directory(0).join("orders").display().to_string())
+                    .after(after),
+            );
             broker.apply_without_waiting(&topic_records("orders", topic_id(1), 4));
             time::sleep(Duration::from_secs(2)).await;
             for partition in 0..4 {

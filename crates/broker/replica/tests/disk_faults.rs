@@ -20,10 +20,7 @@ use Isolation::ReadUncommitted;
 
 #[test]
 fn consumers_do_not_see_records_whose_write_or_sync_failed() {
-    let on_log = |op| Fault {
-        path_contains: ".log".to_owned(),
-        ..Fault::once(op, FaultKind::Io)
-    };
+    let on_log = |op| Fault::once(op, FaultKind::Io).on_path(".log");
     let out_of_descriptors = Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors);
     for fault in [on_log(DiskOp::Sync), on_log(DiskOp::Write), out_of_descriptors] {
         sim::run(5, |simulation| async move {
@@ -146,11 +143,8 @@ fn appends_to_a_slow_disk_are_suspended_until_it_recovers() {
 
 #[test]
 fn running_out_of_file_descriptors_takes_no_directory_or_partition_offline() {
-    let out_of_descriptors = |op, path: &str, times| Fault {
-        path_contains: path.to_owned(),
-        times,
-        ..Fault::once(op, FaultKind::OutOfDescriptors)
-    };
+    let out_of_descriptors =
+        |op, path: &str, times| Fault::once(op, FaultKind::OutOfDescriptors).on_path(path).times(times);
     let checkpoint = "offset-checkpoint";
     for (op, path) in [
         (DiskOp::Open, checkpoint),

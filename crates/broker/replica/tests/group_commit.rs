@@ -43,13 +43,10 @@ fn a_follower_does_not_acknowledge_records_whose_sync_failed() {
     sim::run(31, |simulation| async move {
         let cluster = Cluster::new(&simulation, 2, "log.flush.interval.messages=1\n").await;
         cluster.append_and_commit(1, &["a"]).await;
-        cluster.brokers[&2].host.disk.inject(Fault {
-            op: Some(DiskOp::Sync),
-            path_contains: "orders-0".to_owned(),
-            after: 0,
-            times: 1,
-            kind: FaultKind::Io,
-        });
+        cluster.brokers[&2]
+            .host
+            .disk
+            .inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path("orders-0"));
         cluster.append(1, &["b"]).unwrap();
         time::sleep(Duration::from_secs(5)).await;
         assert!(!cluster.partition(2).is_online());
@@ -114,13 +111,10 @@ fn a_log_that_cannot_be_synced_does_not_block_other_partitions() {
         records.push(topic_config_record("orders", "flush.messages", "1"));
         cluster.apply(&records).await;
         cluster.append_and_commit(1, &["a"]).await;
-        cluster.brokers[&2].host.disk.inject(Fault {
-            op: Some(DiskOp::Sync),
-            path_contains: "orders-0".to_owned(),
-            after: 0,
-            times: u64::MAX,
-            kind: FaultKind::OutOfDescriptors,
-        });
+        cluster.brokers[&2]
+            .host
+            .disk
+            .inject(Fault::always(DiskOp::Sync, FaultKind::OutOfDescriptors).on_path("orders-0"));
         cluster.append(1, &["b"]).unwrap();
         time::sleep(Duration::from_secs(1)).await;
         let other = |node: i32| {

@@ -71,10 +71,7 @@ fn a_directory_with_a_log_that_could_not_be_closed_is_not_clean() {
 /// logs in full.
 #[test]
 fn a_log_that_cannot_be_closed_does_not_prevent_closing_the_others() {
-    let out_of_descriptors = Fault {
-        times: 2,
-        ..Fault::once(DiskOp::Read, FaultKind::OutOfDescriptors)
-    };
+    let out_of_descriptors = Fault::once(DiskOp::Read, FaultKind::OutOfDescriptors).times(2);
     for fault in [out_of_descriptors, Fault::once(DiskOp::Write, FaultKind::NoSpace)] {
         check_close_with_fault(fault);
     }
@@ -87,10 +84,9 @@ fn check_close_with_fault(fault: Fault) {
         for partition in 0..2 {
             broker.append("orders", partition, &["a"]).unwrap();
         }
-        broker.disk().inject(Fault {
-            path_contains: "orders-0/00000000000000000000.timeindex".to_owned(),
-            ..fault
-        });
+        broker
+            .disk()
+            .inject(fault.on_path("orders-0/00000000000000000000.timeindex"));
         broker.manager.close(BrokerEpoch(5)).await;
         let directory = &broker.manager.directories()[0];
         let recovery_points = directory.log_dir().read_checkpoint(OffsetCheckpoint::RecoveryPoint);
@@ -261,13 +257,9 @@ fn a_failing_directory_takes_only_its_partitions_offline() {
             };
             let (failing, healthy) = (partitions_in(&broker, 0), partitions_in(&broker, 1));
             assert_eq!((failing.len(), healthy.len()), (5, 5));
-            broker.disk().inject(Fault {
-                op: Some(DiskOp::Write),
-                path_contains: directory(0).display().to_string(),
-                after: 0,
-                times: u64::MAX,
-                kind,
-            });
+            broker
+                .disk()
+                .inject(Fault::always(DiskOp::Write, kind).on_path(directory(0).display().to_string()));
             let failed = broker.append("orders", failing[0], &["b"]);
             let Err(PartitionError::Log(error)) = failed else {
                 panic!("{failed:?}");
@@ -305,13 +297,7 @@ fn checkpoints_are_postponed_while_the_disk_is_full() {
         let mut broker = TestBroker::new(&simulation, 1);
         broker.create_topic("orders", topic_id(1), 1).await;
         broker.append("orders", 0, &["a", "b"]).unwrap();
-        let full = Fault {
-            op: Some(DiskOp::Write),
-            path_contains: "offset-checkpoint".to_owned(),
-            after: 0,
-            times: u64::MAX,
-            kind: FaultKind::NoSpace,
-        };
+        let full = Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path("offset-checkpoint");
         let path = directory(0).join(OffsetCheckpoint::Replication.file_name());
         let is_written = |broker: &TestBroker| broker.disk().exists(&path).unwrap();
         broker.disk().inject(full.clone());
@@ -363,10 +349,9 @@ fn any_failed_append_takes_the_directory_offline() {
     sim::run(14, |simulation| async move {
         let mut broker = TestBroker::new(&simulation, 1);
         broker.create_topic("orders", topic_id(1), 1).await;
-        broker.disk().inject(Fault {
-            path_contains: ".log".to_owned(),
-            ..Fault::once(DiskOp::Write, FaultKind::Io)
-        });
+        broker
+            .disk()
+            .inject(Fault::once(DiskOp::Write, FaultKind::Io).on_path(".log"));
         // Append like a coordinator, which does not report the error to the replica manager.
         assert!(broker.append("orders", 0, &["a"]).is_err());
         time::sleep(Duration::from_secs(1)).await;
@@ -496,11 +481,9 @@ fn a_topic_is_deleted_even_if_the_disk_is_too_full_to_rename_it() {
         let mut broker = TestBroker::new(&simulation, 1);
         broker.create_topic("orders", topic_id(1), 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
-        broker.disk().inject(Fault {
-            path_contains: "orders-0".to_owned(),
-            times: u64::MAX,
-            ..Fault::once(DiskOp::Rename, FaultKind::NoSpace)
-        });
+        broker
+            .disk()
+            .inject(Fault::always(DiskOp::Rename, FaultKind::NoSpace).on_path("orders-0"));
         broker.apply(&[remove_topic_record(topic_id(1))]).await;
         assert!(!broker.disk().exists(&directory(0).join("orders-0")).unwrap());
     });

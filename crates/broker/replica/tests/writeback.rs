@@ -41,10 +41,9 @@ fn a_failed_writeback_takes_the_log_directory_offline() {
     sim::run(1, |simulation| async move {
         let mut broker = TestBroker::new(&simulation, 1);
         broker.create_topic("orders", topic_id(1), 1).await;
-        broker.disk().inject(Fault {
-            path_contains: "00000000000000000000.log".to_owned(),
-            ..Fault::once(DiskOp::Sync, FaultKind::Io)
-        });
+        broker
+            .disk()
+            .inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path("00000000000000000000.log"));
         append_mebibytes(&broker, 10);
         time::sleep(Duration::from_secs(1)).await;
         assert!(broker.append("orders", 0, &["a"]).is_err());

@@ -129,10 +129,10 @@ fn the_balancer_ends_when_the_metadata_log_of_the_active_controller_fails() {
     with_cluster(AUTO, async |cluster, _| {
         sleep(10).await;
         for id in 1..=3 {
-            cluster.host(id).disk.inject(Fault {
-                path_contains: "__cluster_metadata".to_owned(),
-                ..Fault::once(DiskOp::Write, FaultKind::Io)
-            });
+            cluster
+                .host(id)
+                .disk
+                .inject(Fault::once(DiskOp::Write, FaultKind::Io).on_path("__cluster_metadata"));
         }
         sleep(10).await;
         assert!((1..=3).any(|id| cluster.host(id).disk.faults() == 0));

@@ -11,10 +11,10 @@ const TWO_DISKS: &str = "log.dirs=/a,/b\nklamm.balancer.check.interval.ms=2000\n
 async fn fail_disk(cluster: &TestCluster, tools: &Tools) {
     tools.fill("t", &["1:2,2:3,3:1"; 2].join(","), 10).await;
     sleep(2).await;
-    cluster.host(3).disk.inject(Fault {
-        path_contains: "/b/t-".to_owned(),
-        ..Fault::once(DiskOp::Write, FaultKind::Io)
-    });
+    cluster
+        .host(3)
+        .disk
+        .inject(Fault::once(DiskOp::Write, FaultKind::Io).on_path("/b/t-"));
     let producer = tools.producer();
     for partition in 0..6 {
         tools.send(&producer, "t", partition, 10).await;

@@ -39,12 +39,11 @@ fn fail_each_read(request: impl AsyncFn(&Node) -> Outcome) -> Vec<Outcome> {
         with_node(PROPERTIES, |node| async move {
             with_topic(&node).await;
             produce(&node, 3).await;
-            node.disk().inject(Fault {
-                path_contains: "/t-0/00000000000000000000.log".to_owned(),
-                after,
-                times: u64::MAX,
-                ..Fault::once(DiskOp::Read, FaultKind::Io)
-            });
+            node.disk().inject(
+                Fault::always(DiskOp::Read, FaultKind::Io)
+                    .on_path("/t-0/00000000000000000000.log")
+                    .after(after),
+            );
             let outcome = request(&node).await;
             let is_offline = !node.replicas.watch_offline().borrow().is_empty();
             assert_eq!(is_offline, outcome != Outcome::Served, "read {after}: {outcome:?}");

@@ -694,10 +694,9 @@ fn a_full_disk_aborts_the_round_and_leaves_no_files() {
     fixture.put(&["a=2"]);
     fixture.log.roll().unwrap();
     let mut cleaning = fixture.start(MAP_BYTES);
-    fixture.disk.inject(Fault {
-        path_contains: ".cleaned".to_owned(),
-        ..Fault::once(DiskOp::Write, FaultKind::NoSpace)
-    });
+    fixture
+        .disk
+        .inject(Fault::once(DiskOp::Write, FaultKind::NoSpace).on_path(".cleaned"));
     let error = loop {
         match cleaning.advance(1 << 20) {
             Ok(CleaningStep::Progress(_)) => {}
@@ -731,11 +730,11 @@ fn a_swap_without_file_descriptors_completes_or_rolls_back() {
             }
         };
         // Make the operation fail twice, because the log closes idle files and retries once.
-        fixture.disk.inject(Fault {
-            after,
-            times: 2,
-            ..Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
-        });
+        fixture.disk.inject(
+            Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
+                .after(after)
+                .times(2),
+        );
         let replaced = fixture.log.replace_segments(segment);
         fixture.disk.clear_faults();
         assert_eq!(replaced.is_ok(), after > 0, "{after}: {replaced:?}");

@@ -164,10 +164,7 @@ impl LogPair {
             (DiskOp::SyncDir, FaultKind::OutOfDescriptors),
             (DiskOp::Write, FaultKind::NoSpace),
         ][self.random.below(3) as usize];
-        self.disks[0].inject(Fault {
-            after: self.random.below(3),
-            ..Fault::once(op, kind)
-        });
+        self.disks[0].inject(Fault::once(op, kind).after(self.random.below(3)));
         let is_rejected = truncate(&mut self.logs[0]).is_err();
         self.disks[0].clear_faults();
         match self.logs[0].health().failure_reason() {
@@ -346,11 +343,11 @@ fn a_roll_without_descriptors_leaves_no_segment() {
             .unwrap();
     }
     // Make the operation fail twice, because the log closes idle files and retries once.
-    disk.inject(Fault {
-        path_contains: ".index".to_owned(),
-        times: 2,
-        ..Fault::once(DiskOp::Open, FaultKind::OutOfDescriptors)
-    });
+    disk.inject(
+        Fault::once(DiskOp::Open, FaultKind::OutOfDescriptors)
+            .on_path(".index")
+            .times(2),
+    );
     let rejected = log.append_as_leader(&mut batch(0, 3), leader(AppendOrigin::Client));
     assert!(
         matches!(rejected, Err(LogError::OutOfDescriptors { .. })),
@@ -379,10 +376,7 @@ fn a_truncation_closes_idle_files_to_free_a_descriptor() {
         log.append_as_leader(&mut batch(0, sequence), leader(AppendOrigin::Client))
             .unwrap();
     }
-    disk.inject(Fault {
-        path_contains: ".snapshot".to_owned(),
-        ..Fault::once(DiskOp::Read, FaultKind::OutOfDescriptors)
-    });
+    disk.inject(Fault::once(DiskOp::Read, FaultKind::OutOfDescriptors).on_path(".snapshot"));
     // Running out of file descriptors here must not fail the log, which would take the whole log directory offline.
     log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
     assert_eq!(log.health().failure_reason(), None);
@@ -395,10 +389,7 @@ fn producer_state_survives_a_shutdown_without_space_for_a_snapshot() {
     log.append_as_leader(&mut batch(0, 0), leader(AppendOrigin::Client))
         .unwrap();
     let known = log.producers().describe();
-    disk.inject(Fault {
-        path_contains: ".snapshot".to_owned(),
-        ..Fault::once(DiskOp::Write, FaultKind::NoSpace)
-    });
+    disk.inject(Fault::once(DiskOp::Write, FaultKind::NoSpace).on_path(".snapshot"));
     log.close().unwrap();
     disk.restart();
     let clean = OpenState {
@@ -478,10 +469,7 @@ fn a_retried_truncation_during_retention_leaves_no_stale_segment() {
     let (clock, disk) = (SimClock::manual(NOW), SimDisk::new(1));
     let mut log = log_with_pending_renames(&disk, &clock);
     // Make the operation fail twice, because the log closes idle files and retries once.
-    disk.inject(Fault {
-        times: 2,
-        ..Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
-    });
+    disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors).times(2));
     let rejected = log.truncate_to(Offset(5), LeaderEnd(Offset(5)));
     assert!(
         matches!(rejected, Err(LogError::OutOfDescriptors { .. })),
@@ -504,10 +492,7 @@ fn retention_removes_files_that_it_has_no_space_to_rename() {
     }
     log.set_high_watermark(log.log_end_offset());
     log.increment_log_start_offset(Offset(7), DeleteRecords).unwrap();
-    disk.inject(Fault {
-        times: u64::MAX,
-        ..Fault::once(DiskOp::Rename, FaultKind::NoSpace)
-    });
+    disk.inject(Fault::always(DiskOp::Rename, FaultKind::NoSpace));
     assert_eq!(log.delete_old_segments().unwrap(), 2);
     assert_eq!(log.health().failure_reason(), None);
     let first = Path::new(DIR).join("00000000000000000000.log");
@@ -520,10 +505,7 @@ fn retention_removes_files_that_it_has_no_space_to_rename() {
 fn a_truncation_within_the_active_segment_does_not_wait_for_retention() {
     let disk = SimDisk::new(1);
     let mut log = log_with_pending_renames(&disk, &SimClock::manual(NOW));
-    disk.inject(Fault {
-        times: u64::MAX,
-        ..Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
-    });
+    disk.inject(Fault::always(DiskOp::SyncDir, FaultKind::OutOfDescriptors));
     log.truncate_to(Offset(11), LeaderEnd(Offset(11))).unwrap();
     assert_eq!(log.log_end_offset(), Offset(11));
 }
@@ -542,10 +524,7 @@ fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
         }
         let (before, segments) = (read_everything(&log), log.segments().count());
         for file in [".log", ".index", ".timeindex"] {
-            disk.inject(Fault {
-                path_contains: file.to_owned(),
-                ..Fault::once(DiskOp::Open, FaultKind::NoSpace)
-            });
+            disk.inject(Fault::once(DiskOp::Open, FaultKind::NoSpace).on_path(file));
             let rejected = log.truncate_fully_and_start_at(offset, CheckpointedStart(offset));
             assert!(matches!(rejected, Err(LogError::OutOfSpace { .. })), "{rejected:?}");
             assert_eq!((disk.faults(), log.health().failure_reason()), (0, None));

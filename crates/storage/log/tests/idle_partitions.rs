@@ -153,10 +153,7 @@ fn closing_many_logs_does_not_rely_on_a_sync_of_the_file_system() {
             append(log).unwrap();
         }
         let plans: Vec<ClosePlan> = logs.iter_mut().map(|log| log.start_close().unwrap()).collect();
-        disk.inject(Fault {
-            times: u64::MAX,
-            ..Fault::once(DiskOp::SyncFileSystem, kind)
-        });
+        disk.inject(Fault::always(DiskOp::SyncFileSystem, kind));
         ClosePlan::run_all(&plans, Path::new(LOGS)).unwrap();
         for (log, plan) in logs.iter_mut().zip(&plans) {
             log.finish_close(plan, Ok(())).unwrap();

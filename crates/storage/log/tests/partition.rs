@@ -94,10 +94,8 @@ fn a_failed_write_fails_all_batches_appended_together() {
 
 #[test]
 fn a_failure_partway_through_an_append_fails_all_its_batches() {
-    let in_second_segment = |op, file: &str| Fault {
-        path_contains: format!("00000000000000000004.{file}"),
-        ..Fault::once(op, FaultKind::Io)
-    };
+    let in_second_segment =
+        |op, file: &str| Fault::once(op, FaultKind::Io).on_path(format!("00000000000000000004.{file}"));
     // Each segment holds two batches. The log starts with one batch, and the first new batch duplicates it.
     for (fault, end) in [
         (Fault::once(DiskOp::Write, FaultKind::TornWrite), 2),

@@ -154,10 +154,9 @@ fn loading_recent_batches_is_retried_after_running_out_of_descriptors() {
         is_clean: true,
         ..OpenState::default()
     });
-    fixture.disk.inject(Fault {
-        times: u64::MAX,
-        ..Fault::once(DiskOp::Read, FaultKind::OutOfDescriptors)
-    });
+    fixture
+        .disk
+        .inject(Fault::always(DiskOp::Read, FaultKind::OutOfDescriptors));
     let rejected = fixture.append(&mut batch(1, 0, 2, NOW, false));
     assert!(
         matches!(rejected, Err(LogError::OutOfDescriptors { .. })),

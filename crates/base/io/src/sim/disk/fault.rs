@@ -91,15 +91,36 @@ impl Fault {
         }
     }
 
-    /// Creates a fault that lets `operations` modifying operations succeed and turns the power off at the next one.
-    pub fn power_off_after(operations: u64) -> Self {
+    /// Creates a fault that fails every `op` on any path.
+    pub fn always(op: DiskOp, kind: FaultKind) -> Self {
+        Self::once(op, kind).times(u64::MAX)
+    }
+
+    /// Creates a fault that fails every operation that can modify the disk.
+    pub fn on_every_change(kind: FaultKind) -> Self {
         Self {
             op: None,
-            path_contains: String::new(),
-            after: operations,
-            times: 1,
-            kind: FaultKind::PowerOff,
+            ..Self::always(DiskOp::Write, kind)
         }
+    }
+
+    /// Creates a fault that lets `operations` modifying operations succeed and turns the power off at the next one.
+    pub fn power_off_after(operations: u64) -> Self {
+        Self::on_every_change(FaultKind::PowerOff).after(operations).times(1)
+    }
+
+    /// Restricts the fault to paths that contain `part`.
+    pub fn on_path(self, part: impl Into<String>) -> Self {
+        let path_contains = part.into();
+        Self { path_contains, ..self }
+    }
+
+    pub fn after(self, after: u64) -> Self {
+        Self { after, ..self }
+    }
+
+    pub fn times(self, times: u64) -> Self {
+        Self { times, ..self }
     }
 
     pub(super) fn hangs(&self, dir: &std::path::Path) -> bool {
