@@ -4,8 +4,9 @@
 //! One transaction is hanging: its records were written without the coordinator, which was possible before Kafka 3.6.
 
 use anyhow::Result;
-use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_builders::batches;
+use klamm_records::BatchBuilder;
+use klamm_types::Timestamp;
 
 use crate::case::CaseContext;
 use crate::node::{Node, Properties};
@@ -27,13 +28,7 @@ fn start(context: &CaseContext<'_>, name: &str) -> Result<Node> {
     let mut node = Node::format(context.implementation, &context.directory.join(name), &properties)?;
     node.start()?;
     topic::create(&node, TOPIC, 1, &[])?;
-    let mut batch = BatchBuilder::new(BatchSpec {
-        producer_id: ProducerId(900),
-        producer_epoch: ProducerEpoch(3),
-        base_sequence: Sequence(0),
-        is_transactional: true,
-        ..BatchSpec::default()
-    });
+    let mut batch = BatchBuilder::new(batches::transactional(900, 3, 0));
     batch.push(Timestamp(1_700_000_000_000), None, Some(b"never ended"));
     topic::produce_in_transaction(&mut node.connect()?, TOPIC, batch.build())?;
     Ok(node)

@@ -1,8 +1,9 @@
 //! Builds record batches that each have a single defect. The CRC is recomputed after each change, so the broker rejects a
 //! batch because of the intended defect and not because of a CRC mismatch.
 
+use klamm_builders::batches;
 use klamm_records::{BATCH_OVERHEAD_BYTES, BatchBuilder, BatchSpec, Compression};
-use klamm_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::Timestamp;
 
 pub(super) const LENGTH_POSITION: usize = 8;
 pub(super) const MAGIC_POSITION: usize = 16;
@@ -32,12 +33,7 @@ pub(super) fn batch_with_spec(spec: BatchSpec, count: usize) -> Vec<u8> {
 }
 
 pub(super) fn idempotent(producer_id: i64, epoch: i16, sequence: i32, count: usize) -> Vec<u8> {
-    let spec = BatchSpec {
-        producer_id: ProducerId(producer_id),
-        producer_epoch: ProducerEpoch(epoch),
-        base_sequence: Sequence(sequence),
-        ..BatchSpec::default()
-    };
+    let spec = batches::idempotent(producer_id, epoch, sequence);
     batch_with_spec(spec, count)
 }
 
@@ -51,13 +47,7 @@ pub(super) fn overwrite(mut bytes: Vec<u8>, position: usize, field: &[u8]) -> Ve
 
 /// Builds a batch whose compressed data is not a valid stream for its codec.
 pub(super) fn corrupt_compressed(compression: Compression) -> Vec<u8> {
-    let mut bytes = batch_with_spec(
-        BatchSpec {
-            compression,
-            ..BatchSpec::default()
-        },
-        20,
-    );
+    let mut bytes = batch_with_spec(batches::compressed(compression), 20);
     // Keep the magic numbers of the framing intact, so that the error is in the stream itself.
     let position = BATCH_OVERHEAD_BYTES + (bytes.len() - BATCH_OVERHEAD_BYTES) / 2;
     for byte in bytes.iter_mut().skip(position) {

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use flate2::write::GzEncoder;
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
 use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use klamm_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_protocol::messages::{AlterClientQuotasRequest, CreatePartitionsRequest, MetadataRequest, ProduceRequest};
-use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionType};
+use klamm_records::{BatchBuilder, Compression, CompressionType};
 use klamm_testkit::Connection;
 use serde_json::{Value, json};
 
@@ -78,10 +78,7 @@ fn records() -> Result<Vec<Row>> {
         .iter()
         .flat_map(|size| CompressionType::ALL.map(|codec| (codec, *size)));
     let row = |(codec, size): (CompressionType, usize)| {
-        let mut builder = BatchBuilder::new(BatchSpec {
-            compression: Compression::with_default_level(codec),
-            ..BatchSpec::default()
-        });
+        let mut builder = BatchBuilder::new(batches::compressed(Compression::with_default_level(codec)));
         builder.push(TIMESTAMP, None, Some(&vec![0; size - RECORD_OVERHEAD_BYTES]));
         let name = format!(
             "{}: a record of {size} bytes where {RECORD_BYTES_MAX} are allowed",

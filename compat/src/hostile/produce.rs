@@ -1,7 +1,7 @@
 //! Tests Produce requests with corrupt, inconsistent or forbidden batches.
 
 use anyhow::Result;
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_protocol::Records;
 use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};
 use klamm_records::{BATCH_OVERHEAD_BYTES, BatchBuilder, BatchSpec, Compression};
@@ -185,13 +185,7 @@ fn bad_crc() -> Vec<u8> {
 }
 
 fn compressed(compression: Compression) -> Vec<u8> {
-    batch_with_spec(
-        BatchSpec {
-            compression,
-            ..BatchSpec::default()
-        },
-        20,
-    )
+    batch_with_spec(batches::compressed(compression), 20)
 }
 
 fn headers() -> Result<Vec<Row>> {
@@ -363,11 +357,7 @@ fn policies() -> Result<Vec<Row>> {
     keyless.push(TIMESTAMP, None, Some(b"v"));
     let mut wide = BatchBuilder::new(BatchSpec::default());
     wide.push(TIMESTAMP, None, Some(&[b'x'; 300]));
-    let at_timestamp = |timestamp: i64| {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
-        builder.push(Timestamp(timestamp), None, Some(b"v"));
-        builder.build()
-    };
+    let at_timestamp = |timestamp: i64| batches::keyless(Timestamp(timestamp), b"v");
     let base = overwrite(batch(1), BASE_TIMESTAMP_POSITION, &(-1i64).to_be_bytes());
     Ok(vec![
         produce_row(COMPACTED, "compacted topic: a record without key", keyless.build())?,

@@ -3,7 +3,7 @@
 //! when it returns.
 
 use anyhow::{Context, Result, ensure};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_builders::batches;
 use klamm_types::Timestamp;
 
 use super::cluster::ReplicatedCluster;
@@ -79,7 +79,5 @@ fn append(cluster: &ReplicatedCluster, partition: i32) -> Result<()> {
 }
 
 fn batch() -> Result<Vec<u8>> {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(Timestamp(now_ms()?), None, Some(b"value"));
-    Ok(builder.build())
+    Ok(batches::keyless(Timestamp(now_ms()?), b"value"))
 }

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::batches;
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
 use klamm_testkit::Connection;
 use klamm_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -106,10 +107,7 @@ fn write_round(node: &Node, round: usize) -> Result<()> {
     let mut send = |batch: Vec<u8>| topic::produce(&mut connection, TOPIC, 0, batch);
     for (number, kind) in (0..).zip(CompressionType::ALL) {
         let compression = Compression::with_default_level(kind);
-        let plain = BatchSpec {
-            compression,
-            ..BatchSpec::default()
-        };
+        let plain = batches::compressed(compression);
         let key = |name: &str| format!("{name}-{number}");
         let value = format!("{round}-{number}");
         send(batch(
@@ -152,13 +150,7 @@ fn write_transactions(node: &Node) -> Result<()> {
     let mut connection = node.connect()?;
     for (producer, is_commit) in [(1, true), (2, false), (3, true), (4, false)] {
         for sequence in 0..2 {
-            let spec = BatchSpec {
-                producer_id: ProducerId(producer),
-                producer_epoch: ProducerEpoch(0),
-                base_sequence: Sequence(sequence),
-                is_transactional: true,
-                ..BatchSpec::default()
-            };
+            let spec = batches::transactional(producer, 0, sequence);
             let key = if producer < 3 {
                 "same".to_owned()
             } else {

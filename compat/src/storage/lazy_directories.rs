@@ -2,7 +2,7 @@
 //! and after a kill.
 
 use anyhow::{Result, ensure};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_builders::batches;
 use klamm_types::Timestamp;
 
 use crate::case::CaseContext;
@@ -54,7 +54,5 @@ fn append_to_all(node: &Node, name: &str, earlier_records: i64) -> Result<()> {
 }
 
 fn record() -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(Timestamp(1_700_000_000_000), None, Some(b"value"));
-    builder.build()
+    batches::keyless(Timestamp(1_700_000_000_000), b"value")
 }

@@ -9,7 +9,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use klamm_records::{BatchBuilder, BatchSpec, Batches};
+use klamm_builders::batches;
+use klamm_records::Batches;
 use klamm_testkit::{Connection, Process};
 use klamm_types::Timestamp;
 use serde_json::json;
@@ -159,9 +160,7 @@ fn check(context: &CaseContext<'_>, properties: Properties, secret: (&str, &str)
     let (mut connection, mut checksums) = (node.connect()?, Vec::new());
     let now = Timestamp(std::time::UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
     for number in 0..RECORDS {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
-        builder.push(now, None, Some(&vec![number; 500_000]));
-        let batch = builder.build();
+        let batch = batches::keyless(now, &vec![number; 500_000]);
         checksums.extend(Batches::new(&batch).flatten().map(|batch| batch.crc()));
         topic::produce(&mut connection, "t", 0, batch)?;
     }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::batches;
 use klamm_records::{BatchBuilder, BatchSpec, Batches, Compression, DecompressionLimits, RecordHeader};
 use klamm_testkit::Connection;
-use klamm_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::offsets::CommittedOffsets;
@@ -189,10 +190,7 @@ impl History {
 
     fn append(&mut self, connection: &mut Connection, topic: &str, partition: i32, codec: Compression) -> Result<()> {
         let entries = self.new_entries();
-        let spec = BatchSpec {
-            compression: codec,
-            ..BatchSpec::default()
-        };
+        let spec = batches::compressed(codec);
         let (base_offset, append_time) = produce(connection, topic, partition, build(spec, &entries))?;
         self.record_append(topic, partition, base_offset, append_time, entries)
     }
@@ -209,12 +207,7 @@ impl History {
             );
         }
         let entries = self.new_entries();
-        let spec = BatchSpec {
-            producer_id: ProducerId(4242),
-            producer_epoch: ProducerEpoch(3),
-            base_sequence: Sequence(self.sequence),
-            ..BatchSpec::default()
-        };
+        let spec = batches::idempotent(4242, 3, self.sequence);
         let batch = build(spec, &entries);
         let (base_offset, append_time) = produce(connection, topic, 0, batch.clone())?;
         self.sequence += RECORDS as i32;

@@ -1,11 +1,11 @@
 //! Sends one batch to one partition and classifies the response.
 
 use bytes::Bytes;
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
-use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{ErrorCode, Timestamp};
 
 use crate::durability::{Acks, Tick};
 use crate::history::{Observation, PartitionKey};
@@ -44,12 +44,7 @@ impl Batch {
     }
 
     pub fn idempotent(random: &SimRandom, values: &[ValueId], now: Timestamp, sequence: ProducerSequence) -> Self {
-        let spec = BatchSpec {
-            producer_id: ProducerId(sequence.producer_id),
-            producer_epoch: ProducerEpoch(sequence.epoch),
-            base_sequence: Sequence(sequence.base_sequence),
-            ..BatchSpec::default()
-        };
+        let spec = batches::idempotent(sequence.producer_id, sequence.epoch, sequence.base_sequence);
         Self::build(random, values, now, spec)
     }
 

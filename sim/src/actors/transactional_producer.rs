@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
 use klamm_protocol::Request;
 use klamm_protocol::messages::*;
-use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Uuid};
+use klamm_records::BatchBuilder;
+use klamm_types::{ErrorCode, Uuid};
 
 use super::{dedicated_topic, think};
 use crate::coverage::Coverage;
@@ -164,13 +164,7 @@ impl TransactionalProducer {
             .state
             .as_ref()
             .and_then(|state| state.sequences.get(&partition).copied());
-        let mut batch = BatchBuilder::new(BatchSpec {
-            producer_id: ProducerId(producer_id),
-            producer_epoch: ProducerEpoch(epoch),
-            base_sequence: Sequence(sequence.unwrap_or(0)),
-            is_transactional: true,
-            ..BatchSpec::default()
-        });
+        let mut batch = BatchBuilder::new(batches::transactional(producer_id, epoch, sequence.unwrap_or(0)));
         let value = format!("{}:{number}", self.name);
         batch.push(self.link.io().clock.wall(), None, Some(value.as_bytes()));
         let request = ProduceRequest {

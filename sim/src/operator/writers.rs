@@ -1,11 +1,11 @@
 //! The producers of an operator run. They write keys, tombstones and transactions, and record each outcome in the model.
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_client::new_topic;
 use klamm_io::sim::SimRandom;
 use klamm_protocol::messages::ProduceRequest;
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence};
+use klamm_types::ErrorCode;
 
 use super::context::{COMPACTED, Context, EXPIRING, Partition, choose, sleep_between};
 use super::model::KeyState;
@@ -143,13 +143,8 @@ async fn produce(
     value: Option<&[u8]>,
     producer: Option<Producer>,
 ) -> Result<i64, String> {
-    let mut batch = BatchBuilder::new(producer.map_or_else(BatchSpec::default, |(id, epoch)| BatchSpec {
-        producer_id: ProducerId(id),
-        producer_epoch: ProducerEpoch(epoch),
-        base_sequence: Sequence(0),
-        is_transactional: true,
-        ..BatchSpec::default()
-    }));
+    let mut batch =
+        BatchBuilder::new(producer.map_or_else(BatchSpec::default, |(id, epoch)| batches::transactional(id, epoch, 0)));
     batch.push(link.io().clock.wall(), Some(key.to_string().as_bytes()), value);
     let (topic, index) = (partition.topic, partition.index);
     let request = ProduceRequest {

@@ -2,4 +2,5 @@
 //!
 //! Unlike `klamm-testkit`, this crate performs no I/O and depends only on the wire formats.
 
+pub mod batches;
 pub mod requests;

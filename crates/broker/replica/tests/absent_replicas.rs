@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_builders::batches;
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind, NetBehavior, SimHost, Simulation};
 use klamm_io::{Disk, time};
 use klamm_log::AppendOrigin;
-use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
 use klamm_replica::{Append, Isolation, ReadFrom, ReadRequest};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use klamm_types::{LeaderEpoch, Offset};
 
 use crate::cluster::Cluster;
 use crate::fixture::{NOW, directory, topic_config_record, transactional_spec};
@@ -40,14 +40,7 @@ fn write(cluster: &Cluster, spec: BatchSpec, records: &[(&str, Option<&str>)]) {
 }
 
 fn end_transaction(cluster: &Cluster, producer: i64, is_commit: bool) {
-    let marker = EndTransactionMarker {
-        is_commit,
-        coordinator_epoch: 0,
-    };
-    append(
-        cluster,
-        marker.batch(ProducerId(producer), ProducerEpoch(0), NOW).unwrap(),
-    );
+    append(cluster, batches::marker(producer, 0, is_commit, NOW));
 }
 
 /// Writes another key for long enough that the leader compacts its log several times.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::fixture::{self, TestBroker, directory_id, directory_record, topic_id};
 use crate::moves::{apply_assignments, move_throttle_record, numbers, records_from, start_broker, start_move};
+use klamm_builders::batches;
 use klamm_io::{sim, time};
-use klamm_records::{BatchBuilder, BatchSpec};
 
 /// Tests that a log is not compacted during a move. Compaction could remove a tombstone that is not copied yet, after the
 /// record that the tombstone deletes was already copied.
@@ -25,10 +25,9 @@ fn a_log_is_not_compacted_while_it_is_copied() {
         ]);
         broker.apply(&records).await;
         for number in 0..400 {
-            let mut builder = BatchBuilder::new(BatchSpec::default());
             let (key, value) = ((number % 10).to_string(), number.to_string());
-            builder.push(fixture::NOW, Some(key.as_bytes()), Some(value.as_bytes()));
-            broker.append_batch("orders", 0, builder.build()).unwrap();
+            let batch = batches::keyed(fixture::NOW, key.as_bytes(), value.as_bytes());
+            broker.append_batch("orders", 0, batch).unwrap();
         }
         time::sleep(Duration::from_secs(1)).await;
         start_move(&broker, 1).unwrap();
@@ -55,10 +54,9 @@ fn future_lag(broker: &TestBroker) -> i64 {
 
 fn append_keyed(broker: &TestBroker, numbers: std::ops::Range<i32>, keys: i32) {
     for number in numbers {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
         let (key, value) = ((number % keys).to_string(), number.to_string());
-        builder.push(fixture::NOW, Some(key.as_bytes()), Some(value.as_bytes()));
-        broker.append_batch("orders", 0, builder.build()).unwrap();
+        let batch = batches::keyed(fixture::NOW, key.as_bytes(), value.as_bytes());
+        broker.append_batch("orders", 0, batch).unwrap();
     }
 }
 

@@ -4,9 +4,9 @@ use crate::fixture;
 use std::time::Duration;
 
 use crate::fixture::{TestBroker, directory, remove_topic_record, topic_config_record, topic_id};
+use klamm_builders::batches;
 use klamm_io::metrics::{Collect, Reading};
 use klamm_io::{Disk, OpenMode, sim, time};
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_replica::Isolation;
 use klamm_types::Timestamp;
 
@@ -31,10 +31,9 @@ async fn start_broker_with(simulation: &sim::Simulation, properties: &str, polic
 /// Appends records that cycle through ten keys.
 fn append(broker: &TestBroker, numbers: std::ops::Range<i32>) {
     for number in numbers {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
         let (key, value) = (format!("{}", number % 10), number.to_string());
-        builder.push(NOW, Some(key.as_bytes()), Some(value.as_bytes()));
-        broker.append_batch("orders", 0, builder.build()).unwrap();
+        let batch = batches::keyed(NOW, key.as_bytes(), value.as_bytes());
+        broker.append_batch("orders", 0, batch).unwrap();
     }
 }
 
@@ -143,9 +142,8 @@ fn an_uncleanable_log_does_not_stop_the_compaction_of_other_logs() {
         broker.apply(&records).await;
         let before = broker.partition("orders", 0).log_end_offset();
         for _ in 0..100 {
-            let mut builder = BatchBuilder::new(BatchSpec::default());
-            builder.push(NOW, Some(b"one"), Some(b"more"));
-            broker.append_batch("others", 0, builder.build()).unwrap();
+            let batch = batches::keyed(NOW, b"one", b"more");
+            broker.append_batch("others", 0, batch).unwrap();
         }
         time::sleep(Duration::from_secs(2)).await;
         assert!(broker.read("others", 0, 0, Isolation::ReadUncommitted).len() < 20);

@@ -6,12 +6,12 @@ use crate::fixture::{
     self, NODE, NOW, OTHER_NODE, TestBroker, build_batch, directory, leader_and_isr_record, partition_record,
     remove_topic_record, topic_config_record, topic_id, topic_records, transactional_spec,
 };
+use klamm_builders::batches;
 use klamm_io::sim::{self, Simulation};
 use klamm_io::{Disk, time};
 use klamm_log::{DirKind, DirName};
-use klamm_records::control::EndTransactionMarker;
 use klamm_replica::{Commit, Events, Isolation, OffsetQuery, PartitionError, ReadFrom, ReadRequest, Wake};
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 
 use Isolation::{ReadCommitted, ReadUncommitted, Replica};
 
@@ -399,11 +399,7 @@ fn an_open_transaction_limits_read_committed_consumers() {
             list_offset(&broker, OffsetQuery::At(Timestamp(NOW.0 + 1)), ReadCommitted),
             None
         );
-        let marker = EndTransactionMarker {
-            is_commit: false,
-            coordinator_epoch: 0,
-        };
-        let marker = marker.batch(ProducerId(7), ProducerEpoch(0), NOW).unwrap();
+        let marker = batches::marker(7, 0, false, NOW);
         broker.append_batch("orders", 0, marker).unwrap();
         assert_eq!(
             list_offset(&broker, OffsetQuery::Latest, ReadCommitted),

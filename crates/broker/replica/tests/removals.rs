@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_builders::batches;
 use klamm_io::{Disk, sim, time};
-use klamm_records::{Batch, BatchBuilder, BatchSpec};
+use klamm_records::{Batch, BatchSpec};
 use klamm_types::Offset;
 
 use crate::cluster::Cluster;
@@ -84,9 +85,8 @@ async fn broker_after_retention(simulation: &sim::Simulation, topic: &str) -> Te
     let mut broker = TestBroker::with_properties(simulation, 1, "log.retention.bytes=1\n");
     broker.create_topic(topic, topic_id(1), 1).await;
     broker.apply(&[topic_config_record(topic, "retention.ms", "1")]).await;
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(NOW.plus_ms(-1000), Some(b"key"), Some(b"value"));
-    broker.append_batch(topic, 0, builder.build()).unwrap();
+    let batch = batches::keyed(NOW.plus_ms(-1000), b"key", b"value");
+    broker.append_batch(topic, 0, batch).unwrap();
     time::sleep(Duration::from_secs(40)).await;
     broker
 }

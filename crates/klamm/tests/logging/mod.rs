@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use klamm_builders::requests;
-use klamm_records::{BatchBuilder, BatchSpec, Compression};
+use klamm_builders::{batches, requests};
+use klamm_records::{BatchBuilder, Compression};
 use klamm_testkit::{ConnectionOptions, PipedNode};
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -102,10 +102,7 @@ impl Host {
 
 /// Builds a batch of one record.
 fn batch(value: &[u8], compression: Compression) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec {
-        compression,
-        ..BatchSpec::default()
-    });
+    let mut builder = BatchBuilder::new(batches::compressed(compression));
     builder.push(Timestamp(1), None, Some(value));
     builder.build()
 }

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_builders::batches;
 use klamm_types::{ErrorCode, Timestamp};
 
 use super::node::{Node, TIMEOUT, format, sleep};
@@ -30,9 +30,7 @@ fn a_connection_flood_is_logged_and_does_not_block_producers() {
         assert!(start_time.elapsed() < TIMEOUT, "the connection limit was not logged");
         sleep(std::time::Duration::from_millis(20));
     }
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(Timestamp(1_700_000_000_000), None, Some(b"value"));
-    let batch = builder.build();
+    let batch = batches::keyless(Timestamp(1_700_000_000_000), b"value");
     for topic in &topics {
         assert_eq!(client.produce(topic, &batch), Some((ErrorCode::NONE, 0)), "{topic}");
     }

@@ -5,9 +5,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use klamm_builders::batches;
 use klamm_protocol::frame;
 use klamm_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceRequest};
-use klamm_records::{BatchBuilder, BatchSpec, Compression};
+use klamm_records::{BatchBuilder, Compression};
 use klamm_types::{ErrorCode, Timestamp};
 
 use super::node::{Node, TIMEOUT, sleep};
@@ -105,10 +106,7 @@ fn decompression_bombs_are_not_held_in_memory() {
         (Compression::Snappy, 16 << 20, ErrorCode::NONE),
         (Compression::Lz4 { level: 9 }, 64 << 20, ErrorCode::NONE),
     ] {
-        let mut builder = BatchBuilder::new(BatchSpec {
-            compression: codec,
-            ..BatchSpec::default()
-        });
+        let mut builder = BatchBuilder::new(batches::compressed(codec));
         builder.push(Timestamp(1_700_000_000_000), None, zeros.get(..bytes));
         let bomb = builder.build();
         let mut other_client = node.client();

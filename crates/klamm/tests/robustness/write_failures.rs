@@ -4,8 +4,7 @@
 //! In both Kafka and Klamm, a failed append returns KAFKA_STORAGE_ERROR and takes the directory offline. If all log
 //! directories or the metadata log directory are offline, the process exits with code 1.
 
-use klamm_builders::requests;
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_builders::{batches, requests};
 use klamm_types::{ErrorCode, Timestamp};
 
 use super::node::{Node, format};
@@ -14,9 +13,7 @@ use super::node::{Node, format};
 const FILE_BLOCKS_MAX: &str = "24576";
 
 fn batch(bytes: usize) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(Timestamp(1_700_000_000_000), None, Some(&vec![b'v'; bytes]));
-    builder.build()
+    batches::keyless(Timestamp(1_700_000_000_000), &vec![b'v'; bytes])
 }
 
 #[test]

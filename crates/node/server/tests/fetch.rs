@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_client::Connection;
 use klamm_io::Part;
 use klamm_metadata::{MetadataDelta, MetadataImage};
@@ -11,7 +11,7 @@ use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic, Replic
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::{FetchRequest, FetchResponse};
 use klamm_protocol::{Records, frame};
-use klamm_records::{BatchBuilder, BatchHeader, BatchSpec};
+use klamm_records::BatchHeader;
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 use tokio::io::AsyncReadExt;
 
@@ -24,9 +24,8 @@ const NO_SUCH_ID: Uuid = Uuid([7; 16]);
 
 /// Appends one record of `bytes` to a partition.
 pub(crate) async fn produce(node: &Node, topic: &str, partition: i32, bytes: usize) {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(Timestamp(1_700_000_000_000), None, Some(&vec![7; bytes]));
-    let request = requests::produce(id(node, topic), partition, builder.build(), 1, 1000);
+    let batch = batches::keyless(Timestamp(1_700_000_000_000), &vec![7; bytes]);
+    let request = requests::produce(id(node, topic), partition, batch, 1, 1000);
     let response = node.send(&request).await;
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_io::time;
 use klamm_protocol::messages::{DeleteRecordsRequest, ListOffsetsRequest};
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
@@ -101,10 +101,7 @@ fn a_lookup_by_time_rejects_a_compressed_record_above_the_limit() {
             (Compression::Snappy, [10, 2000, 10]),
         ];
         for (first_ms, (compression, sizes)) in [now, now + 3].into_iter().zip(batches) {
-            let mut batch = BatchBuilder::new(BatchSpec {
-                compression,
-                ..BatchSpec::default()
-            });
+            let mut batch = BatchBuilder::new(batches::compressed(compression));
             for (ms, size) in (first_ms..).zip(sizes) {
                 batch.push(Timestamp(ms), None, Some(&vec![0; size]));
             }

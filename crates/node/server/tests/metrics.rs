@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_io::metrics::Reading;
 use klamm_io::{ConnectOptions, Part, time};
 use klamm_protocol::messages::*;
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Timestamp};
 
 use super::fetch::{fetch, id, produce, topic};
@@ -36,9 +35,8 @@ pub(crate) fn error_count(node: &Node, request: &str, error: &str) -> Option<f64
 /// Builds a request for topic `t` whose records are rejected, because their timestamp is far in the future.
 fn invalid_produce(node: &Node, acks: i16, partitions: &[i32]) -> ProduceRequest {
     let partition_data = partitions.iter().map(|index| {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
-        builder.push(Timestamp(i64::MAX / 2), None, Some(b"value"));
-        requests::produce_partition(*index, builder.build())
+        let batch = batches::keyless(Timestamp(i64::MAX / 2), b"value");
+        requests::produce_partition(*index, batch)
     });
     requests::produce_to_partitions(id(node, "t"), partition_data.collect(), acks, 0)
 }

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_io::{Part, Stream, time};
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::header::decode_response_header;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::{ListGroupsRequest, MetadataRequest, ProduceResponse};
 use klamm_protocol::{ApiKey, Decoder, Message, MetadataRecord, frame};
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 use tokio::io::AsyncReadExt;
 
@@ -25,9 +24,7 @@ pub(crate) fn produce(id: i32, acks: i16, partitions: &[(i32, &str)]) -> Vec<u8>
 
 fn produce_within(timeout_ms: i32, id: i32, acks: i16, partitions: &[(i32, &str)]) -> Vec<u8> {
     let partition_data = partitions.iter().map(|(index, value)| {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
-        builder.push(Timestamp(1_700_000_000_000), None, Some(value.as_bytes()));
-        let mut batch = builder.build();
+        let mut batch = batches::keyless(Timestamp(1_700_000_000_000), value.as_bytes());
         if *value == "corrupt" {
             let last = batch.len() - 1;
             batch[last] ^= 1;

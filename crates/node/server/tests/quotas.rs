@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_io::{Io, TaskKind, time};
 use klamm_protocol::Records;
 use klamm_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use klamm_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest};
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 
 use super::node::{CLIENT_PORT, Node, with_node};
@@ -55,10 +54,9 @@ fn topic_id(node: &Node) -> Uuid {
 
 /// Builds a Produce request with one record of `size` bytes.
 fn produce(topic_id: Uuid, size: usize) -> ProduceRequest {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
     // The timestamp is the start of the simulation, so that retention keeps the record.
-    builder.push(Timestamp(1_735_689_600_000), None, Some(&vec![b'x'; size]));
-    requests::produce(("t", topic_id), 0, builder.build(), 1, 1000)
+    let batch = batches::keyless(Timestamp(1_735_689_600_000), &vec![b'x'; size]);
+    requests::produce(("t", topic_id), 0, batch, 1, 1000)
 }
 
 fn fetch(topic_id: Uuid, offset: i64) -> FetchRequest {

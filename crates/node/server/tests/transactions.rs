@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
 use klamm_client::Connection;
 use klamm_io::time;
 use klamm_protocol::messages::*;
-use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_records::BatchBuilder;
+use klamm_types::{ErrorCode, Timestamp};
 
 use super::fetch::{self, fetch, id, partitions};
 use super::node::{CLIENT_PORT, Node, with_node};
@@ -85,13 +85,7 @@ impl TransactionalProducer {
 
     /// Writes a record to each of these partitions.
     async fn write_to(&mut self, partitions: &[i32], version: i16) -> Vec<ErrorCode> {
-        let mut batch = BatchBuilder::new(BatchSpec {
-            producer_id: ProducerId(self.producer_id),
-            producer_epoch: ProducerEpoch(self.epoch),
-            base_sequence: Sequence(self.sequence),
-            is_transactional: true,
-            ..BatchSpec::default()
-        });
+        let mut batch = BatchBuilder::new(batches::transactional(self.producer_id, self.epoch, self.sequence));
         batch.push(self.now, None, Some(b"a record"));
         let batch = batch.build();
         let partition_data = partitions

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::log_fixture::find_by_time;
 use crate::simulated::{env, leader};
+use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
 use klamm_log::TruncationReason::LeaderEnd;
@@ -16,9 +17,8 @@ use klamm_log::{
     AppendOrigin, CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog,
 };
 use klamm_log::{CleanableRange, LogStartReason::DeleteRecords};
-use klamm_records::control::EndTransactionMarker;
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const DIR: &str = "/logs/orders-0";
@@ -83,12 +83,8 @@ impl Fixture {
     }
 
     fn end_transaction(&mut self, producer: i64, is_commit: bool) {
-        let marker = EndTransactionMarker {
-            is_commit,
-            coordinator_epoch: 0,
-        };
-        let batch = marker.batch(ProducerId(producer), ProducerEpoch(0), self.now());
-        self.append(batch.unwrap());
+        let batch = batches::marker(producer, 0, is_commit, self.now());
+        self.append(batch);
     }
 
     fn now(&self) -> Timestamp {
@@ -201,10 +197,7 @@ fn the_latest_value_of_each_key_stays_at_its_offset() {
 fn compressed_batches_are_rewritten_only_if_they_change() {
     for kind in CompressionType::ALL {
         let mut fixture = Fixture::new();
-        let spec = BatchSpec {
-            compression: Compression::with_default_level(kind),
-            ..BatchSpec::default()
-        };
+        let spec = batches::compressed(Compression::with_default_level(kind));
         let unchanged = batch(spec, NOW, &["a=1", "b=1"]);
         fixture.append(unchanged.clone());
         fixture.append(batch(spec, NOW, &["c=1", "d=1"]));
@@ -477,11 +470,7 @@ fn segments_are_not_merged_if_relative_offsets_would_overflow() {
     let mut fixture = Fixture::new();
     let far = [0, 1, i64::from(i32::MAX) + 10, 3 * i64::from(i32::MAX)];
     for (number, offset) in far.into_iter().enumerate() {
-        let spec = BatchSpec {
-            base_offset: Offset(offset),
-            leader_epoch: LeaderEpoch(0),
-            ..BatchSpec::default()
-        };
+        let spec = batches::replicated(Offset(offset), 0);
         let copied = batch(spec, NOW, &[&format!("{number}=1")]);
         fixture.log.append_as_follower(&copied, LeaderEpoch(0)).unwrap();
         fixture.log.roll().unwrap();
@@ -660,11 +649,8 @@ fn open(disk: &SimDisk, clock: &SimClock, config: &LogConfig, state: OpenState) 
 
 fn producer_spec(producer: i64, sequence: i32, is_transactional: bool) -> BatchSpec {
     BatchSpec {
-        producer_id: ProducerId(producer),
-        producer_epoch: ProducerEpoch(0),
-        base_sequence: Sequence(sequence),
         is_transactional,
-        ..BatchSpec::default()
+        ..batches::idempotent(producer, 0, sequence)
     }
 }
 

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::simulated::{env, leader};
+use klamm_builders::batches;
 use klamm_io::sim::{Fault, SimClock, SimDisk, SimRandom};
 use klamm_io::{Clock, Disk, Random};
 use klamm_log::{AppendOrigin, CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Result};
 use klamm_log::{CleanableRange, TruncationReason::SuspectRange};
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
-use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 const DIR: &str = "/logs/orders-0";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -115,11 +116,8 @@ fn produce(
     let sequence = model.next_sequences[producer];
     let mut builder = BatchBuilder::new(BatchSpec {
         compression: Compression::with_default_level(CompressionType::ALL[compression as usize]),
-        producer_id: ProducerId(producer as i64),
-        producer_epoch: ProducerEpoch(0),
-        base_sequence: Sequence(sequence),
         is_transactional,
-        ..BatchSpec::default()
+        ..batches::idempotent(producer as i64, 0, sequence)
     });
     // Record the batch before appending it, because it may be in the log even if the append fails.
     for (offset, (key, is_tombstone)) in (first.0..).zip(records) {

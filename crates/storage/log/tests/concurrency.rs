@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use crate::log_fixture::find_by_time;
 use crate::simulated::{env, leader, new_log};
+use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::SimClock;
 use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog, ReadInfo, ReadStart};
-use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, Uuid};
+use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const DIR: &str = "/logs/orders-0";
@@ -205,23 +205,11 @@ fn a_follower_indexes_the_same_aborted_transactions_as_its_leader() {
         let (id, epoch) = (ProducerId(producer), ProducerEpoch(0));
         let mut bytes = match sequence {
             Some(sequence) => {
-                let mut builder = BatchBuilder::new(BatchSpec {
-                    producer_id: id,
-                    producer_epoch: epoch,
-                    base_sequence: Sequence(sequence),
-                    is_transactional: true,
-                    ..BatchSpec::default()
-                });
+                let mut builder = BatchBuilder::new(batches::transactional(id.0, epoch.0, sequence));
                 builder.push(NOW, None, Some(b"of a transaction"));
                 builder.build()
             }
-            None => {
-                let marker = EndTransactionMarker {
-                    is_commit: false,
-                    coordinator_epoch: 0,
-                };
-                marker.batch(id, epoch, NOW).unwrap()
-            }
+            None => batches::marker(id.0, epoch.0, false, NOW),
         };
         log.append_as_leader(&mut bytes, leader(AppendOrigin::Coordinator))
             .unwrap();

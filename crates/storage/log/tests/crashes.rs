@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::simulated::{env, leader};
+use klamm_builders::batches;
 use klamm_io::sim::{Fault, FaultKind, SimClock, SimDisk};
 use klamm_io::{Disk, FileHandle, OpenMode};
 use klamm_log::LogStartReason::DeleteRecords;
@@ -13,9 +14,8 @@ use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd, SuspectRange};
 use klamm_log::{
     AppendOrigin, FetchIsolation, FlushPlan, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog, Result,
 };
-use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 const DIR: &str = "/logs/orders-0";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -252,11 +252,8 @@ fn append_in(log: &mut PartitionLog, batch: &mut [u8], epoch: i32) -> Result<()>
 /// Builds a batch of three records.
 fn data(producer: i64, sequence: i32, is_transactional: bool) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchSpec {
-        producer_id: ProducerId(producer),
-        producer_epoch: ProducerEpoch(0),
-        base_sequence: Sequence(sequence),
         is_transactional,
-        ..BatchSpec::default()
+        ..batches::idempotent(producer, 0, sequence)
     });
     for record in 0..3 {
         let value = format!("{producer} {sequence} {record}");
@@ -266,11 +263,7 @@ fn data(producer: i64, sequence: i32, is_transactional: bool) -> Vec<u8> {
 }
 
 fn marker(is_commit: bool) -> Vec<u8> {
-    let marker = EndTransactionMarker {
-        is_commit,
-        coordinator_epoch: 0,
-    };
-    marker.batch(ProducerId(2), ProducerEpoch(0), NOW).unwrap()
+    batches::marker(2, 0, is_commit, NOW)
 }
 
 fn read(file: &FileHandle, position: u64, len: u32) -> Vec<u8> {
@@ -398,11 +391,7 @@ fn recovery_after_corruption_does_not_truncate_at_a_compaction_gap() {
     let disk = SimDisk::new(1);
     let mut log = open(&disk, OpenState::default()).unwrap();
     for base_offset in [0, 1, 9, 10] {
-        let mut builder = BatchBuilder::new(BatchSpec {
-            base_offset: Offset(base_offset),
-            leader_epoch: LeaderEpoch(0),
-            ..BatchSpec::default()
-        });
+        let mut builder = BatchBuilder::new(batches::replicated(Offset(base_offset), 0));
         builder.push(NOW, None, Some(&[7; 400]));
         log.append_as_follower(&builder.build(), LeaderEpoch(0)).unwrap();
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::log_fixture::append_together;
 use crate::simulated::{env, leader, new_log};
+use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, Random};
 use klamm_log::LogStartReason::DeleteRecords;
@@ -14,9 +15,8 @@ use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{
     AppendInfo, AppendOrigin, FetchIsolation, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog, Result,
 };
-use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const DIR: &str = "/logs/orders-0";
@@ -88,12 +88,7 @@ impl LogPair {
         let first = self.sequences[producer as usize];
         let batch = |sequence| {
             if is_end {
-                EndTransactionMarker {
-                    is_commit: false,
-                    coordinator_epoch: 0,
-                }
-                .batch(ProducerId(producer as i64), ProducerEpoch(0), NOW)
-                .unwrap()
+                batches::marker(producer as i64, 0, false, NOW)
             } else {
                 batch(producer, sequence)
             }
@@ -282,11 +277,8 @@ fn open(disk: &SimDisk, clock: &SimClock) -> PartitionLog {
 /// Builds a batch with one record of a few hundred bytes.
 fn batch(producer: u64, sequence: i32) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchSpec {
-        producer_id: ProducerId(producer as i64),
-        producer_epoch: ProducerEpoch(0),
-        base_sequence: Sequence(sequence),
         is_transactional: producer % 2 == 1,
-        ..BatchSpec::default()
+        ..batches::idempotent(producer as i64, 0, sequence)
     });
     builder.push(NOW, None, Some(&[b'v'; 700]));
     builder.build()
@@ -294,11 +286,7 @@ fn batch(producer: u64, sequence: i32) -> Vec<u8> {
 
 /// Builds a batch with one record, as a follower receives it.
 fn replicated(base_offset: Offset) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec {
-        base_offset,
-        leader_epoch: LeaderEpoch(0),
-        ..BatchSpec::default()
-    });
+    let mut builder = BatchBuilder::new(batches::replicated(base_offset, 0));
     builder.push(NOW, None, Some(&[b'v'; 700]));
     builder.build()
 }
@@ -355,11 +343,7 @@ fn a_roll_without_descriptors_leaves_no_segment() {
     );
     disk.clear_faults();
     // Append a batch that still fits into the segment.
-    let marker = EndTransactionMarker {
-        is_commit: false,
-        coordinator_epoch: 0,
-    };
-    let mut small = marker.batch(ProducerId(1), ProducerEpoch(0), NOW).unwrap();
+    let mut small = batches::marker(1, 0, false, NOW);
     log.append_as_leader(&mut small, leader(AppendOrigin::Coordinator))
         .unwrap();
     assert_eq!((log.segments().count(), log.log_end_offset()), (1, Offset(4)));
@@ -410,11 +394,7 @@ fn an_append_on_a_full_disk_does_not_lower_the_last_stable_offset() {
     let (mut log, disk, _) = new_log(Path::new(DIR), NOW, config);
     log.append_as_leader(&mut batch(1, 0), leader(AppendOrigin::Client))
         .unwrap();
-    let commit = EndTransactionMarker {
-        is_commit: true,
-        coordinator_epoch: 0,
-    };
-    let mut commit = commit.batch(ProducerId(1), ProducerEpoch(0), NOW).unwrap();
+    let mut commit = batches::marker(1, 0, true, NOW);
     log.append_as_leader(&mut commit, leader(AppendOrigin::Coordinator))
         .unwrap();
     let space = disk.space(Path::new("/logs")).unwrap();

@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, Result};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_records::BatchBuilder;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::simulated::env;
@@ -37,11 +38,7 @@ fn disk_with(batches: &[(i64, i32)]) -> SimDisk {
     let disk = SimDisk::new(1);
     let mut log = open(&disk, OpenState::default()).unwrap();
     for (offset, epoch) in batches {
-        let mut builder = BatchBuilder::new(BatchSpec {
-            base_offset: Offset(*offset),
-            leader_epoch: LeaderEpoch(*epoch),
-            ..BatchSpec::default()
-        });
+        let mut builder = BatchBuilder::new(batches::replicated(Offset(*offset), *epoch));
         builder.push(NOW, None, Some(&[7; 400]));
         log.append_as_follower(&builder.build(), LeaderEpoch(i32::MAX)).unwrap();
     }
@@ -189,11 +186,7 @@ fn a_violated_invariant_stops_the_log_and_changes_nothing() {
 #[test]
 fn a_follower_rejects_batches_whose_offsets_run_backward() {
     let batch = |base_offset, records| {
-        let mut builder = BatchBuilder::new(BatchSpec {
-            base_offset: Offset(base_offset),
-            leader_epoch: LeaderEpoch(0),
-            ..BatchSpec::default()
-        });
+        let mut builder = BatchBuilder::new(batches::replicated(Offset(base_offset), 0));
         (0..records).for_each(|_| builder.push(NOW, None, Some(&[7; 400])));
         builder.build()
     };

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::simulated::{env, leader};
+use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode, RealDisk};
 use klamm_log::{
     AppendOrigin, ClosePlan, EpochEntry, FetchIsolation, LeaderAppend, LogConfig, LogEnv, LogError, OpenFiles,
     OpenState, PartitionLog, Result, partition_metadata,
 };
-use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, Uuid};
+use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
 const LOGS: &str = "/logs";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -330,19 +330,9 @@ fn a_sealed_segment_holds_no_descriptor_for_its_aborted_transactions() {
     };
     let mut log = PartitionLog::open(env, &dir, Arc::new(config), OpenState::default()).unwrap();
     let (id, epoch) = (ProducerId(1), ProducerEpoch(0));
-    let mut builder = BatchBuilder::new(BatchSpec {
-        producer_id: id,
-        producer_epoch: epoch,
-        base_sequence: Sequence(0),
-        is_transactional: true,
-        ..BatchSpec::default()
-    });
+    let mut builder = BatchBuilder::new(batches::transactional(id.0, epoch.0, 0));
     builder.push(NOW, None, Some(b"value"));
-    let marker = EndTransactionMarker {
-        is_commit: false,
-        coordinator_epoch: 0,
-    };
-    for mut batch in [builder.build(), marker.batch(id, epoch, NOW).unwrap()] {
+    for mut batch in [builder.build(), batches::marker(id.0, epoch.0, false, NOW)] {
         log.append_as_leader(&mut batch, leader(AppendOrigin::Coordinator))
             .unwrap();
     }

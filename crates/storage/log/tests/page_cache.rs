@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use klamm_builders::batches;
 use klamm_io::{Disk, OpenMode};
 use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, PartitionLog, ReadStart};
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{Offset, Timestamp};
 
 use crate::simulated::{leader, new_log};
@@ -15,10 +15,8 @@ const BATCH_BYTES: u64 = 10_000;
 
 fn append(log: &mut PartitionLog, batches: usize) {
     for _ in 0..batches {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
-        builder.push(NOW, None, Some(&[7; BATCH_BYTES as usize]));
-        log.append_as_leader(&mut builder.build(), leader(AppendOrigin::Client))
-            .unwrap();
+        let mut batch = batches::keyless(NOW, &[7; BATCH_BYTES as usize]);
+        log.append_as_leader(&mut batch, leader(AppendOrigin::Client)).unwrap();
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::log_fixture::{DIR, Fixture, NOW, append_together, batch, config, find_by_time};
 use crate::simulated::{env, leader};
+use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::LogStartReason::DeleteRecords;
@@ -815,11 +816,7 @@ fn marker_append(transaction_version: i16) -> LeaderAppend {
 
 /// Builds a batch of two records, as a follower receives it.
 fn replicated_batch(base_offset: Offset, timestamp: Timestamp) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec {
-        base_offset,
-        leader_epoch: LeaderEpoch(0),
-        ..BatchSpec::default()
-    });
+    let mut builder = BatchBuilder::new(batches::replicated(base_offset, 0));
     builder.push(timestamp, None, Some(b"one"));
     builder.push(timestamp, None, Some(b"two"));
     builder.build()

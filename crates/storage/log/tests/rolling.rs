@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::{AppendOrigin, LogConfig};
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::Timestamp;
 
 use crate::simulated::{leader, new_log};
@@ -23,9 +23,7 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
         let dir = Path::new("/logs/orders-0");
         let (mut log, disk, _) = new_log(dir, NOW, config);
         for number in 1..=40 {
-            let mut builder = BatchBuilder::new(BatchSpec::default());
-            builder.push(NOW, None, Some(&[7; 150]));
-            let mut batch = builder.build();
+            let mut batch = batches::keyless(NOW, &[7; 150]);
             let checked = log.batch_validator().check(&mut batch, AppendOrigin::Client).unwrap();
             let (may_sync, base) = (log.append_may_sync([&checked]), log.segments().active_base_offset());
             if may_sync {

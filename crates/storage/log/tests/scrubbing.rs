@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::simulated::{leader, new_log};
+use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, OpenMode, Random};
 use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
-use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
-use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{Offset, Timestamp};
 
 const DIR: &str = "/logs/orders-0";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -142,10 +142,7 @@ impl Replica {
 }
 
 fn batch(number: i64, timestamp: i64) -> Vec<u8> {
-    let spec = BatchSpec {
-        compression: [Compression::None, Compression::Snappy][number as usize % 2],
-        ..BatchSpec::default()
-    };
+    let spec = batches::compressed([Compression::None, Compression::Snappy][number as usize % 2]);
     let mut builder = BatchBuilder::new(spec);
     for record in 0..number % 3 + 1 {
         let value = format!("{number} {record} of a value that is long enough to be worth a name");
@@ -284,26 +281,14 @@ fn transactions() -> Replica {
     let mut sequences = [0; 4];
     for number in 0..60 {
         let producer = number % 4;
-        let spec = BatchSpec {
-            producer_id: ProducerId(producer as i64),
-            producer_epoch: ProducerEpoch(0),
-            base_sequence: Sequence(sequences[producer]),
-            is_transactional: true,
-            ..BatchSpec::default()
-        };
+        let spec = batches::transactional(producer as i64, 0, sequences[producer]);
         let mut builder = BatchBuilder::new(spec);
         builder.push(NOW, None, Some(b"of a transaction"));
         log.append_as_leader(&mut builder.build(), leader(AppendOrigin::Client))
             .unwrap();
         sequences[producer] += 1;
         if number % 5 == 4 {
-            let marker = EndTransactionMarker {
-                is_commit: number % 15 != 4,
-                coordinator_epoch: 0,
-            };
-            let mut marker = marker
-                .batch(ProducerId(producer as i64), ProducerEpoch(0), NOW)
-                .unwrap();
+            let mut marker = batches::marker(producer as i64, 0, number % 15 != 4, NOW);
             log.append_as_leader(&mut marker, leader(AppendOrigin::Coordinator))
                 .unwrap();
         }

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::{SimClock, SimDisk};
 use klamm_log::{AppendInfo, AppendOrigin, LeaderAppend, ListedOffset, LogConfig, OpenState, PartitionLog, Result};
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::Timestamp;
 
 use crate::simulated::{env, leader};
 
@@ -107,11 +108,8 @@ pub(crate) fn append_together(
 /// Builds a batch of two records.
 pub(crate) fn batch(producer: i64, epoch: i16, sequence: i32, timestamp: Timestamp, is_transactional: bool) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchSpec {
-        producer_id: ProducerId(producer),
-        producer_epoch: ProducerEpoch(epoch),
-        base_sequence: Sequence(sequence),
         is_transactional,
-        ..BatchSpec::default()
+        ..batches::idempotent(producer, epoch, sequence)
     });
     builder.push(timestamp, None, Some(b"one"));
     builder.push(timestamp, None, Some(b"two"));
