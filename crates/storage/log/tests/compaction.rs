@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log_fixture::find_by_time;
-use crate::simulated::{env, leader};
+use crate::simulated::{AppendFrom, env, read_region};
 use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
 use klamm_log::TruncationReason::LeaderEnd;
-use klamm_log::{
-    AppendOrigin, CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog,
-};
 use klamm_log::{CleanableRange, LogStartReason::DeleteRecords};
+use klamm_log::{CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
@@ -63,9 +61,7 @@ impl Fixture {
     }
 
     fn append(&mut self, mut batch: Vec<u8>) {
-        self.log
-            .append_as_leader(&mut batch, leader(AppendOrigin::Coordinator))
-            .unwrap();
+        self.log.append_from_coordinator(&mut batch).unwrap();
         self.log.set_high_watermark(self.log.log_end_offset());
     }
 
@@ -148,8 +144,7 @@ impl Fixture {
     fn for_each_batch(&self, mut visit: impl FnMut(&Batch<'_>)) {
         let mut next = self.log.log_start_offset();
         while let Some(region) = self.log.read(next, 1, FetchIsolation::LogEnd, true).unwrap().region {
-            let mut bytes = vec![0; region.len as usize];
-            region.file.read_exact_at(&mut bytes, region.position).unwrap();
+            let bytes = read_region(&region);
             for batch in Batches::new(&bytes) {
                 let batch = batch.unwrap();
                 assert!(
@@ -379,7 +374,7 @@ fn a_producer_keeps_its_sequence_after_all_its_records_are_superseded() {
     fixture.reopen();
     fixture.produce(7, 2, &["c=1"]);
     let mut gap = batch(producer_spec(7, 9, false), NOW, &["c=2"]);
-    let rejected = fixture.log.append_as_leader(&mut gap, leader(AppendOrigin::Client));
+    let rejected = fixture.log.append_from_client(&mut gap);
     assert!(matches!(rejected, Err(LogError::OutOfOrderSequence(_))), "{rejected:?}");
 }
 

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::simulated::{env, leader};
+use crate::simulated::{AppendFrom, create_log_dir, env, read_region};
 use klamm_builders::batches;
 use klamm_io::sim::{Fault, SimClock, SimDisk, SimRandom};
 use klamm_io::{Clock, Disk, Random};
-use klamm_log::{AppendOrigin, CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Result};
 use klamm_log::{CleanableRange, TruncationReason::SuspectRange};
+use klamm_log::{CleaningStep, FetchIsolation, LogConfig, OpenState, PartitionLog, Result};
 use klamm_records::control::{ControlRecord, EndTransactionMarker};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -152,7 +152,7 @@ fn end_transaction(log: &mut PartitionLog, clock: &SimClock, model: &mut Model, 
 }
 
 fn append(log: &mut PartitionLog, mut batch: Vec<u8>) -> Result<()> {
-    log.append_as_leader(&mut batch, leader(AppendOrigin::Coordinator))?;
+    log.append_from_coordinator(&mut batch)?;
     log.set_high_watermark(log.log_end_offset());
     Ok(())
 }
@@ -268,8 +268,7 @@ fn read_committed(log: &PartitionLog, upper: Offset, mut visit: impl FnMut(Offse
     let (mut aborted, mut is_in_aborted) = (aborted.into_iter().peekable(), false);
     let mut next = log.log_start_offset();
     while let Some(region) = log.read(next, 1, FetchIsolation::LogEnd, true).unwrap().region {
-        let mut bytes = vec![0; region.len as usize];
-        region.file.read_exact_at(&mut bytes, region.position).unwrap();
+        let bytes = read_region(&region);
         for batch in Batches::new(&bytes) {
             let batch = batch.unwrap();
             assert!(
@@ -323,11 +322,6 @@ fn open(disk: &SimDisk, clock: &SimClock, state: OpenState) -> Result<PartitionL
         is_transaction_verification_enabled: false,
         ..LogConfig::default()
     };
-    disk.create_dir_all(Path::new("/logs"))
-        .map_err(|source| klamm_log::LogError::Disk {
-            action: "create",
-            path: "/logs".into(),
-            source,
-        })?;
+    create_log_dir(disk)?;
     PartitionLog::open(env(disk, clock), Path::new(DIR), Arc::new(config), state)
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log_fixture::find_by_time;
-use crate::simulated::{env, leader, new_log};
+use crate::simulated::{AppendFrom, after_shutdown, env, leader, new_log, read_region};
 use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::SimClock;
 use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
 use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog, ReadInfo, ReadStart};
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
+use klamm_types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const DIR: &str = "/logs/orders-0";
@@ -38,8 +38,7 @@ fn batch(at: i64) -> Vec<u8> {
 }
 
 fn append(log: &mut PartitionLog, at: i64) {
-    log.append_as_leader(&mut batch(at), leader(AppendOrigin::Client))
-        .unwrap();
+    log.append_from_client(&mut batch(at)).unwrap();
     log.set_high_watermark(log.log_end_offset());
 }
 
@@ -56,9 +55,7 @@ fn remove_sealed(log: &mut PartitionLog, clock: &SimClock) {
 }
 
 fn offsets(info: &ReadInfo) -> Vec<i64> {
-    let region = info.region.as_ref().unwrap();
-    let mut bytes = vec![0; region.len as usize];
-    region.file.read_exact_at(&mut bytes, region.position).unwrap();
+    let bytes = read_region(info.region.as_ref().unwrap());
     Batches::new(&bytes)
         .map(|batch| batch.unwrap().base_offset().0)
         .collect()
@@ -174,8 +171,7 @@ fn a_follower_splits_a_large_fetch_into_segments() {
             .unwrap()
             .region
             .unwrap();
-        let mut bytes = vec![0; region.len as usize];
-        region.file.read_exact_at(&mut bytes, region.position).unwrap();
+        let bytes = read_region(&region);
         from = Batches::new(&bytes).last().unwrap().unwrap().next_offset();
         fetched.extend(bytes);
     }
@@ -202,17 +198,15 @@ fn a_follower_indexes_the_same_aborted_transactions_as_its_leader() {
     };
     let (mut log, mut follower) = (new_log(), new_log());
     let mut send = |producer, sequence: Option<i32>| {
-        let (id, epoch) = (ProducerId(producer), ProducerEpoch(0));
         let mut bytes = match sequence {
             Some(sequence) => {
-                let mut builder = BatchBuilder::new(batches::transactional(id.0, epoch.0, sequence));
+                let mut builder = BatchBuilder::new(batches::transactional(producer, 0, sequence));
                 builder.push(NOW, None, Some(b"of a transaction"));
                 builder.build()
             }
-            None => batches::marker(id.0, epoch.0, false, NOW),
+            None => batches::marker(producer, 0, false, NOW),
         };
-        log.append_as_leader(&mut bytes, leader(AppendOrigin::Coordinator))
-            .unwrap();
+        log.append_from_coordinator(&mut bytes).unwrap();
         bytes
     };
     let fetches = [
@@ -285,11 +279,7 @@ fn the_first_read_of_a_sealed_segment_loads_its_indexes() {
     (0..9).for_each(|at| append(&mut log, at));
     assert!(!log.segments().needs_index_load(Offset(5)));
     log.close().unwrap();
-    let state = OpenState {
-        recovery_point: log.recovery_point(),
-        is_clean: true,
-        ..OpenState::default()
-    };
+    let state = after_shutdown(log.recovery_point());
     let log = PartitionLog::open(env(&disk, &clock), Path::new(DIR), Arc::default(), state).unwrap();
     assert!(log.segments().needs_index_load(Offset(5)));
     log.read(Offset(5), 1000, FetchIsolation::LogEnd, true).unwrap();

@@ -5,15 +5,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::simulated::{env, leader};
+use crate::simulated::{after_crash, after_shutdown, create_log_dir, env, leader_in_epoch, read_region};
 use klamm_builders::batches;
 use klamm_io::sim::{Fault, FaultKind, SimClock, SimDisk};
-use klamm_io::{Disk, FileHandle, OpenMode};
+use klamm_io::{Disk, OpenMode};
 use klamm_log::LogStartReason::DeleteRecords;
 use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd, SuspectRange};
-use klamm_log::{
-    AppendOrigin, FetchIsolation, FlushPlan, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog, Result,
-};
+use klamm_log::{AppendOrigin, FetchIsolation, FlushPlan, LogConfig, LogError, OpenState, PartitionLog, Result};
 use klamm_records::{BatchBuilder, BatchSpec, Batches};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
@@ -88,7 +86,7 @@ fn a_failed_write_fails_the_log_and_keeps_earlier_records_readable() {
             // The log still serves the earlier records, but not the partially written records.
             let info = log.read(Offset(0), u32::MAX, FetchIsolation::LogEnd, true).unwrap();
             let region = info.region.unwrap();
-            let bytes = read(&region.file, region.position, region.len);
+            let bytes = read_region(&region);
             let ends: Vec<Offset> = Batches::new(&bytes).map(|b| b.unwrap().next_offset()).collect();
             assert_eq!(ends.last(), Some(&log.log_end_offset()));
         }
@@ -186,7 +184,7 @@ fn check(disk: &SimDisk, model: &Model, context: &str) -> PartitionLog {
         assert!(*first <= seen, "{context}: {first} follows {seen}");
         let info = log.read(*first.max(&start), 1, FetchIsolation::LogEnd, true).unwrap();
         let region = info.region.unwrap_or_else(|| panic!("{context}: nothing at {first}"));
-        let found = read(&region.file, region.position, region.len);
+        let found = read_region(&region);
         assert_eq!(found, *bytes, "{context}: at {first}");
         seen = *last + 1;
     }
@@ -223,18 +221,9 @@ fn open(disk: &SimDisk, state: OpenState) -> Result<PartitionLog> {
         ..LogConfig::default()
     };
     config.is_transaction_verification_enabled = false;
-    disk.create_dir_all(Path::new("/logs"))
-        .map_err(|source| LogError::Disk {
-            action: "create",
-            path: "/logs".into(),
-            source,
-        })?;
-    PartitionLog::open(
-        env(disk, &SimClock::manual(NOW)),
-        Path::new(DIR),
-        Arc::new(config),
-        state,
-    )
+    create_log_dir(disk)?;
+    let env = env(disk, &SimClock::manual(NOW));
+    PartitionLog::open(env, Path::new(DIR), Arc::new(config), state)
 }
 
 fn append(log: &mut PartitionLog, batch: &mut [u8]) -> Result<()> {
@@ -242,10 +231,7 @@ fn append(log: &mut PartitionLog, batch: &mut [u8]) -> Result<()> {
 }
 
 fn append_in(log: &mut PartitionLog, batch: &mut [u8], epoch: i32) -> Result<()> {
-    let append = LeaderAppend {
-        leader_epoch: LeaderEpoch(epoch),
-        ..leader(AppendOrigin::Coordinator)
-    };
+    let append = leader_in_epoch(LeaderEpoch(epoch), AppendOrigin::Coordinator);
     log.append_as_leader(batch, append).map(|_| ())
 }
 
@@ -264,12 +250,6 @@ fn data(producer: i64, sequence: i32, is_transactional: bool) -> Vec<u8> {
 
 fn marker(is_commit: bool) -> Vec<u8> {
     batches::marker(2, 0, is_commit, NOW)
-}
-
-fn read(file: &FileHandle, position: u64, len: u32) -> Vec<u8> {
-    let mut bytes = vec![0; len as usize];
-    file.read_exact_at(&mut bytes, position).unwrap();
-    bytes
 }
 
 /// Tests a checkpoint that lists the epoch of a leader that wrote nothing, after which records of the previous epoch are
@@ -294,10 +274,7 @@ fn a_superseded_epoch_without_records_does_not_reappear() {
         let (epochs, recovery_point) = (log.epochs().entries().to_vec(), log.recovery_point());
         assert_eq!(epochs.len(), 1);
         disk.restart();
-        let state = OpenState {
-            recovery_point,
-            ..OpenState::default()
-        };
+        let state = after_crash(recovery_point);
         assert_eq!(
             open(&disk, state).unwrap().epochs().entries(),
             epochs,
@@ -397,11 +374,7 @@ fn recovery_after_corruption_does_not_truncate_at_a_compaction_gap() {
     }
     assert_eq!(log.segments().count(), 2);
     log.close().unwrap();
-    let state = OpenState {
-        recovery_point: log.recovery_point(),
-        is_clean: true,
-        ..OpenState::default()
-    };
+    let state = after_shutdown(log.recovery_point());
     let last = Path::new(DIR).join("00000000000000000009.log");
     let batch_bytes = disk.read(&last).unwrap().len() as u64 / 2;
     // Corrupt the version of the leader epoch checkpoint, or the length of the last batch.
@@ -463,9 +436,6 @@ fn epochs_deleted_by_retention_do_not_reappear() {
     log.delete_old_segments().unwrap();
     let (earliest, recovery_point) = (log.reader().earliest_offset(), log.recovery_point());
     disk.restart();
-    let state = OpenState {
-        recovery_point,
-        ..OpenState::default()
-    };
+    let state = after_crash(recovery_point);
     assert_eq!(open(&disk, state).unwrap().reader().earliest_offset(), earliest);
 }

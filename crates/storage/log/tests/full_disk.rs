@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log_fixture::append_together;
-use crate::simulated::{env, leader, new_log};
+use crate::simulated::{AppendFrom, after_shutdown, env, leader_in_epoch, new_log, read_log};
 use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, Random};
 use klamm_log::LogStartReason::DeleteRecords;
 use klamm_log::TruncationReason::{CheckpointedStart, LeaderEnd};
-use klamm_log::{
-    AppendInfo, AppendOrigin, FetchIsolation, LeaderAppend, LogConfig, LogError, OpenState, PartitionLog, Result,
-};
+use klamm_log::{AppendInfo, AppendOrigin, LogConfig, LogError, OpenState, PartitionLog, Result};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
@@ -123,10 +121,7 @@ impl LogPair {
     }
 
     fn send(&mut self, log: usize, batches: &[Vec<u8>], origin: AppendOrigin) -> Vec<Result<AppendInfo>> {
-        let append = LeaderAppend {
-            leader_epoch: LeaderEpoch(self.epoch),
-            ..leader(origin)
-        };
+        let append = leader_in_epoch(LeaderEpoch(self.epoch), origin);
         let mut batches = batches.to_vec();
         let mut slices: Vec<&mut [u8]> = batches.iter_mut().map(Vec::as_mut_slice).collect();
         append_together(&mut self.logs[log], &mut slices, append)
@@ -274,6 +269,18 @@ fn open(disk: &SimDisk, clock: &SimClock) -> PartitionLog {
     PartitionLog::open(env(disk, clock), Path::new(DIR), Arc::new(config), OpenState::default()).unwrap()
 }
 
+/// Creates a log with `count` batches of producer 0.
+fn log_with_batches(count: i32) -> (PartitionLog, SimDisk, SimClock) {
+    let clock = SimClock::manual(NOW);
+    let disk = SimDisk::new(1);
+    disk.create_dir_all(Path::new("/logs")).unwrap();
+    let mut log = open(&disk, &clock);
+    for sequence in 0..count {
+        log.append_from_client(&mut batch(0, sequence)).unwrap();
+    }
+    (log, disk, clock)
+}
+
 /// Builds a batch with one record of a few hundred bytes.
 fn batch(producer: u64, sequence: i32) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchSpec {
@@ -293,18 +300,7 @@ fn replicated(base_offset: Offset) -> Vec<u8> {
 
 /// The bytes of all batches.
 fn read_everything(log: &PartitionLog) -> Vec<u8> {
-    let mut all = Vec::new();
-    let mut next = log.log_start_offset();
-    while let Some(region) = log.read(next, 1 << 20, FetchIsolation::LogEnd, true).unwrap().region {
-        let mut bytes = vec![0; region.len as usize];
-        region.file.read_exact_at(&mut bytes, region.position).unwrap();
-        next = klamm_records::Batches::new(&bytes)
-            .map(|batch| batch.unwrap().next_offset())
-            .last()
-            .unwrap();
-        all.extend(bytes);
-    }
-    all
+    read_log(log, 1 << 20)
 }
 
 #[test]
@@ -323,20 +319,14 @@ fn a_rejected_truncation_can_be_retried() {
 
 #[test]
 fn a_roll_without_descriptors_leaves_no_segment() {
-    let (clock, disk) = (SimClock::manual(NOW), SimDisk::new(1));
-    disk.create_dir_all(Path::new("/logs")).unwrap();
-    let mut log = open(&disk, &clock);
-    for sequence in 0..3 {
-        log.append_as_leader(&mut batch(0, sequence), leader(AppendOrigin::Client))
-            .unwrap();
-    }
+    let (mut log, disk, clock) = log_with_batches(3);
     // Make the operation fail twice, because the log closes idle files and retries once.
     disk.inject(
         Fault::once(DiskOp::Open, FaultKind::OutOfDescriptors)
             .on_path(".index")
             .times(2),
     );
-    let rejected = log.append_as_leader(&mut batch(0, 3), leader(AppendOrigin::Client));
+    let rejected = log.append_from_client(&mut batch(0, 3));
     assert!(
         matches!(rejected, Err(LogError::OutOfDescriptors { .. })),
         "{rejected:?}"
@@ -344,8 +334,7 @@ fn a_roll_without_descriptors_leaves_no_segment() {
     disk.clear_faults();
     // Append a batch that still fits into the segment.
     let mut small = batches::marker(1, 0, false, NOW);
-    log.append_as_leader(&mut small, leader(AppendOrigin::Coordinator))
-        .unwrap();
+    log.append_from_coordinator(&mut small).unwrap();
     assert_eq!((log.segments().count(), log.log_end_offset()), (1, Offset(4)));
     disk.restart();
     assert_eq!(open(&disk, &clock).log_end_offset(), Offset(4));
@@ -353,13 +342,7 @@ fn a_roll_without_descriptors_leaves_no_segment() {
 
 #[test]
 fn a_truncation_closes_idle_files_to_free_a_descriptor() {
-    let (clock, disk) = (SimClock::manual(NOW), SimDisk::new(1));
-    disk.create_dir_all(Path::new("/logs")).unwrap();
-    let mut log = open(&disk, &clock);
-    for sequence in 0..5 {
-        log.append_as_leader(&mut batch(0, sequence), leader(AppendOrigin::Client))
-            .unwrap();
-    }
+    let (mut log, disk, _) = log_with_batches(5);
     disk.inject(Fault::once(DiskOp::Read, FaultKind::OutOfDescriptors).on_path(".snapshot"));
     // Running out of file descriptors here must not fail the log, which would take the whole log directory offline.
     log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
@@ -370,17 +353,12 @@ fn a_truncation_closes_idle_files_to_free_a_descriptor() {
 fn producer_state_survives_a_shutdown_without_space_for_a_snapshot() {
     let config = LogConfig::default();
     let (mut log, disk, clock) = new_log(Path::new(DIR), NOW, config.clone());
-    log.append_as_leader(&mut batch(0, 0), leader(AppendOrigin::Client))
-        .unwrap();
+    log.append_from_client(&mut batch(0, 0)).unwrap();
     let known = log.producers().describe();
     disk.inject(Fault::once(DiskOp::Write, FaultKind::NoSpace).on_path(".snapshot"));
     log.close().unwrap();
     disk.restart();
-    let clean = OpenState {
-        is_clean: true,
-        recovery_point: Offset(1),
-        ..OpenState::default()
-    };
+    let clean = after_shutdown(Offset(1));
     let log = PartitionLog::open(env(&disk, &clock), Path::new(DIR), Arc::new(config), clean).unwrap();
     assert_eq!(log.producers().describe(), known);
 }
@@ -392,17 +370,15 @@ fn an_append_on_a_full_disk_does_not_lower_the_last_stable_offset() {
         ..LogConfig::default()
     };
     let (mut log, disk, _) = new_log(Path::new(DIR), NOW, config);
-    log.append_as_leader(&mut batch(1, 0), leader(AppendOrigin::Client))
-        .unwrap();
+    log.append_from_client(&mut batch(1, 0)).unwrap();
     let mut commit = batches::marker(1, 0, true, NOW);
-    log.append_as_leader(&mut commit, leader(AppendOrigin::Coordinator))
-        .unwrap();
+    log.append_from_coordinator(&mut commit).unwrap();
     let space = disk.space(Path::new("/logs")).unwrap();
     disk.set_capacity(Some(space.total - space.usable));
     for sequence in 0..20 {
         let committed = log.log_end_offset();
         log.set_high_watermark(committed);
-        let appended = log.append_as_leader(&mut batch(0, sequence), leader(AppendOrigin::Client));
+        let appended = log.append_from_client(&mut batch(0, sequence));
         if appended.is_err() {
             assert_eq!(log.last_stable_offset(), committed);
             return;
@@ -413,13 +389,7 @@ fn an_append_on_a_full_disk_does_not_lower_the_last_stable_offset() {
 
 #[test]
 fn retention_deletes_segments_on_a_full_disk() {
-    let (clock, disk) = (SimClock::manual(NOW), SimDisk::new(1));
-    disk.create_dir_all(Path::new("/logs")).unwrap();
-    let mut log = open(&disk, &clock);
-    for sequence in 0..10 {
-        log.append_as_leader(&mut batch(0, sequence), leader(AppendOrigin::Client))
-            .unwrap();
-    }
+    let (mut log, disk, clock) = log_with_batches(10);
     log.set_high_watermark(log.log_end_offset());
     let sealed = log.segments().count() - 1;
     assert!(sealed > 1);
@@ -431,23 +401,17 @@ fn retention_deletes_segments_on_a_full_disk() {
 }
 
 /// Returns a log of twelve records in which retention has removed a segment whose files are not renamed yet.
-fn log_with_pending_renames(disk: &SimDisk, clock: &SimClock) -> PartitionLog {
-    disk.create_dir_all(Path::new("/logs")).unwrap();
-    let mut log = open(disk, clock);
-    for sequence in 0..12 {
-        log.append_as_leader(&mut batch(0, sequence), leader(AppendOrigin::Client))
-            .unwrap();
-    }
+fn log_with_pending_renames() -> (PartitionLog, SimDisk, SimClock) {
+    let (mut log, disk, clock) = log_with_batches(12);
     log.set_high_watermark(Offset(4));
     log.increment_log_start_offset(Offset(4), DeleteRecords).unwrap();
     assert_eq!(log.start_retention().unwrap().segments_count, 1);
-    log
+    (log, disk, clock)
 }
 
 #[test]
 fn a_retried_truncation_during_retention_leaves_no_stale_segment() {
-    let (clock, disk) = (SimClock::manual(NOW), SimDisk::new(1));
-    let mut log = log_with_pending_renames(&disk, &clock);
+    let (mut log, disk, clock) = log_with_pending_renames();
     // Make the operation fail twice, because the log closes idle files and retries once.
     disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors).times(2));
     let rejected = log.truncate_to(Offset(5), LeaderEnd(Offset(5)));
@@ -463,13 +427,7 @@ fn a_retried_truncation_during_retention_leaves_no_stale_segment() {
 
 #[test]
 fn retention_removes_files_that_it_has_no_space_to_rename() {
-    let (clock, disk) = (SimClock::manual(NOW), SimDisk::new(1));
-    disk.create_dir_all(Path::new("/logs")).unwrap();
-    let mut log = open(&disk, &clock);
-    for sequence in 0..10 {
-        log.append_as_leader(&mut batch(0, sequence), leader(AppendOrigin::Client))
-            .unwrap();
-    }
+    let (mut log, disk, _) = log_with_batches(10);
     log.set_high_watermark(log.log_end_offset());
     log.increment_log_start_offset(Offset(7), DeleteRecords).unwrap();
     disk.inject(Fault::always(DiskOp::Rename, FaultKind::NoSpace));
@@ -483,8 +441,7 @@ fn retention_removes_files_that_it_has_no_space_to_rename() {
 /// no file name.
 #[test]
 fn a_truncation_within_the_active_segment_does_not_wait_for_retention() {
-    let disk = SimDisk::new(1);
-    let mut log = log_with_pending_renames(&disk, &SimClock::manual(NOW));
+    let (mut log, disk, _) = log_with_pending_renames();
     disk.inject(Fault::always(DiskOp::SyncDir, FaultKind::OutOfDescriptors));
     log.truncate_to(Offset(11), LeaderEnd(Offset(11))).unwrap();
     assert_eq!(log.log_end_offset(), Offset(11));
@@ -492,9 +449,7 @@ fn a_truncation_within_the_active_segment_does_not_wait_for_retention() {
 
 #[test]
 fn a_full_truncation_on_a_full_disk_has_no_effect_and_can_be_retried() {
-    let (clock, disk) = (SimClock::manual(NOW), SimDisk::new(1));
-    disk.create_dir_all(Path::new("/logs")).unwrap();
-    let mut log = open(&disk, &clock);
+    let (mut log, disk, clock) = log_with_batches(0);
     // Truncate the log fully and restart it at three offsets: past the log end, at an existing segment's base offset, and
     // at the offset of a deleted segment.
     for offset in [100, 100, 0].map(Offset) {

@@ -12,7 +12,7 @@ use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, Result};
 use klamm_records::BatchBuilder;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use crate::simulated::env;
+use crate::simulated::{after_crash, after_shutdown, env};
 
 const DIR: &str = "/logs/orders-0";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -25,12 +25,8 @@ fn open(disk: &SimDisk, state: OpenState) -> Result<PartitionLog> {
         is_compact: true,
         ..LogConfig::default()
     };
-    PartitionLog::open(
-        env(disk, &SimClock::manual(NOW)),
-        Path::new(DIR),
-        Arc::new(config),
-        state,
-    )
+    let env = env(disk, &SimClock::manual(NOW));
+    PartitionLog::open(env, Path::new(DIR), Arc::new(config), state)
 }
 
 /// Returns a disk with a closed log that has two batches per segment. Each batch is given as (offset, leader epoch).
@@ -49,10 +45,7 @@ fn disk_with(batches: &[(i64, i32)]) -> SimDisk {
 }
 
 fn unclean(recovery_point: i64) -> OpenState {
-    OpenState {
-        recovery_point: Offset(recovery_point),
-        ..OpenState::default()
-    }
+    after_crash(Offset(recovery_point))
 }
 
 const WITH_GAPS: [(i64, i32); 5] = [(0, 0), (1, 0), (9, 0), (10, 0), (20, 0)];
@@ -233,11 +226,7 @@ fn a_stale_clean_shutdown_marker_loses_no_leader_epoch() {
     new.replace(&checkpoint, &old.read(&checkpoint).unwrap()).unwrap();
     // The second startup trusts the leader epoch checkpoint that the first startup wrote.
     for recovery_point in [1, 4] {
-        let state = OpenState {
-            is_clean: true,
-            recovery_point: Offset(recovery_point),
-            ..OpenState::default()
-        };
+        let state = after_shutdown(Offset(recovery_point));
         let log = open(&new, state).unwrap();
         let epochs = [0, 1, 2, 3].map(|offset| log.epochs().epoch_for_offset(Offset(offset)).unwrap().0);
         assert_eq!(epochs, [0, 2, 2, 5]);

@@ -4,16 +4,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::simulated::{env, leader};
+use crate::simulated::{AppendFrom, after_shutdown, env, leader_in_epoch, read_region};
 use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode, RealDisk};
 use klamm_log::{
-    AppendOrigin, ClosePlan, EpochEntry, FetchIsolation, LeaderAppend, LogConfig, LogEnv, LogError, OpenFiles,
-    OpenState, PartitionLog, Result, partition_metadata,
+    AppendOrigin, ClosePlan, EpochEntry, FetchIsolation, LogConfig, LogEnv, LogError, OpenFiles, OpenState,
+    PartitionLog, Result, partition_metadata,
 };
-use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
+use klamm_records::BatchBuilder;
+use klamm_types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 const LOGS: &str = "/logs";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -46,10 +46,7 @@ fn closing_an_empty_partition_writes_only_its_topic_id() {
     log.flush().unwrap();
     log.close().unwrap();
     assert_eq!(names(&disk, 0), ["partition.metadata"]);
-    let clean = OpenState {
-        is_clean: true,
-        ..OpenState::default()
-    };
+    let clean = after_shutdown(Offset::ZERO);
     disk.lose_power();
     let mut log = open(&disk, 0, clean).unwrap();
     assert_eq!((log.topic_id(), log.log_end_offset()), (Some(ID), Offset(0)));
@@ -162,10 +159,7 @@ fn closing_many_logs_does_not_rely_on_a_sync_of_the_file_system() {
         }
         disk.lose_power();
         for n in 0..count {
-            let clean = OpenState {
-                is_clean: true,
-                ..OpenState::default()
-            };
+            let clean = after_shutdown(Offset::ZERO);
             let log = open(&disk, n, clean).unwrap();
             assert_eq!(
                 (log.log_end_offset(), log.epochs().latest_epoch()),
@@ -267,21 +261,16 @@ fn open_as(disk: &SimDisk, number: u64, state: OpenState, files: Arc<OpenFiles>)
 }
 
 fn append(log: &mut PartitionLog) -> Result<()> {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(NOW, None, Some(b"value"));
-    let append = LeaderAppend {
-        leader_epoch: LeaderEpoch(2),
-        ..leader(AppendOrigin::Client)
-    };
-    log.append_as_leader(&mut builder.build(), append).map(drop)
+    let mut batch = batches::keyless(NOW, b"value");
+    let append = leader_in_epoch(LeaderEpoch(2), AppendOrigin::Client);
+    log.append_as_leader(&mut batch, append).map(drop)
 }
 
 /// Returns the number of batches that a read returns.
 fn count_batches(log: &PartitionLog) -> usize {
     let read = log.read(Offset(0), 1 << 20, FetchIsolation::LogEnd, true).unwrap();
     let region = read.region.unwrap();
-    let mut bytes = vec![0; region.len as usize];
-    region.file.read_exact_at(&mut bytes, region.position).unwrap();
+    let bytes = read_region(&region);
     klamm_records::Batches::new(&bytes)
         .filter(|batch| batch.is_ok())
         .count()
@@ -307,11 +296,7 @@ fn a_last_epoch_without_records_stays_in_the_checkpoint() {
         log.close().unwrap();
         let written = EpochEntry::read_all(&disk, &dir(0)).unwrap();
         assert_eq!(written.last().map(|last| last.epoch), Some(LeaderEpoch(1)));
-        let clean = OpenState {
-            is_clean: true,
-            recovery_point: Offset(1),
-            ..OpenState::default()
-        };
+        let clean = after_shutdown(Offset(1));
         log = open(&disk, 0, clean).unwrap();
     }
 }
@@ -329,12 +314,10 @@ fn a_sealed_segment_holds_no_descriptor_for_its_aborted_transactions() {
         ..LogConfig::default()
     };
     let mut log = PartitionLog::open(env, &dir, Arc::new(config), OpenState::default()).unwrap();
-    let (id, epoch) = (ProducerId(1), ProducerEpoch(0));
-    let mut builder = BatchBuilder::new(batches::transactional(id.0, epoch.0, 0));
+    let mut builder = BatchBuilder::new(batches::transactional(1, 0, 0));
     builder.push(NOW, None, Some(b"value"));
-    for mut batch in [builder.build(), batches::marker(id.0, epoch.0, false, NOW)] {
-        log.append_as_leader(&mut batch, leader(AppendOrigin::Coordinator))
-            .unwrap();
+    for mut batch in [builder.build(), batches::marker(1, 0, false, NOW)] {
+        log.append_from_coordinator(&mut batch).unwrap();
     }
     log.roll().unwrap();
     let mut open_indexes = std::fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| {

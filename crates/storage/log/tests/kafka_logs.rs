@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::kafka_fixture::{KafkaDir, ProducedRecord, fixture_clock};
 use crate::log_fixture::find_by_time;
+use crate::simulated::read_region;
 use klamm_io::sim::SimClock;
 use klamm_io::{OsRandom, RealDisk};
 use klamm_log::{
@@ -225,8 +226,7 @@ fn read_all(log: &PartitionLog, upper: FetchIsolation) -> Vec<ConsumedRecord> {
     while next < log.log_end_offset() {
         let info = log.read(next, 10_000, upper, true).unwrap();
         let Some(region) = info.region else { break };
-        let mut bytes = vec![0; region.len as usize];
-        region.file.read_exact_at(&mut bytes, region.position).unwrap();
+        let bytes = read_region(&region);
         for batch in Batches::new(&bytes).map(Result::unwrap) {
             batch.verify_crc().unwrap();
             next = batch.next_offset();

@@ -10,6 +10,7 @@ use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset};
 
 use crate::log_fixture::{DIR, Fixture, NOW, config, open};
+use crate::simulated::after_shutdown;
 
 fn crc32(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, bytes) as u32
@@ -134,11 +135,7 @@ fn misnamed_segments_are_renamed_before_they_are_compacted() {
     for magic in [0, 1] {
         let mut fixture = copied(magic);
         misname(&mut fixture);
-        fixture.reopen(OpenState {
-            is_clean: true,
-            recovery_point: Offset(30),
-            ..OpenState::default()
-        });
+        fixture.reopen(after_shutdown(Offset(30)));
         compact(&mut fixture);
         assert_compacted_and_intact(&fixture.log);
     }

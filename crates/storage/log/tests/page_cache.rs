@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use klamm_builders::batches;
 use klamm_io::{Disk, OpenMode};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, PartitionLog, ReadStart};
+use klamm_log::{FetchIsolation, LogConfig, PartitionLog, ReadStart};
 use klamm_types::{Offset, Timestamp};
 
-use crate::simulated::{leader, new_log};
+use crate::simulated::{AppendFrom, new_log};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const BATCH_BYTES: u64 = 10_000;
@@ -16,7 +16,7 @@ const BATCH_BYTES: u64 = 10_000;
 fn append(log: &mut PartitionLog, batches: usize) {
     for _ in 0..batches {
         let mut batch = batches::keyless(NOW, &[7; BATCH_BYTES as usize]);
-        log.append_as_leader(&mut batch, leader(AppendOrigin::Client)).unwrap();
+        log.append_from_client(&mut batch).unwrap();
     }
 }
 

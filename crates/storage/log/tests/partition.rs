@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log_fixture::{DIR, Fixture, NOW, append_together, batch, config, find_by_time};
-use crate::simulated::{env, leader};
+use crate::simulated::{AppendFrom, after_crash, after_shutdown, env, leader, leader_in_epoch, read_log, read_region};
 use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimDisk};
 use klamm_io::{Disk, OpenMode};
@@ -41,14 +41,7 @@ fn appending_batches_together_equals_appending_them_one_by_one() {
             batch(producer, epoch, sequence, at, false)
         })
     };
-    for config in [
-        config(),
-        LogConfig {
-            segment_bytes: 200,
-            index_interval_bytes: 50,
-            ..config()
-        },
-    ] {
+    for config in [config(), Fixture::small().config] {
         let (mut alone, mut together) = (Fixture::new(config.clone()), Fixture::new(config));
         let one_by_one = batches().map(|mut batch| alone.append(&mut batch));
         let mut batches = batches();
@@ -126,10 +119,7 @@ fn a_failure_partway_through_an_append_fails_all_its_batches() {
 fn truncated_batches_that_reappear_after_newer_ones_are_suspect() {
     let fill = |fixture: &mut Fixture, epoch| {
         while fixture.log.log_end_offset() < Offset(8) {
-            let append = LeaderAppend {
-                leader_epoch: LeaderEpoch(epoch),
-                ..leader(AppendOrigin::Client)
-            };
+            let append = leader_in_epoch(LeaderEpoch(epoch), AppendOrigin::Client);
             let mut batch = batch(-1, -1, -1, NOW, false);
             fixture.log.append_as_leader(&mut batch, append).unwrap();
         }
@@ -208,10 +198,7 @@ fn a_rebuilt_index_survives_a_power_loss() {
             fixture.config.retention_ms = 60_000;
             fixture.fill(9);
             fixture.log.flush().unwrap();
-            let state = OpenState {
-                recovery_point: fixture.log.recovery_point(),
-                ..OpenState::default()
-            };
+            let state = after_crash(fixture.log.recovery_point());
             fixture.disk.remove_file(&Path::new(DIR).join(missing)).unwrap();
             for _ in 0..2 {
                 fixture.reopen(state);
@@ -270,10 +257,7 @@ fn after_a_kill_only_the_unflushed_end_is_read() {
     let end = fixture.log.log_end_offset();
     fixture.disk.restart();
     let mut read = Vec::new();
-    let state = OpenState {
-        recovery_point: checkpoint,
-        ..OpenState::default()
-    };
+    let state = after_crash(checkpoint);
     let env = env(&fixture.disk, &fixture.clock);
     let config = Arc::new(fixture.config.clone());
     let log = PartitionLog::open_with_progress(env.into(), Path::new(DIR), config, state, &mut |progress| {
@@ -344,10 +328,7 @@ fn synced_records_after_a_compaction_gap_survive_a_power_loss() {
             fixture.disk.make_durable();
         }
         fixture.disk.lose_power();
-        fixture.reopen(OpenState {
-            recovery_point,
-            ..OpenState::default()
-        });
+        fixture.reopen(after_crash(recovery_point));
         assert_eq!(
             fixture.log.log_end_offset(),
             Offset(16),
@@ -365,10 +346,7 @@ fn recovery_accepts_leader_epochs_that_restart() {
             let leader_epoch = LeaderEpoch(epoch);
             let end = fixture.log.log_end_offset();
             fixture.log.assign_epoch_start_offset(leader_epoch, end);
-            let append = LeaderAppend {
-                leader_epoch,
-                ..leader(AppendOrigin::Client)
-            };
+            let append = leader_in_epoch(leader_epoch, AppendOrigin::Client);
             let mut batch = batch(-1, -1, -1, NOW, false);
             fixture.log.append_as_leader(&mut batch, append).unwrap();
         }
@@ -381,10 +359,7 @@ fn recovery_accepts_leader_epochs_that_restart() {
             fixture.disk.lose_power();
         }
         let recovery_point = fixture.log.recovery_point();
-        fixture.reopen(OpenState {
-            recovery_point,
-            ..OpenState::default()
-        });
+        fixture.reopen(after_crash(recovery_point));
         assert_eq!(fixture.log.log_end_offset(), Offset(10), "power lost: {is_power_lost}");
         assert_eq!(read_everything(&fixture.log), everything);
     }
@@ -460,7 +435,7 @@ fn open_transactions_limit_the_last_stable_offset() {
         ..config()
     });
     let log = &mut fixture.log;
-    let rejected = log.append_as_leader(&mut batch(1, 0, 0, NOW, true), leader(AppendOrigin::Client));
+    let rejected = log.append_from_client(&mut batch(1, 0, 0, NOW, true));
     assert!(matches!(rejected, Err(LogError::InvalidTxnState(_))));
     let guard = log.start_verification(ProducerId(1), Sequence(0), ProducerEpoch(0), true);
     let append = LeaderAppend {
@@ -473,12 +448,10 @@ fn open_transactions_limit_the_last_stable_offset() {
         log.start_verification(ProducerId(1), Sequence(2), ProducerEpoch(0), true),
         None
     );
-    log.append_as_leader(&mut batch(1, 0, 2, NOW, true), leader(AppendOrigin::Client))
-        .unwrap();
-    let outside = log.append_as_leader(&mut batch(1, 0, 4, NOW, false), leader(AppendOrigin::Client));
+    log.append_from_client(&mut batch(1, 0, 2, NOW, true)).unwrap();
+    let outside = log.append_from_client(&mut batch(1, 0, 4, NOW, false));
     assert!(matches!(outside, Err(LogError::InvalidTxnState(_))));
-    log.append_as_leader(&mut batch(-1, -1, -1, NOW, false), leader(AppendOrigin::Client))
-        .unwrap();
+    log.append_from_client(&mut batch(-1, -1, -1, NOW, false)).unwrap();
     log.set_high_watermark(Offset(6));
     assert_eq!((log.log_end_offset(), log.last_stable_offset()), (Offset(6), Offset(0)));
     assert!(
@@ -527,8 +500,7 @@ fn reads_respect_the_isolation_and_size_limits() {
     ] {
         let info = log.read(Offset(from), 1, upper, true).unwrap();
         let first = info.region.map(|region| {
-            let mut bytes = vec![0; region.len as usize];
-            region.file.read_exact_at(&mut bytes, region.position).unwrap();
+            let bytes = read_region(&region);
             let batches: Vec<_> = Batches::new(&bytes).map(|b| b.unwrap().base_offset().0).collect();
             assert_eq!(batches.len(), 1, "a one-byte limit must return one batch");
             batches[0]
@@ -588,36 +560,20 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
 fn records_are_deleted_up_to_an_offset() {
     let mut fixture = Fixture::small();
     fixture.fill(9);
-    assert!(
-        fixture
-            .log
-            .increment_log_start_offset(Offset(7), DeleteRecords)
-            .unwrap()
-    );
-    assert!(
-        !fixture
-            .log
-            .increment_log_start_offset(Offset(5), DeleteRecords)
-            .unwrap()
-    );
-    assert!(
-        fixture
-            .log
-            .increment_log_start_offset(Offset(19), DeleteRecords)
-            .is_err()
-    );
-    fixture.log.delete_old_segments().unwrap();
-    let deleted = fixture.log.read(Offset(6), 1, FetchIsolation::LogEnd, true);
+    let log = &mut fixture.log;
+    assert!(log.increment_log_start_offset(Offset(7), DeleteRecords).unwrap());
+    assert!(!log.increment_log_start_offset(Offset(5), DeleteRecords).unwrap());
+    assert!(log.increment_log_start_offset(Offset(19), DeleteRecords).is_err());
+    log.delete_old_segments().unwrap();
+    let deleted = log.read(Offset(6), 1, FetchIsolation::LogEnd, true);
     assert!(matches!(deleted, Err(LogError::OffsetOutOfRange { .. })));
     assert!(
-        fixture
-            .log
-            .read(Offset(7), 1, FetchIsolation::LogEnd, true)
+        log.read(Offset(7), 1, FetchIsolation::LogEnd, true)
             .unwrap()
             .region
             .is_some()
     );
-    fixture.log.close().unwrap();
+    log.close().unwrap();
     fixture.reopen(OpenState {
         is_clean: true,
         log_start_offset: Offset(7),
@@ -635,10 +591,7 @@ fn truncation_also_truncates_epochs_and_producer_state() {
                 .log
                 .assign_epoch_start_offset(LeaderEpoch(epoch), fixture.log.log_end_offset());
             for i in 0..3 {
-                let append = LeaderAppend {
-                    leader_epoch: LeaderEpoch(epoch),
-                    ..leader(AppendOrigin::Client)
-                };
+                let append = leader_in_epoch(LeaderEpoch(epoch), AppendOrigin::Client);
                 let mut batch = batch(1, 0, epoch * 6 + i * 2, NOW, false);
                 fixture.log.append_as_leader(&mut batch, append).unwrap();
             }
@@ -721,11 +674,7 @@ fn missing_and_corrupt_derived_files_are_rebuilt() {
                 corrupt(&fixture.disk, &PathBuf::from(DIR).join(name));
             }
             // An empty checkpoint or index is valid. It only makes the log slower.
-            fixture.reopen(OpenState {
-                is_clean: true,
-                recovery_point: Offset(18),
-                ..OpenState::default()
-            });
+            fixture.reopen(after_shutdown(Offset(18)));
             assert_eq!(read_everything(&fixture.log), reference, "{kind} {description}");
             fixture.append(&mut batch(5, 0, 0, NOW, false)).unwrap();
         }
@@ -739,42 +688,25 @@ fn interrupted_swaps_are_completed() {
     let bytes = read_everything(&fixture.log);
     fixture.log.close().unwrap();
     let dir = Path::new(DIR);
+    let disk = &fixture.disk;
     let copy = |from: &str, to: &str| {
-        let content = fixture.disk.read(&dir.join(from)).unwrap();
-        fixture
-            .disk
-            .open(&dir.join(to), OpenMode::Create)
+        let content = disk.read(&dir.join(from)).unwrap();
+        disk.open(&dir.join(to), OpenMode::Create)
             .unwrap()
             .write_all_at(&content, 0)
             .unwrap();
     };
     // Simulate a complete swap segment, an incomplete cleaned segment and a deleted segment.
     for kind in ["log", "index", "timeindex"] {
-        copy(
-            &format!("00000000000000000004.{kind}"),
-            &format!("00000000000000000004.{kind}.swap"),
-        );
-        copy(
-            &format!("00000000000000000008.{kind}"),
-            &format!("00000000000000000008.{kind}.cleaned"),
-        );
-        copy(
-            &format!("00000000000000000000.{kind}"),
-            &format!("00000000000000000000.{kind}.deleted"),
-        );
+        for (base_offset, suffix) in [(4, "swap"), (8, "cleaned"), (0, "deleted")] {
+            let name = format!("{base_offset:020}.{kind}");
+            copy(&name, &format!("{name}.{suffix}"));
+        }
     }
-    fixture
-        .disk
-        .remove_file(&dir.join("00000000000000000004.index"))
+    disk.remove_file(&dir.join("00000000000000000004.index")).unwrap();
+    disk.open(&dir.join("00000000000000000099.index"), OpenMode::Create)
         .unwrap();
-    fixture
-        .disk
-        .open(&dir.join("00000000000000000099.index"), OpenMode::Create)
-        .unwrap();
-    fixture.reopen(OpenState {
-        is_clean: false,
-        ..OpenState::default()
-    });
+    fixture.reopen(after_crash(Offset::ZERO));
     assert_eq!(read_everything(&fixture.log), bytes);
     let is_odd = |name: &&String| name.ends_with("ed") || name.ends_with("swap") || name.contains("99.");
     assert_eq!(fixture.names().iter().find(is_odd), None);
@@ -787,9 +719,7 @@ fn a_deleted_log_is_renamed_and_rejects_appends() {
     fixture.log.mark_deleted(Uuid([0xcd; 16])).unwrap();
     let name = fixture.log.dir().file_name().unwrap().to_str().unwrap().to_owned();
     assert_eq!(DirName::parse(&name).unwrap().kind, DirKind::Delete);
-    let rejected = fixture
-        .log
-        .append_as_leader(&mut batch(-1, -1, -1, NOW, false), leader(AppendOrigin::Client));
+    let rejected = fixture.log.append_from_client(&mut batch(-1, -1, -1, NOW, false));
     assert!(matches!(rejected, Err(LogError::Failed(_))));
     fixture.log.delete_dir().unwrap();
     assert!(fixture.disk.list(Path::new("/logs")).unwrap().is_empty());
@@ -832,13 +762,5 @@ fn marker(producer: i64, epoch: i16, is_commit: bool, coordinator_epoch: i32) ->
 
 /// Returns the bytes of all batches, using one lookup per batch.
 fn read_everything(log: &PartitionLog) -> Vec<u8> {
-    let mut all = Vec::new();
-    let mut next = log.log_start_offset();
-    while let Some(region) = log.read(next, 1, FetchIsolation::LogEnd, true).unwrap().region {
-        let mut bytes = vec![0; region.len as usize];
-        region.file.read_exact_at(&mut bytes, region.position).unwrap();
-        next = Batches::new(&bytes).map(|b| b.unwrap().next_offset()).last().unwrap();
-        all.extend(bytes);
-    }
-    all
+    read_log(log, 1)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::log_fixture::{Fixture, NOW, batch, config};
-use crate::simulated::leader;
+use crate::simulated::{after_shutdown, leader};
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{AppendOrigin, LeaderAppend, LogConfig, LogError, OpenState};
@@ -150,10 +150,7 @@ fn loading_recent_batches_is_retried_after_running_out_of_descriptors() {
         fixture.append(&mut batch(1, 0, sequence, NOW, false)).unwrap();
     }
     fixture.log.close().unwrap();
-    fixture.reopen(OpenState {
-        is_clean: true,
-        ..OpenState::default()
-    });
+    fixture.reopen(after_shutdown(Offset::ZERO));
     fixture
         .disk
         .inject(Fault::always(DiskOp::Read, FaultKind::OutOfDescriptors));

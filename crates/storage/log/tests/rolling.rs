@@ -7,7 +7,7 @@ use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::{AppendOrigin, LogConfig};
 use klamm_types::Timestamp;
 
-use crate::simulated::{leader, new_log};
+use crate::simulated::{AppendFrom, new_log};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
@@ -32,7 +32,7 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
             }
             disk.inject(Fault::once(DiskOp::Sync, FaultKind::Io));
             disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::Io));
-            log.append_as_leader(&mut batch, leader(AppendOrigin::Client)).unwrap();
+            log.append_from_client(&mut batch).unwrap();
             assert_eq!(disk.faults(), 2, "the append synced");
             disk.clear_faults();
             let has_rolled = log.segments().active_base_offset() > base;

@@ -5,11 +5,11 @@ use crate::simulated;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::simulated::{leader, new_log};
+use crate::simulated::{AppendFrom, new_log};
 use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, OpenMode, Random};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
+use klamm_log::{FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{Offset, Timestamp};
 
@@ -50,8 +50,7 @@ impl Replica {
         while log.segments().count() < 6 {
             // Use out-of-order timestamps, as producers with unsynchronized clocks do.
             let mut records = batch(number, NOW.0 + number * 7 % 50 * 1000);
-            log.append_as_leader(&mut records, leader(AppendOrigin::Client))
-                .unwrap();
+            log.append_from_client(&mut records).unwrap();
             number += 1;
         }
         log.set_high_watermark(log.log_end_offset());
@@ -284,13 +283,11 @@ fn transactions() -> Replica {
         let spec = batches::transactional(producer as i64, 0, sequences[producer]);
         let mut builder = BatchBuilder::new(spec);
         builder.push(NOW, None, Some(b"of a transaction"));
-        log.append_as_leader(&mut builder.build(), leader(AppendOrigin::Client))
-            .unwrap();
+        log.append_from_client(&mut builder.build()).unwrap();
         sequences[producer] += 1;
         if number % 5 == 4 {
             let mut marker = batches::marker(producer as i64, 0, number % 15 != 4, NOW);
-            log.append_as_leader(&mut marker, leader(AppendOrigin::Coordinator))
-                .unwrap();
+            log.append_from_coordinator(&mut marker).unwrap();
         }
     }
     log.set_high_watermark(log.log_end_offset());

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::{SimClock, SimDisk};
-use klamm_log::{AppendInfo, AppendOrigin, LeaderAppend, ListedOffset, LogConfig, OpenState, PartitionLog, Result};
+use klamm_log::{AppendInfo, LeaderAppend, ListedOffset, LogConfig, OpenState, PartitionLog, Result};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::Timestamp;
 
-use crate::simulated::{env, leader};
+use crate::simulated::{AppendFrom, env};
 
 pub(crate) const NOW: Timestamp = Timestamp(1_700_000_000_000);
 pub(crate) const DIR: &str = "/logs/orders-0";
@@ -64,7 +64,7 @@ impl Fixture {
     }
 
     pub(crate) fn append(&mut self, batch: &mut [u8]) -> Result<AppendInfo> {
-        self.log.append_as_leader(batch, leader(AppendOrigin::Client))
+        self.log.append_from_client(batch)
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
