@@ -6,13 +6,12 @@ use std::time::Duration;
 use klamm_builders::batches;
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind, NetBehavior, SimHost, Simulation};
 use klamm_io::{Disk, time};
-use klamm_log::AppendOrigin;
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
-use klamm_replica::{Append, Isolation, ReadFrom, ReadRequest};
-use klamm_types::{LeaderEpoch, Offset};
+use klamm_replica::{Isolation, ReadFrom, ReadRequest};
+use klamm_types::Offset;
 
 use crate::cluster::Cluster;
-use crate::fixture::{NOW, directory, topic_config_record, transactional_spec};
+use crate::fixture::{COORDINATOR_APPEND, NOW, directory, read_request, topic_config_record, transactional_spec};
 
 const PROPERTIES: &str = "log.cleaner.backoff.ms=100
 log.cleaner.min.cleanable.ratio=0.01
@@ -23,12 +22,7 @@ replica.fetch.max.bytes=300
 ";
 
 fn append(cluster: &Cluster, mut batch: Vec<u8>) {
-    let append = Append {
-        needs_in_sync_min: true,
-        origin: AppendOrigin::Coordinator,
-        transaction_version: 0,
-    };
-    cluster.partition(1).append(&mut batch, append).unwrap();
+    cluster.partition(1).append(&mut batch, COORDINATOR_APPEND).unwrap();
 }
 
 fn write(cluster: &Cluster, spec: BatchSpec, records: &[(&str, Option<&str>)]) {
@@ -55,13 +49,8 @@ async fn write_filler(cluster: &Cluster, count: u32) {
 fn table(cluster: &Cluster, node: i32) -> String {
     let mut table = BTreeMap::new();
     let mut request = ReadRequest {
-        offset: Offset(0),
-        max_bytes: 1 << 20,
-        min_one_message: true,
-        isolation: Isolation::ReadCommitted,
         from: ReadFrom::AnyReplica,
-        leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
+        ..read_request(Offset(0), Isolation::ReadCommitted)
     };
     loop {
         let read = cluster.partition(node).read(request).unwrap();
@@ -238,9 +227,7 @@ fn a_slow_comparison_finishes_although_the_leader_compacts_ahead_of_the_fetcher(
     sim::run(4, |simulation| async move {
         let mut cluster = Cluster::new(&simulation, 2, PROPERTIES).await;
         enable_compaction(&mut cluster).await;
-        cluster
-            .apply(&[topic_config_record("orders", "delete.retention.ms", "3600000")])
-            .await;
+        cluster.set_config("delete.retention.ms", "3600000").await;
         for key in 0..60 {
             write(&cluster, BatchSpec::default(), &[(&key.to_string(), Some("1"))]);
         }
@@ -310,9 +297,7 @@ fn a_repair_from_a_differently_compacted_replica_brings_back_no_deleted_or_abort
                 time::sleep(Duration::from_millis(50)).await;
             }
             write_filler(&cluster, 30).await;
-            cluster
-                .apply(&[topic_config_record("orders", "delete.retention.ms", retention_ms)])
-                .await;
+            cluster.set_config("delete.retention.ms", retention_ms).await;
             let path = directory(0).join(format!("orders-0/{corrupt_segment:020}.log"));
             cluster.brokers[&2].host.disk.flip_bits(&path, 65, 1).unwrap();
             time::sleep(Duration::from_secs(10)).await;

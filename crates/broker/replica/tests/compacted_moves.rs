@@ -15,20 +15,8 @@ fn a_log_is_not_compacted_while_it_is_copied() {
     sim::run(1, |simulation| async move {
         // With this throttle, a cleaning round takes six seconds, of which building the offset map takes three.
         let slow = "log.cleaner.backoff.ms=100\nlog.cleaner.io.max.bytes.per.second=10000\n";
-        let mut broker = TestBroker::with_properties(&simulation, 2, slow);
-        let mut records = fixture::topic_records("orders", topic_id(1), 1);
-        records.extend([
-            directory_record(topic_id(1), 0, 0),
-            fixture::topic_config_record("orders", "internal.segment.bytes", "1024"),
-            fixture::topic_config_record("orders", "cleanup.policy", "compact"),
-            move_throttle_record(5_000),
-        ]);
-        broker.apply(&records).await;
-        for number in 0..400 {
-            let (key, value) = ((number % 10).to_string(), number.to_string());
-            let batch = batches::keyed(fixture::NOW, key.as_bytes(), value.as_bytes());
-            broker.append_batch("orders", 0, batch).unwrap();
-        }
+        let mut broker = broker_with_compacted_topic(&simulation, slow).await;
+        append_keyed(&broker, 0..400, 10);
         time::sleep(Duration::from_secs(1)).await;
         start_move(&broker, 1).unwrap();
         for _ in 0..3000 {
@@ -61,8 +49,8 @@ fn append_keyed(broker: &TestBroker, numbers: std::ops::Range<i32>, keys: i32) {
 }
 
 /// Creates a compacted topic in the first of two directories, with a low move throttle.
-async fn broker_with_compacted_topic(simulation: &sim::Simulation) -> TestBroker {
-    let mut broker = TestBroker::with_properties(simulation, 2, "log.cleaner.backoff.ms=100\n");
+async fn broker_with_compacted_topic(simulation: &sim::Simulation, properties: &str) -> TestBroker {
+    let mut broker = TestBroker::with_properties(simulation, 2, properties);
     let mut records = fixture::topic_records("orders", topic_id(1), 1);
     records.extend([
         directory_record(topic_id(1), 0, 0),
@@ -80,9 +68,7 @@ async fn broker_with_compacted_topic(simulation: &sim::Simulation) -> TestBroker
 fn a_complete_future_log_of_a_compacted_topic_is_kept_after_a_restart() {
     sim::run(1, |simulation| async move {
         let mut broker = start_broker(&simulation).await;
-        broker
-            .apply(&[fixture::topic_config_record("orders", "cleanup.policy", "compact")])
-            .await;
+        broker.set_config("cleanup.policy", "compact").await;
         append_keyed(&broker, 0..50, 50);
         start_move(&broker, 1).unwrap();
         let assignments = broker.manager.new_partitions().await.misplaced;
@@ -99,7 +85,7 @@ fn a_complete_future_log_of_a_compacted_topic_is_kept_after_a_restart() {
 #[test]
 fn a_future_log_that_compaction_has_overtaken_is_recreated() {
     sim::run(1, |simulation| async move {
-        let mut broker = broker_with_compacted_topic(&simulation).await;
+        let mut broker = broker_with_compacted_topic(&simulation, FAST_CLEANER).await;
         append_keyed(&broker, 0..400, 10);
         start_move(&broker, 1).unwrap();
         time::sleep(Duration::from_secs(2)).await;
@@ -116,7 +102,7 @@ fn a_future_log_that_compaction_has_overtaken_is_recreated() {
 #[test]
 fn an_incomplete_move_of_a_compacted_log_resumes_after_a_restart() {
     sim::run(1, |simulation| async move {
-        let mut broker = broker_with_compacted_topic(&simulation).await;
+        let mut broker = broker_with_compacted_topic(&simulation, FAST_CLEANER).await;
         append_keyed(&broker, 0..400, 400);
         time::sleep(Duration::from_secs(10)).await;
         start_move(&broker, 1).unwrap();
@@ -127,3 +113,5 @@ fn an_incomplete_move_of_a_compacted_log_resumes_after_a_restart() {
         assert!(future_lag(&broker) <= before, "{} after {before}", future_lag(&broker));
     });
 }
+
+const FAST_CLEANER: &str = "log.cleaner.backoff.ms=100\n";

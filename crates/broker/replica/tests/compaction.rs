@@ -3,7 +3,7 @@
 use crate::fixture;
 use std::time::Duration;
 
-use crate::fixture::{TestBroker, directory, remove_topic_record, topic_config_record, topic_id};
+use crate::fixture::{TestBroker, directory, remove_topic_record, topic_id};
 use klamm_builders::batches;
 use klamm_io::metrics::{Collect, Reading};
 use klamm_io::{Disk, OpenMode, sim, time};
@@ -113,9 +113,7 @@ fn a_full_disk_postpones_compaction() {
         // Wait until the flush and its checkpoints are written.
         time::sleep(Duration::from_secs(1)).await;
         broker.disk().set_capacity(Some(0));
-        broker
-            .apply(&[fixture::topic_config_record("orders", "cleanup.policy", "compact")])
-            .await;
+        broker.set_config("cleanup.policy", "compact").await;
         time::sleep(Duration::from_secs(1)).await;
         assert_eq!(values(&broker).len(), 200, "all records are still served");
         broker.disk().set_capacity(None);
@@ -164,8 +162,7 @@ fn an_uncleanable_log_does_not_stop_the_compaction_of_other_logs() {
 #[test]
 fn corruption_that_a_reader_reports_in_the_active_segment_is_checked() {
     sim::run(9, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 1).await;
         for _ in 0..10 {
             broker.append("orders", 0, &["a"]).unwrap();
         }
@@ -201,11 +198,8 @@ fn compaction_leaves_no_files_in_a_recreated_topic() {
 
 /// Creates a log with ten records in segments of 200 bytes.
 async fn broker_with_small_segments(simulation: &sim::Simulation) -> TestBroker {
-    let mut broker = TestBroker::new(simulation, 1);
-    broker.create_topic("orders", topic_id(1), 1).await;
-    broker
-        .apply(&[topic_config_record("orders", "internal.segment.bytes", "200")])
-        .await;
+    let mut broker = TestBroker::with_topic(simulation, 1, 1).await;
+    broker.set_config("internal.segment.bytes", "200").await;
     for _ in 0..10 {
         broker.append("orders", 0, &["a"]).unwrap();
     }
@@ -221,9 +215,7 @@ fn a_corrupt_segment_is_no_longer_counted_after_retention_deletes_it() {
         // The segment stays corrupt, because there is no other replica to repair it from.
         time::sleep(Duration::from_secs(100)).await;
         assert_eq!(broker.gauge("klamm_log_damaged_segments"), Some(1));
-        broker
-            .apply(&[topic_config_record("orders", "retention.bytes", "1")])
-            .await;
+        broker.set_config("retention.bytes", "1").await;
         time::sleep(Duration::from_secs(500)).await;
         assert_eq!(broker.gauge("klamm_log_damaged_segments"), Some(0));
     });
@@ -236,7 +228,6 @@ fn compaction_waits_for_the_recovery_point_checkpoint() {
     sim::run(1, |simulation| async move {
         let mut broker = start_broker(&simulation, "compact").await;
         broker
-            .disk()
             .inject(sim::Fault::always(sim::DiskOp::Open, sim::FaultKind::OutOfDescriptors).on_path("recovery-point"));
         append(&broker, 0..100);
         time::sleep(Duration::from_secs(10)).await;
@@ -252,11 +243,9 @@ fn retention_resumes_once_file_descriptors_are_available() {
         let mut broker = broker_with_small_segments(&simulation).await;
         // Wait until everything is flushed.
         time::sleep(Duration::from_secs(10)).await;
-        broker
-            .apply(&[topic_config_record("orders", "retention.bytes", "1")])
-            .await;
+        broker.set_config("retention.bytes", "1").await;
         // Inject the fault again, because the log closes idle files and retries once.
-        broker.disk().inject(
+        broker.inject(
             sim::Fault::once(sim::DiskOp::SyncDir, sim::FaultKind::OutOfDescriptors)
                 .on_path("orders-0")
                 .times(2),
@@ -272,15 +261,11 @@ fn retention_resumes_once_file_descriptors_are_available() {
 fn a_config_value_from_another_kafka_version_deletes_no_records() {
     sim::run(1, |simulation| async move {
         let mut broker = start_broker(&simulation, "delete").await;
-        broker
-            .apply(&[topic_config_record("orders", "retention.ms", "-1")])
-            .await;
+        broker.set_config("retention.ms", "-1").await;
         append(&broker, 0..100);
         // Wait until everything is flushed.
         time::sleep(Duration::from_secs(10)).await;
-        broker
-            .apply(&[topic_config_record("orders", "segment.bytes", "1000000")])
-            .await;
+        broker.set_config("segment.bytes", "1000000").await;
         time::sleep(Duration::from_secs(1000)).await;
         assert_eq!(values(&broker).len(), 100);
     });

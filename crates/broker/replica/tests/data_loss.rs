@@ -43,8 +43,7 @@ fn truncate_file(disk: &SimDisk, path: &Path, removed_bytes: impl Fn(u64) -> u64
 
 /// Creates two batches in `orders-0`, and a copy of that directory with only the first batch in `/backup`.
 async fn broker_with_records(simulation: &sim::Simulation) -> TestBroker {
-    let mut broker = TestBroker::new(simulation, 1);
-    broker.create_topic("orders", topic_id(1), 2).await;
+    let broker = TestBroker::with_topic(simulation, 1, 2).await;
     broker.append("orders", 0, &["a"]).unwrap();
     copy_dir(broker.disk(), &orders_dir(), Path::new("/backup"));
     broker.append("orders", 0, &["b"]).unwrap();
@@ -264,14 +263,9 @@ fn a_killed_broker_ignores_the_epoch_file_of_an_earlier_release() {
 #[test]
 fn a_failed_sync_among_many_logs_leaves_no_clean_shutdown_marker() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 40).await;
-        for partition in 0..40 {
-            broker.append("orders", partition, &["a"]).unwrap();
-        }
-        broker
-            .disk()
-            .inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path(format!("orders-17/{SEGMENT}")));
+        let mut broker = TestBroker::with_topic(&simulation, 1, 40).await;
+        broker.append_to_each(0..40, &["a"]);
+        broker.inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path(format!("orders-17/{SEGMENT}")));
         broker.manager.close(BrokerEpoch(5)).await;
         assert_eq!(previous_broker_epoch_at_startup(&mut broker), None);
     });
@@ -350,8 +344,7 @@ fn a_recreated_topic_does_not_inherit_records_without_a_topic_id() {
 #[test]
 fn a_log_that_cannot_be_opened_is_reported_as_lost() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 2);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 2, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
         copy_dir(broker.disk(), &orders_dir(), &directory(1).join("orders-0"));
         broker.kill_and_restart().await;
@@ -387,9 +380,7 @@ fn a_violated_invariant_takes_only_its_partition_offline() {
     sim::run(1, |simulation| async move {
         let mut broker = broker_with_records(&simulation).await;
         // This broker is the leader but is not in the ISR.
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[OTHER_NODE])])
-            .await;
+        broker.set_leader(0, NODE.0, &[OTHER_NODE]).await;
         time::sleep(Duration::from_millis(1)).await;
         assert!(matches!(
             broker.append("orders", 0, &["c"]),
@@ -424,9 +415,7 @@ fn a_topic_that_replaces_an_offline_partition_starts_empty() {
     sim::run(1, |simulation| async move {
         let mut broker = broker_with_records(&simulation).await;
         broker.manager.remove_strays().await;
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[OTHER_NODE])])
-            .await;
+        broker.set_leader(0, NODE.0, &[OTHER_NODE]).await;
         time::sleep(Duration::from_millis(1)).await;
         broker.apply(&[remove_topic_record(topic_id(1))]).await;
         broker.apply(&topic_records("orders", topic_id(2), 1)).await;
@@ -450,9 +439,7 @@ fn a_gap_is_fetched_again_by_a_follower_and_kept_by_a_leader() {
     for is_elected in [false, true] {
         sim::run(1, |simulation| async move {
             let mut cluster = Cluster::new(&simulation, 2, "").await;
-            cluster
-                .apply(&[topic_config_record("orders", "internal.segment.bytes", "150")])
-                .await;
+            cluster.set_config("internal.segment.bytes", "150").await;
             for value in ["a", "b", "c", "d", "e", "f"] {
                 cluster.append_and_commit(1, &[value]).await;
             }
@@ -484,9 +471,7 @@ fn a_gap_is_fetched_again_by_a_follower_and_kept_by_a_leader() {
 fn a_follower_keeps_a_gap_that_its_leader_has_too() {
     sim::run(1, |simulation| async move {
         let mut cluster = Cluster::new(&simulation, 2, "").await;
-        cluster
-            .apply(&[topic_config_record("orders", "internal.segment.bytes", "150")])
-            .await;
+        cluster.set_config("internal.segment.bytes", "150").await;
         for value in ["a", "b", "c", "d", "e", "f"] {
             cluster.append_and_commit(1, &[value]).await;
         }

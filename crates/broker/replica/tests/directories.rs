@@ -40,11 +40,8 @@ fn append(broker: &TestBroker, count: usize) {
 #[test]
 fn a_topic_recreated_just_before_a_kill_has_all_its_partitions() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 2);
-        broker.create_topic("orders", topic_id(1), 20).await;
-        for partition in 0..20 {
-            broker.append("orders", partition, &["old"]).unwrap();
-        }
+        let mut broker = TestBroker::with_topic(&simulation, 2, 20).await;
+        broker.append_to_each(0..20, &["old"]);
         // The metadata change is durable, but the broker has not applied it.
         broker.replay(&[remove_topic_record(topic_id(1))]);
         broker.replay(&topic_records("orders", topic_id(2), 20));
@@ -64,8 +61,7 @@ fn a_topic_recreated_just_before_a_kill_has_all_its_partitions() {
 #[test]
 fn a_log_whose_topic_id_was_lost_in_a_power_loss_is_not_used_for_a_recreated_topic() {
     sim::run(9, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         append(&broker, 10);
         broker.replay(&[remove_topic_record(topic_id(1))]);
         broker.replay(&topic_records("orders", topic_id(2), 1));
@@ -82,8 +78,7 @@ fn a_log_whose_topic_id_was_lost_in_a_power_loss_is_not_used_for_a_recreated_top
 #[test]
 fn a_recreated_topic_does_not_inherit_the_log_start_offset() {
     sim::run(8, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         append(&broker, 100);
         broker.partition("orders", 0).delete_records(Some(Offset(80))).unwrap();
         broker.manager.checkpoint_log_starts();
@@ -100,8 +95,7 @@ fn a_recreated_topic_does_not_inherit_the_log_start_offset() {
 #[test]
 fn a_topic_deleted_while_it_is_opening_does_not_pass_on_its_log_start_offset() {
     sim::run(8, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         append(&broker, 100);
         broker.partition("orders", 0).delete_records(Some(Offset(80))).unwrap();
         broker.manager.checkpoint_log_starts();
@@ -119,8 +113,7 @@ fn a_topic_deleted_while_it_is_opening_does_not_pass_on_its_log_start_offset() {
 fn the_metadata_selects_the_current_log_over_a_stale_copy() {
     for current_dir in [0, 1] {
         sim::run(2, |simulation| async move {
-            let mut broker = TestBroker::new(&simulation, 1);
-            broker.create_topic("orders", topic_id(1), 1).await;
+            let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
             append(&broker, 10);
             broker.restart().await;
             let path = |number: usize| directory(number).join("orders-0");
@@ -148,8 +141,7 @@ fn the_metadata_selects_the_current_log_over_a_stale_copy() {
 #[test]
 fn ambiguous_copies_stay_untouched_and_the_partition_stays_offline() {
     sim::run(3, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         append(&broker, 10);
         broker.restart().await;
         copy_dir(
@@ -175,8 +167,7 @@ fn ambiguous_copies_stay_untouched_and_the_partition_stays_offline() {
 fn a_log_directory_can_be_removed_and_added_back() {
     for appended_count in [0, 5] {
         sim::run(4, |simulation| async move {
-            let mut broker = TestBroker::new(&simulation, 1);
-            broker.create_topic("orders", topic_id(1), 1).await;
+            let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
             broker.apply(&[directory_record(topic_id(1), 0, 0)]).await;
             append(&broker, 10);
             broker.restart_with_dirs(&[1]).await;
@@ -202,19 +193,14 @@ fn a_log_directory_can_be_removed_and_added_back() {
 #[test]
 fn a_stale_copy_does_not_replace_a_log_whose_directory_is_missing() {
     sim::run(9, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.apply(&[directory_record(topic_id(1), 0, 0)]).await;
         append(&broker, 10);
         broker.restart_with_dirs(&[1]).await;
         broker.apply(&[directory_record(topic_id(1), 0, 1)]).await;
         // Remove and restore the leadership, as the controller does when a broker restarts.
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, -1, &[NODE.0])])
-            .await;
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[NODE.0])])
-            .await;
+        broker.set_leader(0, -1, &[NODE.0]).await;
+        broker.set_leader(0, NODE.0, &[NODE.0]).await;
         append(&broker, 5);
         broker.replay(&[leader_and_isr_record(topic_id(1), 0, -1, &[NODE.0])]);
         broker.restart_with_dirs(&[0]).await;
@@ -234,17 +220,14 @@ fn a_stale_copy_does_not_replace_a_log_whose_directory_is_missing() {
 #[test]
 fn a_known_duplicate_does_not_replace_the_log_later() {
     sim::run(11, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.apply(&[directory_record(topic_id(1), 0, 0)]).await;
         append(&broker, 10);
         let path = |number: usize| directory(number).join("orders-0");
         copy_dir(broker.disk(), &path(0), &path(1));
         broker.kill_and_restart_with_dirs(&[0, 1]).await;
         for leader in [-1, NODE.0] {
-            broker
-                .apply(&[leader_and_isr_record(topic_id(1), 0, leader, &[NODE.0])])
-                .await;
+            broker.set_leader(0, leader, &[NODE.0]).await;
         }
         append(&broker, 5);
         broker.replay(&[leader_and_isr_record(topic_id(1), 0, -1, &[NODE.0])]);
@@ -258,13 +241,10 @@ fn a_known_duplicate_does_not_replace_the_log_later() {
 #[test]
 fn a_log_that_was_moved_by_hand_is_loaded() {
     sim::run(10, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.apply(&[directory_record(topic_id(1), 0, 0)]).await;
         for leader in [-1, NODE.0, -1, NODE.0] {
-            broker
-                .apply(&[leader_and_isr_record(topic_id(1), 0, leader, &[NODE.0])])
-                .await;
+            broker.set_leader(0, leader, &[NODE.0]).await;
         }
         append(&broker, 10);
         broker.restart().await;
@@ -279,8 +259,7 @@ fn a_log_that_was_moved_by_hand_is_loaded() {
 #[test]
 fn a_copy_does_not_replace_an_offline_log() {
     sim::run(5, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 2);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 2, 1).await;
         append(&broker, 10);
         let current_dir = usize::from(broker.partition("orders", 0).directory_id() == directory_id(1));
         broker.replay(&[directory_record(topic_id(1), 0, current_dir)]);
@@ -330,8 +309,7 @@ fn the_latest_metadata_applies_when_a_log_finishes_opening() {
 #[test]
 fn role_changes_do_not_wait_for_disk_work() {
     sim::run(7, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.apply_without_waiting(&topic_records("payments", topic_id(2), 500));
         broker.apply_without_waiting(&[leader_and_isr_record(topic_id(1), 0, OTHER_NODE, &[NODE.0, OTHER_NODE])]);
         assert!(!broker.partition("orders", 0).is_leader());
@@ -349,9 +327,7 @@ fn a_new_partition_avoids_a_full_disk_and_blocks_no_request_if_all_are_full() {
         for directory_count in [1, 2] {
             let mut broker = TestBroker::new(&simulation, directory_count);
             let orders = directory(0).join("orders").display().to_string();
-            broker
-                .disk()
-                .inject(Fault::on_every_change(FaultKind::NoSpace).on_path(orders));
+            broker.inject(Fault::on_every_change(FaultKind::NoSpace).on_path(orders));
             broker.apply_without_waiting(&topic_records("orders", topic_id(1), 4));
             time::sleep(Duration::from_secs(2)).await;
             let expected = if directory_count == 1 { 0 } else { 4 };
@@ -375,7 +351,7 @@ fn a_new_partition_avoids_a_full_disk_and_blocks_no_request_if_all_are_full() {
 fn a_shutdown_does_not_wait_for_disk_space() {
     sim::run(13, |simulation| async move {
         let mut broker = TestBroker::new(&simulation, 1);
-        broker.disk().inject(
+        broker.inject(
             Fault::on_every_change(FaultKind::NoSpace).on_path(directory(0).join("orders").display().to_string()),
         );
         broker.apply_without_waiting(&topic_records("orders", topic_id(1), 1));
@@ -391,7 +367,7 @@ fn new_partitions_use_another_directory_if_their_disk_fails_during_creation() {
     for after in [0, 1] {
         sim::run(8, |simulation| async move {
             let mut broker = TestBroker::new(&simulation, 2);
-            broker.disk().inject(
+            broker.inject(
                 Fault::on_every_change(FaultKind::Io)
                     .on_path(directory(0).join("orders").display().to_string())
                     .after(after),
@@ -423,16 +399,13 @@ fn a_cordoned_directory_gets_no_new_partitions() {
 #[test]
 fn an_idle_log_is_loaded_from_a_directory_with_a_new_id() {
     sim::run(12, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.apply(&[directory_record(topic_id(1), 0, 0)]).await;
         append(&broker, 10);
         // The restart persists the leader epoch of these records.
         broker.restart().await;
         for leader in [-1, NODE.0] {
-            broker
-                .apply(&[leader_and_isr_record(topic_id(1), 0, leader, &[NODE.0])])
-                .await;
+            broker.set_leader(0, leader, &[NODE.0]).await;
         }
         broker.restart().await;
         broker.replay(&[leader_and_isr_record(topic_id(1), 0, -1, &[NODE.0])]);

@@ -29,10 +29,10 @@ fn consumers_do_not_see_records_whose_write_or_sync_failed() {
             records.push(partition_record(topic_id(1), 0, &[NODE.0], NODE.0));
             records.push(topic_config_record("orders", "flush.messages", "1"));
             broker.apply(&records).await;
-            broker.disk().inject(fault.clone());
+            broker.inject(fault.clone());
             if fault.kind == FaultKind::OutOfDescriptors {
                 // Inject the fault again, because the log closes idle files and retries once.
-                broker.disk().inject(fault.clone());
+                broker.inject(fault.clone());
             }
             let appended = broker.append_all("orders", 0, &["a", "b"]);
             assert_eq!(broker.read("orders", 0, 0, ReadUncommitted), [""; 0], "{fault:?}");
@@ -60,9 +60,7 @@ fn consumers_do_not_see_records_whose_write_or_sync_failed() {
             let lost = Commit::Lost(ErrorCode::KAFKA_STORAGE_ERROR);
             assert_eq!(partition.commit_of(Offset(1), LeaderEpoch(0)), lost, "{fault:?}");
             assert_eq!(partition.flush_of(Offset(1), LeaderEpoch(0)), lost, "{fault:?}");
-            broker
-                .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[NODE.0])])
-                .await;
+            broker.set_leader(0, NODE.0, &[NODE.0]).await;
             let read = broker.try_read("orders", 0, 0, ReadUncommitted);
             assert!(matches!(read, Err(PartitionError::Offline)), "{fault:?}: {read:?}");
         });
@@ -152,10 +150,9 @@ fn running_out_of_file_descriptors_takes_no_directory_or_partition_offline() {
         (DiskOp::Open, "partition.metadata"),
     ] {
         sim::run(5, |simulation| async move {
-            let mut broker = TestBroker::new(&simulation, 1);
-            broker.create_topic("orders", topic_id(1), 1).await;
+            let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
             broker.append("orders", 0, &["a"]).unwrap();
-            broker.disk().inject(out_of_descriptors(op, path, 3));
+            broker.inject(out_of_descriptors(op, path, 3));
             // Make sure that all periodic tasks run, as well as the checkpoint writes that a topic deletion triggers.
             broker.create_topic("payments", topic_id(2), 1).await;
             broker.apply(&[remove_topic_record(topic_id(2))]).await;
@@ -174,7 +171,7 @@ fn running_out_of_file_descriptors_takes_no_directory_or_partition_offline() {
     }
     sim::run(5, |simulation| async move {
         let mut broker = TestBroker::new(&simulation, 1);
-        broker.disk().inject(out_of_descriptors(DiskOp::List, "orders-0", 2));
+        broker.inject(out_of_descriptors(DiskOp::List, "orders-0", 2));
         broker.create_topic("orders", topic_id(1), 1).await;
         assert!(broker.append("orders", 0, &["a"]).is_ok());
     });

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::fixture::{TestBroker, build_batch, partition_record, topic_config_record, topic_id, topic_records};
+use crate::fixture::{
+    CLIENT_APPEND, TestBroker, build_batch, partition_record, topic_config_record, topic_id, topic_records,
+};
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind, SimHost, Simulation};
 use klamm_io::time;
-use klamm_log::AppendOrigin;
 use klamm_records::BatchSpec;
-use klamm_replica::{Append, Commit};
+use klamm_replica::Commit;
 use klamm_types::{LeaderEpoch, Offset, PartitionId};
 
 #[test]
@@ -123,13 +124,8 @@ fn a_log_that_cannot_be_synced_does_not_block_other_partitions() {
                 .partition_by_name("others", PartitionId(0))
                 .unwrap()
         };
-        let append = Append {
-            needs_in_sync_min: true,
-            origin: AppendOrigin::Client,
-            transaction_version: 0,
-        };
         other(1)
-            .append(&mut build_batch(BatchSpec::default(), &["c"]), append)
+            .append(&mut build_batch(BatchSpec::default(), &["c"]), CLIENT_APPEND)
             .unwrap();
         time::sleep(Duration::from_secs(1)).await;
         assert_eq!(other(2).log_end_offset(), Some(Offset(1)));

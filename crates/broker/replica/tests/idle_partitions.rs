@@ -151,8 +151,7 @@ fn a_first_record_does_not_recreate_a_log_directory_that_has_disappeared() {
 fn an_idle_broker_takes_a_replaced_log_directory_offline() {
     for is_file in [false, true] {
         sim::run(1, |simulation| async move {
-            let mut broker = TestBroker::new(&simulation, 2);
-            broker.create_topic("orders", topic_id(1), 2).await;
+            let broker = TestBroker::with_topic(&simulation, 2, 2).await;
             time::sleep(Duration::from_secs(100)).await;
             broker.disk().rename(&directory(1), &directory(9)).unwrap();
             if is_file {

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use crate::fixture::{
     self, NODE, NOW, OTHER_NODE, TestBroker, build_batch, directory, leader_and_isr_record, partition_record,
-    remove_topic_record, topic_config_record, topic_id, topic_records, transactional_spec,
+    read_request, remove_topic_record, topic_config_record, topic_id, topic_records, transactional_spec,
 };
 use klamm_builders::batches;
 use klamm_io::sim::{self, Simulation};
 use klamm_io::{Disk, time};
 use klamm_log::{DirKind, DirName};
-use klamm_replica::{Commit, Events, Isolation, OffsetQuery, PartitionError, ReadFrom, ReadRequest, Wake};
+use klamm_replica::{Commit, Events, Isolation, OffsetQuery, PartitionError, ReadRequest, Wake};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 
 use Isolation::{ReadCommitted, ReadUncommitted, Replica};
@@ -18,8 +18,7 @@ use Isolation::{ReadCommitted, ReadUncommitted, Replica};
 #[test]
 fn a_leader_that_is_alone_in_the_isr_commits_immediately() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 2).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 2).await;
         let appended = broker.append("orders", 0, &["a", "b"]).unwrap();
         assert!(appended.is_committed);
         assert_eq!(appended.leader_epoch, LeaderEpoch(0));
@@ -40,10 +39,7 @@ fn a_leader_that_is_alone_in_the_isr_commits_immediately() {
 #[test]
 fn a_leader_does_not_commit_without_its_in_sync_follower() {
     sim::run(2, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        let mut records = topic_records("orders", topic_id(1), 0);
-        records.push(partition_record(topic_id(1), 0, &[NODE.0, OTHER_NODE], NODE.0));
-        broker.apply(&records).await;
+        let mut broker = TestBroker::with_two_replicas(&simulation, NODE.0).await;
         let appended = broker.append("orders", 0, &["a"]).unwrap();
         let partition = broker.partition("orders", 0);
         assert!(!appended.is_committed);
@@ -52,9 +48,7 @@ fn a_leader_does_not_commit_without_its_in_sync_follower() {
         assert_eq!(broker.read("orders", 0, 0, Replica), ["a"]);
         // The other replica leaves the ISR, which wakes the request that waits for the commit.
         let (wake, parked) = park_until_commit(&broker, "orders", 0);
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, -2, &[NODE.0])])
-            .await;
+        broker.set_leader(0, -2, &[NODE.0]).await;
         wake.woken().await;
         drop(parked);
         assert_eq!(partition.waiting_count(), 0);
@@ -66,18 +60,13 @@ fn a_leader_does_not_commit_without_its_in_sync_follower() {
 #[test]
 fn roles_follow_the_metadata() {
     sim::run(3, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        let mut records = topic_records("orders", topic_id(1), 0);
-        records.push(partition_record(topic_id(1), 0, &[NODE.0, OTHER_NODE], OTHER_NODE));
-        broker.apply(&records).await;
+        let mut broker = TestBroker::with_two_replicas(&simulation, OTHER_NODE).await;
         let partition = broker.partition("orders", 0);
         assert!(!partition.is_leader());
         let rejected = broker.append("orders", 0, &["a"]);
         assert!(matches!(rejected, Err(PartitionError::NotLeader)));
 
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[NODE.0])])
-            .await;
+        broker.set_leader(0, NODE.0, &[NODE.0]).await;
         assert!(partition.is_leader());
         assert_eq!(partition.leader_epoch(), LeaderEpoch(1));
         assert_eq!(broker.append("orders", 0, &["a"]).unwrap().leader_epoch, LeaderEpoch(1));
@@ -95,9 +84,7 @@ fn roles_follow_the_metadata() {
             .unwrap();
         assert_eq!(end.map(|end| end.end_offset), Some(Offset(1)));
 
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, OTHER_NODE, &[OTHER_NODE])])
-            .await;
+        broker.set_leader(0, OTHER_NODE, &[OTHER_NODE]).await;
         assert!(!partition.is_leader());
         let lost = Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(1)), lost);
@@ -113,9 +100,7 @@ fn an_isr_below_the_minimum_rejects_a_write_before_the_append() {
         records.push(topic_config_record("orders", "min.insync.replicas", "2"));
         broker.apply(&records).await;
         broker.append("orders", 0, &["a"]).unwrap();
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, -2, &[NODE.0])])
-            .await;
+        broker.set_leader(0, -2, &[NODE.0]).await;
         let rejected = broker.append("orders", 0, &["b"]);
         let expected = matches!(
             rejected,
@@ -132,10 +117,7 @@ fn an_isr_below_the_minimum_rejects_a_write_before_the_append() {
 #[test]
 fn a_raised_min_isr_applies_to_an_isr_change_in_the_same_delta() {
     sim::run(4, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        let mut records = topic_records("orders", topic_id(1), 0);
-        records.push(partition_record(topic_id(1), 0, &[NODE.0, OTHER_NODE], NODE.0));
-        broker.apply(&records).await;
+        let mut broker = TestBroker::with_two_replicas(&simulation, NODE.0).await;
         broker.append("orders", 0, &["a"]).unwrap();
         let raised = topic_config_record("orders", "min.insync.replicas", "2");
         broker
@@ -162,9 +144,7 @@ fn min_isr_is_capped_at_the_replica_count() {
         assert_eq!(broker.read("orders", 0, 0, ReadUncommitted), ["a"]);
         // With two replicas, both must be in sync.
         broker.append("orders", 1, &["a"]).unwrap();
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 1, -2, &[NODE.0])])
-            .await;
+        broker.set_leader(1, -2, &[NODE.0]).await;
         let rejected = broker.append("orders", 1, &["b"]);
         assert!(matches!(
             rejected,
@@ -179,29 +159,18 @@ fn min_isr_is_capped_at_the_replica_count() {
 #[test]
 fn an_epoch_bump_of_the_same_leader_does_not_fail_waiting_writes() {
     sim::run(4, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        let mut records = topic_records("orders", topic_id(1), 0);
-        records.push(partition_record(topic_id(1), 0, &[NODE.0, OTHER_NODE], NODE.0));
-        broker.apply(&records).await;
+        let mut broker = TestBroker::with_two_replicas(&simulation, NODE.0).await;
         broker.append("orders", 0, &["a"]).unwrap();
         let partition = broker.partition("orders", 0);
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[NODE.0, OTHER_NODE])])
-            .await;
+        broker.set_leader(0, NODE.0, &[NODE.0, OTHER_NODE]).await;
         assert_eq!(partition.leader_epoch(), LeaderEpoch(1));
         assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(0)), Commit::Waiting);
         assert_eq!(partition.high_watermark_under(LeaderEpoch(0)).unwrap(), Offset(0));
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[NODE.0])])
-            .await;
+        broker.set_leader(0, NODE.0, &[NODE.0]).await;
         assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(0)), Commit::Done);
         // This broker becomes the leader again, but the log may have been truncated while another broker was the leader.
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, OTHER_NODE, &[NODE.0, OTHER_NODE])])
-            .await;
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[NODE.0])])
-            .await;
+        broker.set_leader(0, OTHER_NODE, &[NODE.0, OTHER_NODE]).await;
+        broker.set_leader(0, NODE.0, &[NODE.0]).await;
         let lost = Commit::Lost(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         assert_eq!(partition.commit_of(Offset(0), LeaderEpoch(2)), lost);
         assert!(partition.high_watermark_under(LeaderEpoch(2)).is_err());
@@ -213,23 +182,16 @@ fn an_epoch_bump_of_the_same_leader_does_not_fail_waiting_writes() {
 #[test]
 fn a_fetch_without_records_returns_the_diverging_epoch() {
     sim::run(4, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, NODE.0, &[NODE.0])])
-            .await;
+        broker.set_leader(0, NODE.0, &[NODE.0]).await;
         broker.append("orders", 0, &["b"]).unwrap();
         let partition = broker.partition("orders", 0);
         let read_offsets = |offset: i64, last_epoch: i32| {
             partition.read_offsets(&ReadRequest {
-                offset: Offset(offset),
-                max_bytes: 1 << 20,
-                min_one_message: true,
-                isolation: Replica,
-                from: ReadFrom::Leader,
                 leader_epoch: LeaderEpoch(1),
                 last_fetched_epoch: LeaderEpoch(last_epoch),
+                ..read_request(Offset(offset), Replica)
             })
         };
         for (offset, last_epoch, expected) in [(1, 0, None), (2, 1, None), (2, 0, Some(Offset(1)))] {
@@ -252,8 +214,7 @@ fn a_fetch_without_records_returns_the_diverging_epoch() {
 #[test]
 fn a_recreated_topic_shares_nothing_with_the_deleted_one() {
     sim::run(5, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 2).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 2).await;
         broker.append("orders", 0, &["old"]).unwrap();
         let old = broker.partition("orders", 0);
         let (wake, _parked) = park_until_commit(&broker, "orders", 0);
@@ -275,8 +236,7 @@ fn a_recreated_topic_shares_nothing_with_the_deleted_one() {
 #[test]
 fn a_reassignment_removes_only_the_reassigned_partition() {
     sim::run(6, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 3).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 3).await;
         broker
             .apply(&[fixture::reassignment_record(topic_id(1), 1, OTHER_NODE, &[OTHER_NODE])])
             .await;
@@ -293,8 +253,7 @@ fn a_reassignment_removes_only_the_reassigned_partition() {
 #[test]
 fn directories_of_unknown_partitions_become_strays() {
     sim::run(7, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         for name in ["gone-3", "__cluster_metadata-0"] {
             broker.disk().create_dir_all(&directory(0).join(name)).unwrap();
         }
@@ -316,13 +275,10 @@ fn directories_of_unknown_partitions_become_strays() {
 #[test]
 fn topic_configs_apply_to_the_logs() {
     sim::run(8, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 2).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 2).await;
         let long = "x".repeat(600);
         broker.append("orders", 1, &[&long]).unwrap();
-        broker
-            .apply(&[topic_config_record("orders", "max.message.bytes", "500")])
-            .await;
+        broker.set_config("max.message.bytes", "500").await;
         for partition in 0..2 {
             assert!(broker.append("orders", partition, &["short"]).is_ok());
             let rejected = broker.append("orders", partition, &[&long]);
@@ -340,8 +296,7 @@ fn topic_configs_apply_to_the_logs() {
 #[test]
 fn records_are_deleted_up_to_the_high_watermark() {
     sim::run(9, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
         broker.append("orders", 0, &["b"]).unwrap();
         let partition = broker.partition("orders", 0);
@@ -360,9 +315,7 @@ fn records_are_deleted_up_to_the_high_watermark() {
         let earliest = list_offset(&broker, OffsetQuery::Earliest, ReadUncommitted);
         assert_eq!(earliest, Some(Offset(2)));
 
-        broker
-            .apply(&[topic_config_record("orders", "cleanup.policy", "compact")])
-            .await;
+        broker.set_config("cleanup.policy", "compact").await;
         let rejected = broker.partition("orders", 0).delete_records(None);
         assert!(matches!(rejected, Err(PartitionError::DeletionNotAllowed)));
     });
@@ -371,8 +324,7 @@ fn records_are_deleted_up_to_the_high_watermark() {
 #[test]
 fn an_open_transaction_limits_read_committed_consumers() {
     sim::run(10, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["before"]).unwrap();
         broker
             .append_batch("orders", 0, build_batch(transactional_spec(7, 0), &["inside"]))

@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use crate::fixture::{
-    NODE, OTHER_NODE, TestBroker, leader_and_isr_record, partition_record, remove_topic_record, topic_id, topic_records,
-};
+use crate::fixture::{NODE, TestBroker, leader_and_isr_record, read_request, remove_topic_record, topic_id};
 use klamm_io::{TaskKind, sim, time};
 use klamm_replica::{Events, Isolation, MultiRead, PartitionError, ReadFrom, ReadLimits, ReadRequest, Wake};
 use klamm_types::{LeaderEpoch, Offset};
@@ -20,13 +18,8 @@ const LIMITS: ReadLimits = ReadLimits {
 /// Reads the partitions of `orders` from their first offset.
 fn start_read(broker: &TestBroker, partitions: i32, limits: ReadLimits, isolation: Isolation) -> MultiRead {
     let request = ReadRequest {
-        offset: Offset(0),
-        max_bytes: 1 << 20,
         min_one_message: false,
-        isolation,
-        from: ReadFrom::Leader,
-        leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
+        ..read_request(Offset(0), isolation)
     };
     let wanted = (0..partitions).map(|partition| (broker.partition("orders", partition), request));
     MultiRead::new(limits, wanted.collect())
@@ -44,8 +37,7 @@ fn bytes_by_partition(reading: MultiRead) -> Vec<(i32, usize)> {
 #[test]
 fn the_first_partition_with_data_returns_a_batch_and_the_rest_share_the_remaining_bytes() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 4).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 4).await;
         for partition in 1..4 {
             broker.append("orders", partition, &["a"]).unwrap();
         }
@@ -69,8 +61,7 @@ fn the_first_partition_with_data_returns_a_batch_and_the_rest_share_the_remainin
 #[test]
 fn a_waiting_read_rechecks_only_partitions_with_an_event() {
     sim::run(2, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 100).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 100).await;
         let mut waiting = start_read(&broker, 100, LIMITS, ReadUncommitted);
         assert!(!waiting.is_enough());
         let early = time::timeout(Duration::from_secs(5), waiting.wait()).await;
@@ -95,10 +86,7 @@ fn a_waiting_read_rechecks_only_partitions_with_an_event() {
 #[test]
 fn consumers_wait_for_commits_and_followers_for_records() {
     sim::run(3, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        let mut records = topic_records("orders", topic_id(1), 0);
-        records.push(partition_record(topic_id(1), 0, &[NODE.0, OTHER_NODE], NODE.0));
-        broker.apply(&records).await;
+        let mut broker = TestBroker::with_two_replicas(&simulation, NODE.0).await;
         let mut consumer = start_read(&broker, 1, LIMITS, ReadUncommitted);
         let mut follower = start_read(&broker, 1, LIMITS, Replica);
         let short_wait = Duration::from_millis(1);
@@ -109,9 +97,7 @@ fn consumers_wait_for_commits_and_followers_for_records() {
         assert!(time::timeout(short_wait, follower.wait()).await.is_ok());
         assert!(time::timeout(short_wait, consumer.wait()).await.is_err());
         assert_eq!(consumer.read_count(), 2);
-        broker
-            .apply(&[leader_and_isr_record(topic_id(1), 0, -2, &[NODE.0])])
-            .await;
+        broker.set_leader(0, -2, &[NODE.0]).await;
         assert!(time::timeout(short_wait, consumer.wait()).await.is_ok());
         assert_eq!(
             (bytes_by_partition(consumer).len(), bytes_by_partition(follower).len()),
@@ -123,8 +109,7 @@ fn consumers_wait_for_commits_and_followers_for_records() {
 #[test]
 fn an_error_completes_a_waiting_read_immediately() {
     sim::run(4, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 2).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 2).await;
         let mut waiting = start_read(&broker, 2, LIMITS, ReadUncommitted);
         assert!(time::timeout(Duration::from_secs(1), waiting.wait()).await.is_err());
         broker.apply(&[remove_topic_record(topic_id(1))]).await;
@@ -158,8 +143,7 @@ fn a_read_from_an_older_segment_does_not_wait_for_min_bytes() {
 #[test]
 fn resigning_leadership_wakes_waiting_requests_and_rejects_new_ones() {
     sim::run(6, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
         let wake = Wake::new();
         let _parked = broker.partition("orders", 0).park(&wake, Events::OF_CONSUMER);
@@ -169,13 +153,9 @@ fn resigning_leadership_wakes_waiting_requests_and_rejects_new_ones() {
         assert!(matches!(rejected, Err(PartitionError::NotLeader)));
         // Fetch like a consumer that may be redirected to a closer replica.
         let read = broker.partition("orders", 0).read(ReadRequest {
-            offset: Offset(1),
-            max_bytes: 1 << 20,
-            min_one_message: true,
-            isolation: ReadUncommitted,
             from: ReadFrom::AnyReplica,
             leader_epoch: LeaderEpoch(0),
-            last_fetched_epoch: LeaderEpoch::NONE,
+            ..read_request(Offset(1), ReadUncommitted)
         });
         assert!(matches!(read, Err(PartitionError::NotLeader)), "{read:?}");
         // Newer metadata changes the leader, then elects this broker again.

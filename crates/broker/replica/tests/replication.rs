@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::fixture::{
-    NODE, OTHER_NODE, TestBroker, build_batch, create_manager, directory, leader_and_isr_record, partition_record,
-    topic_id, topic_records, transactional_spec,
+    CLIENT_APPEND, NODE, OTHER_NODE, TestBroker, build_batch, create_manager, directory, leader_and_isr_record,
+    partition_record, read_request, topic_id, topic_records, transactional_spec,
 };
 use klamm_client::ClientSecurity;
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{self, NetBehavior};
 use klamm_io::time;
-use klamm_log::{AppendOrigin, LogError, OffsetCheckpoint};
+use klamm_log::{LogError, OffsetCheckpoint};
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::BrokerRegistrationChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
-use klamm_replica::{Append, Isolation, PartitionError, ReadFrom, ReadRequest, Submission};
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Uuid};
+use klamm_replica::{Isolation, PartitionError, ReadFrom, ReadRequest, Submission};
+use klamm_types::{ErrorCode, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Uuid};
 
 #[test]
 fn acknowledged_records_are_on_all_replicas_and_survive_a_leader_failure() {
@@ -153,11 +153,6 @@ fn a_follower_starts_to_fetch_each_of_a_series_of_new_partitions_promptly() {
         });
         let mut cluster = Cluster::new(&simulation, 2, "").await;
         cluster.append_and_commit(1, &["a"]).await;
-        let append = Append {
-            needs_in_sync_min: true,
-            origin: AppendOrigin::Client,
-            transaction_version: 0,
-        };
         for number in 1..10 {
             cluster
                 .apply(&[partition_record(topic_id(1), number, &[1, 2], 1)])
@@ -169,7 +164,7 @@ fn a_follower_starts_to_fetch_each_of_a_series_of_new_partitions_promptly() {
                     .unwrap()
             };
             replica(1)
-                .append(&mut build_batch(Default::default(), &["b"]), append)
+                .append(&mut build_batch(Default::default(), &["b"]), CLIENT_APPEND)
                 .unwrap();
             time::sleep(Duration::from_millis(20)).await;
             assert_eq!(replica(2).log_end_offset(), Some(Offset(1)), "partition {number}");
@@ -438,12 +433,7 @@ fn a_transaction_verification_does_not_survive_a_leader_change() {
                 verification,
                 ..Submission::from(late.as_mut_slice())
             };
-            let append = Append {
-                needs_in_sync_min: true,
-                origin: AppendOrigin::Client,
-                transaction_version: 0,
-            };
-            let rejected = partition.append_one(late, append);
+            let rejected = partition.append_one(late, CLIENT_APPEND);
             let is_rejected = matches!(rejected, Err(PartitionError::Log(LogError::InvalidTxnState(_))));
             assert!(is_rejected, "{rejected:?}");
         });
@@ -455,8 +445,7 @@ fn a_transaction_verification_does_not_survive_a_leader_change() {
 #[test]
 fn a_broker_leads_nothing_before_it_is_registered() {
     sim::run(31, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
         drop(broker.host.kill());
         let (manager, _) = create_manager(&broker.host, NODE, &[0], None, "");
@@ -502,13 +491,8 @@ fn a_truncation_during_a_read_is_not_treated_as_corruption() {
 /// Returns a consumer's read from offset 0 that any replica may serve.
 fn consumer_read() -> ReadRequest {
     ReadRequest {
-        offset: Offset(0),
-        max_bytes: 1 << 20,
-        min_one_message: true,
-        isolation: Isolation::ReadUncommitted,
         from: ReadFrom::AnyReplica,
-        leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
+        ..read_request(Offset(0), Isolation::ReadUncommitted)
     }
 }
 

@@ -20,11 +20,8 @@ use Isolation::ReadUncommitted;
 #[test]
 fn a_clean_shutdown_writes_the_marker_and_the_checkpoints() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 200).await;
-        for partition in 0..50 {
-            broker.append("orders", partition, &["a", "b"]).unwrap();
-        }
+        let mut broker = TestBroker::with_topic(&simulation, 1, 200).await;
+        broker.append_to_each(0..50, &["a", "b"]);
         broker.restart().await;
         let directory = &broker.manager.directories()[0];
         assert_eq!(
@@ -52,10 +49,9 @@ fn a_clean_shutdown_writes_the_marker_and_the_checkpoints() {
 #[test]
 fn a_directory_with_a_log_that_could_not_be_closed_is_not_clean() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
-        broker.disk().inject(Fault {
+        broker.inject(Fault {
             path_contains: ".timeindex".to_owned(),
             // Make the operation fail twice, because the log closes idle files and retries once.
             times: 2,
@@ -79,14 +75,9 @@ fn a_log_that_cannot_be_closed_does_not_prevent_closing_the_others() {
 
 fn check_close_with_fault(fault: Fault) {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 2).await;
-        for partition in 0..2 {
-            broker.append("orders", partition, &["a"]).unwrap();
-        }
-        broker
-            .disk()
-            .inject(fault.on_path("orders-0/00000000000000000000.timeindex"));
+        let broker = TestBroker::with_topic(&simulation, 1, 2).await;
+        broker.append_to_each(0..2, &["a"]);
+        broker.inject(fault.on_path("orders-0/00000000000000000000.timeindex"));
         broker.manager.close(BrokerEpoch(5)).await;
         let directory = &broker.manager.directories()[0];
         let recovery_points = directory.log_dir().read_checkpoint(OffsetCheckpoint::RecoveryPoint);
@@ -98,8 +89,7 @@ fn check_close_with_fault(fault: Fault) {
 #[test]
 fn a_shutdown_before_log_recovery_is_not_clean() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 3).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 3).await;
         let was_clean = |broker: &TestBroker| broker.manager.directories()[0].clean_shutdown().is_some();
         broker.kill_and_stop_during_startup().await;
         assert!(!was_clean(&broker));
@@ -111,11 +101,8 @@ fn a_shutdown_before_log_recovery_is_not_clean() {
 #[test]
 fn all_records_survive_a_kill_and_synced_records_survive_a_power_loss() {
     sim::run(2, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 2);
-        broker.create_topic("orders", topic_id(1), 8).await;
-        for partition in 0..4 {
-            broker.append("orders", partition, &["a"]).unwrap();
-        }
+        let mut broker = TestBroker::with_topic(&simulation, 2, 8).await;
+        broker.append_to_each(0..4, &["a"]);
         broker.kill_and_restart().await;
         assert!(broker.manager.directories()[0].clean_shutdown().is_none());
         for partition in 0..4 {
@@ -123,17 +110,13 @@ fn all_records_survive_a_kill_and_synced_records_survive_a_power_loss() {
         }
         // A clean shutdown syncs all records. Records appended after the restart may be lost, but the partition recovers.
         broker.restart().await;
-        for partition in 0..8 {
-            broker.append("orders", partition, &["b"]).unwrap();
-        }
+        broker.append_to_each(0..8, &["b"]);
         broker.power_cycle().await;
         for partition in 0..4 {
             let values = broker.read("orders", partition, 0, ReadUncommitted);
             assert_eq!(values.first().map(String::as_str), Some("a"), "{partition}");
         }
-        for partition in 0..8 {
-            broker.append("orders", partition, &["c"]).unwrap();
-        }
+        broker.append_to_each(0..8, &["c"]);
     });
 }
 
@@ -166,8 +149,7 @@ fn rolled_segments_are_synced_in_the_background() {
 #[test]
 fn directories_of_a_deleted_topic_are_removed_after_a_restart() {
     sim::run(13, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 3).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 3).await;
         broker.create_topic("payments", topic_id(2), 1).await;
         broker.apply(&[remove_topic_record(topic_id(1))]).await;
         broker.restart().await;
@@ -186,8 +168,7 @@ fn directories_of_a_deleted_topic_are_removed_after_a_restart() {
 fn topic_ids_are_written_in_the_background() {
     for partitions in [3, 100] {
         sim::run(3, |simulation| async move {
-            let mut broker = TestBroker::new(&simulation, 1);
-            broker.create_topic("orders", topic_id(1), partitions).await;
+            let broker = TestBroker::with_topic(&simulation, 1, partitions).await;
             let path = |partition| directory(0).join(format!("orders-{partition}"));
             assert!(partition_metadata::read(broker.disk(), &path(0)).is_err());
             time::sleep(Duration::from_secs(2)).await;
@@ -207,8 +188,7 @@ fn topic_ids_are_written_in_the_background() {
 #[test]
 fn high_watermarks_are_checkpointed_and_restored() {
     sim::run(4, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 2).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 2).await;
         broker.append("orders", 1, &["a", "b", "c"]).unwrap();
         time::sleep(Duration::from_secs(6)).await;
         let read = |broker: &TestBroker| {
@@ -240,11 +220,8 @@ fn high_watermarks_are_checkpointed_and_restored() {
 fn a_failing_directory_takes_only_its_partitions_offline() {
     for kind in [FaultKind::Io, FaultKind::TornWrite] {
         sim::run(5, |simulation| async move {
-            let mut broker = TestBroker::new(&simulation, 2);
-            broker.create_topic("orders", topic_id(1), 10).await;
-            for partition in 0..10 {
-                broker.append("orders", partition, &["a"]).unwrap();
-            }
+            let mut broker = TestBroker::with_topic(&simulation, 2, 10).await;
+            broker.append_to_each(0..10, &["a"]);
             let mut offline = broker.manager.watch_offline();
             let partitions_in = |broker: &TestBroker, number| {
                 let all = broker.manager.partitions();
@@ -257,9 +234,7 @@ fn a_failing_directory_takes_only_its_partitions_offline() {
             };
             let (failing, healthy) = (partitions_in(&broker, 0), partitions_in(&broker, 1));
             assert_eq!((failing.len(), healthy.len()), (5, 5));
-            broker
-                .disk()
-                .inject(Fault::always(DiskOp::Write, kind).on_path(directory(0).display().to_string()));
+            broker.inject(Fault::always(DiskOp::Write, kind).on_path(directory(0).display().to_string()));
             let failed = broker.append("orders", failing[0], &["b"]);
             let Err(PartitionError::Log(error)) = failed else {
                 panic!("{failed:?}");
@@ -294,13 +269,12 @@ fn a_failing_directory_takes_only_its_partitions_offline() {
 #[test]
 fn checkpoints_are_postponed_while_the_disk_is_full() {
     sim::run(14, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a", "b"]).unwrap();
         let full = Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path("offset-checkpoint");
         let path = directory(0).join(OffsetCheckpoint::Replication.file_name());
         let is_written = |broker: &TestBroker| broker.disk().exists(&path).unwrap();
-        broker.disk().inject(full.clone());
+        broker.inject(full.clone());
         time::sleep(Duration::from_secs(6)).await;
         assert!(!is_written(&broker) && broker.manager.directories()[0].is_online());
         broker.disk().clear_faults();
@@ -308,7 +282,7 @@ fn checkpoints_are_postponed_while_the_disk_is_full() {
         assert!(is_written(&broker));
         // A shutdown is not clean if the next start would trust outdated checkpoints.
         broker.append("orders", 0, &["c"]).unwrap();
-        broker.disk().inject(full);
+        broker.inject(full);
         broker.restart().await;
         assert!(broker.manager.directories()[0].clean_shutdown().is_none());
         assert_eq!(broker.read("orders", 0, 0, ReadUncommitted), ["a", "b", "c"]);
@@ -322,8 +296,7 @@ fn checkpoints_are_postponed_while_the_disk_is_full() {
 #[test]
 fn deleted_records_stay_deleted_when_another_topic_is_deleted_on_a_full_disk() {
     sim::run(14, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.create_topic("payments", topic_id(2), 1).await;
         for topic in ["orders", "payments"] {
             broker.append(topic, 0, &["a"]).unwrap();
@@ -347,11 +320,8 @@ fn deleted_records_stay_deleted_when_another_topic_is_deleted_on_a_full_disk() {
 #[test]
 fn any_failed_append_takes_the_directory_offline() {
     sim::run(14, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
-        broker
-            .disk()
-            .inject(Fault::once(DiskOp::Write, FaultKind::Io).on_path(".log"));
+        let broker = TestBroker::with_topic(&simulation, 1, 1).await;
+        broker.inject(Fault::once(DiskOp::Write, FaultKind::Io).on_path(".log"));
         // Append like a coordinator, which does not report the error to the replica manager.
         assert!(broker.append("orders", 0, &["a"]).is_err());
         time::sleep(Duration::from_secs(1)).await;
@@ -428,12 +398,9 @@ fn directory_assignments_are_reported_to_the_controller() {
 #[test]
 fn many_partitions_stay_within_the_file_descriptor_limit() {
     sim::run(6, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 100).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 100).await;
         for value in ["a", "b"] {
-            for partition in 0..100 {
-                broker.append("orders", partition, &[value]).unwrap();
-            }
+            broker.append_to_each(0..100, &[value]);
         }
         for partition in 0..100 {
             assert_eq!(broker.read("orders", partition, 0, ReadUncommitted), ["a", "b"]);
@@ -448,11 +415,8 @@ fn many_partitions_stay_within_the_file_descriptor_limit() {
 #[test]
 fn requests_do_not_wait_for_a_partition_that_cannot_be_opened() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 2).await;
-        for partition in 0..2 {
-            broker.append("orders", partition, &["a"]).unwrap();
-        }
+        let mut broker = TestBroker::with_topic(&simulation, 1, 2).await;
+        broker.append_to_each(0..2, &["a"]);
         let path = directory(0).join("orders-1/00000000000000000000.log");
         let file = broker.disk().open(&path, OpenMode::ReadWrite).unwrap();
         file.set_len(3 << 30).unwrap();
@@ -478,12 +442,9 @@ fn requests_do_not_wait_for_a_partition_that_cannot_be_opened() {
 #[test]
 fn a_topic_is_deleted_even_if_the_disk_is_too_full_to_rename_it() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
-        broker
-            .disk()
-            .inject(Fault::always(DiskOp::Rename, FaultKind::NoSpace).on_path("orders-0"));
+        broker.inject(Fault::always(DiskOp::Rename, FaultKind::NoSpace).on_path("orders-0"));
         broker.apply(&[remove_topic_record(topic_id(1))]).await;
         assert!(!broker.disk().exists(&directory(0).join("orders-0")).unwrap());
     });
@@ -492,8 +453,7 @@ fn a_topic_is_deleted_even_if_the_disk_is_too_full_to_rename_it() {
 #[test]
 fn a_startup_that_opens_no_log_keeps_the_clean_shutdown_marker() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 3).await;
+        let mut broker = TestBroker::with_topic(&simulation, 1, 3).await;
         broker.manager.close(BrokerEpoch(5)).await;
         drop(broker.host.kill());
         // This process receives no metadata.

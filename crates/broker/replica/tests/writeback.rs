@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind};
 use klamm_io::time;
 
-use crate::fixture::{TestBroker, topic_id};
+use crate::fixture::TestBroker;
 
 const WRITTEN: &str = "klamm_log_writeback_bytes_total";
 
@@ -19,8 +19,7 @@ fn append_mebibytes(broker: &TestBroker, count: usize) {
 #[test]
 fn large_appends_are_written_back_and_small_ones_are_left_to_the_kernel() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 1).await;
         broker.append("orders", 0, &["a"]).unwrap();
         time::sleep(Duration::from_secs(1)).await;
         assert_eq!(broker.counter(WRITTEN), 0);
@@ -39,11 +38,8 @@ fn large_appends_are_written_back_and_small_ones_are_left_to_the_kernel() {
 #[test]
 fn a_failed_writeback_takes_the_log_directory_offline() {
     sim::run(1, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
-        broker
-            .disk()
-            .inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path("00000000000000000000.log"));
+        let broker = TestBroker::with_topic(&simulation, 1, 1).await;
+        broker.inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path("00000000000000000000.log"));
         append_mebibytes(&broker, 10);
         time::sleep(Duration::from_secs(1)).await;
         assert!(broker.append("orders", 0, &["a"]).is_err());

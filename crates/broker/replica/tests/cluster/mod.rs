@@ -10,17 +10,17 @@ use std::time::Duration;
 use klamm_client::ClientSecurity;
 use klamm_io::sim::{SimHost, Simulation};
 use klamm_io::{NetworkThreads, time};
-use klamm_log::AppendOrigin;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
 use klamm_records::{BatchSpec, Batches, DecompressionLimits};
-use klamm_replica::{Append, AppendResult, Commit, Isolation, OffsetQuery, Partition, PartitionError, ReplicaManager};
+use klamm_replica::{AppendResult, Commit, Isolation, OffsetQuery, Partition, PartitionError, ReplicaManager};
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 
 use crate::fixture::{
-    build_batch, create_manager, directory, initial_image, node_config, partition_record, topic_id, topic_records,
+    CLIENT_APPEND, build_batch, create_manager, directory, initial_image, node_config, partition_record,
+    topic_config_record, topic_id, topic_records,
 };
 
 pub(crate) struct Cluster {
@@ -123,6 +123,11 @@ impl Cluster {
         }
     }
 
+    /// Sets a configuration of `orders`.
+    pub(crate) async fn set_config(&mut self, key: &str, value: &str) {
+        self.apply(&[topic_config_record("orders", key, value)]).await;
+    }
+
     /// Elects a leader, with these in-sync replicas.
     pub(crate) async fn elect(&mut self, leader: i32, isr: &[i32]) {
         let change = PartitionChangeRecord {
@@ -157,13 +162,8 @@ impl Cluster {
     }
 
     pub(crate) fn append(&self, leader: i32, values: &[&str]) -> Result<AppendResult, PartitionError> {
-        let append = Append {
-            needs_in_sync_min: true,
-            origin: AppendOrigin::Client,
-            transaction_version: 0,
-        };
         self.partition(leader)
-            .append(&mut build_batch(BatchSpec::default(), values), append)
+            .append(&mut build_batch(BatchSpec::default(), values), CLIENT_APPEND)
     }
 
     /// Appends, waits until the records are committed, and returns the elapsed time.
