@@ -1,12 +1,10 @@
 //! Tests that `kafka-share-groups` shows and replays a share group's dead-letter records on a real node.
 
-use std::io::Write;
 use std::path::Path;
-use std::process::Stdio;
 
 use klamm_testkit::PipedNode;
 
-use crate::process::{klamm, reserve_port_pair, start_dev};
+use crate::process::{klamm, reserve_port_pair, run_with_input, start_dev, tool_command};
 
 /// Runs tools against one node with a share group `g`.
 struct ToolRunner {
@@ -16,16 +14,7 @@ struct ToolRunner {
 impl ToolRunner {
     /// Returns a tool's output and whether it exited with 0.
     fn try_run(&self, tool: &str, args: &str, input: &str) -> (String, bool) {
-        let mut process = klamm()
-            .args([tool, "--bootstrap-server", &self.server])
-            .args(args.split_whitespace())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        process.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-        let output = process.wait_with_output().unwrap();
+        let output = run_with_input(&mut tool_command(&self.server, &format!("{tool} {args}")), input);
         (String::from_utf8(output.stdout).unwrap(), output.status.success())
     }
 

@@ -10,7 +10,7 @@ use klamm_config::IN_MEMORY_TOPOLOGY_DESCRIPTIONS;
 use klamm_testkit::{PipedNode, Signal};
 use klamm_tools::Tool;
 
-use crate::process::{klamm, reserve_port_pair};
+use crate::process::{klamm, reserve_port_pair, words};
 
 /// Starts `klamm dev` and reads its startup banner up to the line that explains how to stop the node.
 fn dev(data: &Path, listen: &str) -> PipedNode {
@@ -277,12 +277,7 @@ fn every_kafka_script_exists_and_responds_to_help() {
         };
         assert!(is_as_expected, "{name}: {text}");
     }
-    let class = [
-        "run-class",
-        "kafka.tools.GetOffsetShell",
-        "--broker-list",
-        "localhost:9092",
-    ];
+    let class = words("run-class kafka.tools.GetOffsetShell --broker-list localhost:9092");
     check_rejected(
         &class,
         "--broker-list is not supported since Kafka 4.0; use --bootstrap-server HOST:9092.",

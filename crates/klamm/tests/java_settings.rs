@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use klamm_testkit::PipedNode;
 
-use crate::process::{klamm, reserve_port_pair};
+use crate::process::{klamm, reserve_port_pair, tool_command};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
@@ -85,13 +85,8 @@ fn nodes_and_tools_use_jaas_files_and_config_providers() {
             "client.properties",
             format!("\u{feff}security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n{extra}"),
         );
-        let mut command = klamm();
-        command.args(arguments.split(' ')).args([
-            "--command-config",
-            &file,
-            "--bootstrap-server",
-            &format!("127.0.0.1:{port}"),
-        ]);
+        let mut command = tool_command(&format!("127.0.0.1:{port}"), arguments);
+        command.args(["--command-config", &file]);
         command
             .env("KAFKA_OPTS", options)
             .env("PASSWORD", "canary-alice")

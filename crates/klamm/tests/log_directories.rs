@@ -1,12 +1,11 @@
 //! Tests the messages that a node logs when one of its log directories is missing or has moved.
 
-use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use klamm_testkit::PipedNode;
 
-use crate::process::{format_storage_for_cluster, klamm, reserve_port_pair};
+use crate::process::{format_storage_for_cluster, klamm, reserve_port_pair, run_with_input, tool_command};
 
 /// A node that has two log directories and can also be started with only one of them.
 struct Host {
@@ -55,26 +54,15 @@ impl Host {
         command
     }
 
-    fn tool(&self, arguments: &[&str]) -> Command {
-        let mut command = klamm();
-        let server = format!("127.0.0.1:{}", self.port);
-        command.args(arguments).args(["--bootstrap-server", &server]);
-        command
+    fn tool(&self, line: &str) -> Command {
+        tool_command(&format!("127.0.0.1:{}", self.port), line)
     }
 
     /// Produces enough records to reach both partitions of the topic.
     fn produce(&self) {
-        let arguments = [
-            "console-producer",
-            "--topic",
-            "orders",
-            "--reader-property",
-            "parse.key=true",
-        ];
-        let mut producer = self.tool(&arguments).stdin(Stdio::piped()).spawn().unwrap();
+        let mut producer = self.tool("console-producer --topic orders --reader-property parse.key=true");
         let lines: String = (0..50).map(|key| format!("{key}\tvalue\n")).collect();
-        producer.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
-        assert!(producer.wait().unwrap().success());
+        check_success(&run_with_input(&mut producer, &lines));
     }
 }
 
@@ -95,8 +83,8 @@ fn check_warned(text: &str, expected: &[&str]) {
 fn replicas_in_a_missing_directory_are_reported_at_startup() {
     let host = Host::formatted();
     let mut node = PipedNode::start(&mut host.server(&["a", "b"]));
-    let create = ["topics", "--create", "--topic", "orders", "--partitions", "2"];
-    check_success(&host.tool(&create).output().unwrap());
+    let create = "topics --create --topic orders --partitions 2";
+    check_success(&host.tool(create).output().unwrap());
     // Wait until the broker sends its replica-to-directory assignments, because only then does the metadata record each
     // replica's log directory.
     node.read_until("maybeSendAssignments: sending 2 assignments");
@@ -124,12 +112,7 @@ fn replicas_in_a_missing_directory_are_reported_at_startup() {
 fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
     let host = Host::formatted();
     let node = PipedNode::start(&mut host.server(&["a"]));
-    check_success(
-        &host
-            .tool(&["topics", "--create", "--topic", "orders"])
-            .output()
-            .unwrap(),
-    );
+    check_success(&host.tool("topics --create --topic orders").output().unwrap());
     host.produce();
     // The clean shutdown writes the checkpoints, and dropping the next process kills it.
     node.stop();
@@ -150,7 +133,7 @@ fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
 fn the_last_step_of_decommissioning_a_disk_makes_the_settings_changeable_again() {
     let host = Host::formatted();
     let alter = |options: &str| {
-        let mut command = host.tool(&["configs", "--alter", "--broker", "1"]);
+        let mut command = host.tool("configs --alter --broker 1");
         command.args(options.split(' ')).output().unwrap()
     };
     let node = PipedNode::start(&mut host.server(&["a", "b"]));

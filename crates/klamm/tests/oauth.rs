@@ -1,19 +1,13 @@
 //! Tests OAUTHBEARER authentication, both with keys and tokens from files and in a cluster that uses an identity provider.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use klamm_testkit::{AUDIENCE, ISSUER, IdentityProvider};
 
 use crate::cluster::ProcessCluster;
-use crate::process::klamm;
+use crate::process::words;
 
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
-
-fn traced() -> Command {
-    let mut command = klamm();
-    command.env("KLAMM_LOG", "trace");
-    command
-}
 
 /// Returns the credential properties for a client or a node.
 fn credentials(provider: &IdentityProvider, id: &str, secret: &str) -> String {
@@ -155,33 +149,11 @@ fn a_cluster_authenticates_with_an_identity_provider() {
         )
     });
     let client_for = |id: &str| client(&credentials(&provider, id, &IdentityProvider::secret(id)));
-    let create = [
-        "--create",
-        "--topic",
-        "t",
-        "--replication-factor",
-        "2",
-        "--config",
-        "min.insync.replicas=2",
-    ];
+    let create = words("--create --topic t --replication-factor 2 --config min.insync.replicas=2");
     checked_output(&cluster.tool("topics", &client_for("alice"), &create, ""), true);
     // Produce for longer than the lifetime of a token.
-    let load = [
-        "--topic",
-        "t",
-        "--num-records",
-        "5000",
-        "--record-size",
-        "100",
-        "--throughput",
-        "1000",
-    ];
-    let produced = cluster.tool(
-        "producer-perf-test",
-        &client_for("alice"),
-        &[&load[..], &["--command-property", "acks=all"]].concat(),
-        "",
-    );
+    let load = words("--topic t --num-records 5000 --record-size 100 --throughput 1000 --command-property acks=all");
+    let produced = cluster.tool("producer-perf-test", &client_for("alice"), &load, "");
     let produced = checked_output(&produced, true);
     assert!(produced.contains("5000 records sent"), "{produced}");
     let bob = checked_output(

@@ -2,10 +2,10 @@
 //! The nodes log at TRACE level and must not log any secret.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use crate::cluster::ProcessCluster;
-use crate::process::klamm;
+use crate::process::words;
 use rcgen::{CertificateParams, KeyPair};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -28,12 +28,6 @@ fn start(dir: &Path, count: u16) -> ProcessCluster {
              super.users=User:node;User:alice\n{certificate}"
         )
     })
-}
-
-fn traced() -> Command {
-    let mut command = klamm();
-    command.env("KLAMM_LOG", "trace");
-    command
 }
 
 /// Returns the properties of a SASL client.
@@ -85,15 +79,7 @@ fn clients_and_nodes_authenticate_and_no_secret_is_logged() {
     let (alice, carol) = (format!("{CANARY}-alice"), format!("{CANARY}-carol"));
     let by_plain = client_properties(dir.path(), "PLAIN", PLAIN, "alice", &alice);
     let by_scram = client_properties(dir.path(), "SCRAM-SHA-512", SCRAM, "carol", &carol);
-    let create = [
-        "--create",
-        "--topic",
-        "t",
-        "--replication-factor",
-        "3",
-        "--config",
-        "min.insync.replicas=3",
-    ];
+    let create = words("--create --topic t --replication-factor 3 --config min.insync.replicas=3");
     checked_output(&cluster.tool("topics", &by_plain, &create, ""), true);
 
     let unknown = checked_output(&cluster.tool("topics", &by_scram, &["--list"], ""), false);
@@ -101,28 +87,10 @@ fn clients_and_nodes_authenticate_and_no_secret_is_logged() {
         unknown.contains("invalid credentials with SASL mechanism SCRAM-SHA-512"),
         "{unknown}"
     );
-    let password = format!("SCRAM-SHA-512=[password={carol}]");
-    let credential = [
-        "--alter",
-        "--entity-type",
-        "users",
-        "--entity-name",
-        "carol",
-        "--add-config",
-        &password,
-    ];
-    checked_output(&cluster.tool("configs", &by_plain, &credential, ""), true);
-    let allow = [
-        "--add",
-        "--allow-principal",
-        "User:carol",
-        "--operation",
-        "All",
-        "--topic",
-        "t",
-        "--group",
-        "*",
-    ];
+    let credential =
+        format!("--alter --entity-type users --entity-name carol --add-config SCRAM-SHA-512=[password={carol}]");
+    checked_output(&cluster.tool("configs", &by_plain, &words(&credential), ""), true);
+    let allow = words("--add --allow-principal User:carol --operation All --topic t --group *");
     checked_output(&cluster.tool("acls", &by_plain, &allow, ""), true);
     wait_until_all_show(&cluster, &by_scram, "t");
 

@@ -11,21 +11,8 @@ use klamm_testkit::{PipedNode, Signal};
 
 use crate::process::{
     format_storage, format_storage_for_cluster, klamm, remove_kafka_variables, reserve_port_pair, start_broker,
-    start_dev,
+    start_dev, tool_command, write_properties,
 };
-
-fn properties(dir: &Path, data: &Path, port: u16, extra: &str) -> PathBuf {
-    let text = format!(
-        "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\n\
-         controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=127.0.0.1:{}\nlog.dirs={}\n{extra}",
-        port + 1,
-        port + 1,
-        data.display()
-    );
-    let file = dir.join("server.properties");
-    std::fs::write(&file, text).unwrap();
-    file
-}
 
 fn server(file: &Path) -> Output {
     klamm().arg("server").arg(file).output().unwrap()
@@ -112,19 +99,13 @@ fn startup_reports_how_many_logs_it_loads() {
         "{}",
         node.startup_log
     );
-    let created = klamm()
-        .args(["topics", "--create", "--topic", "orders", "--partitions", "7"])
-        .args(["--bootstrap-server", &format!("127.0.0.1:{port}")])
-        .output()
-        .unwrap();
+    let address = format!("127.0.0.1:{port}");
+    let run_tool = |line: &str| tool_command(&address, line).output().unwrap();
+    let created = run_tool("topics --create --topic orders --partitions 7");
     assert!(created.status.success(), "{created:?}");
     // A topic exists as soon as the controller has committed it, so query the topic's offsets to confirm that its logs
     // exist too.
-    let offsets = klamm()
-        .args(["get-offsets", "--topic", "orders"])
-        .args(["--bootstrap-server", &format!("127.0.0.1:{port}")])
-        .output()
-        .unwrap();
+    let offsets = run_tool("get-offsets --topic orders");
     assert_eq!(
         String::from_utf8_lossy(&offsets.stdout).lines().count(),
         7,
@@ -158,7 +139,7 @@ fn a_directory_in_use_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let node = start_dev(&data, reserve_port_pair());
-    let output = server(&properties(dir.path(), &data, reserve_port_pair(), ""));
+    let output = server(&write_properties(dir.path(), &data, reserve_port_pair(), ""));
     check_rejected(&output, "Failed to acquire lock on file .lock in");
     node.stop();
 }
@@ -170,7 +151,7 @@ fn a_port_in_use_is_rejected() {
     start_dev(&data, reserve_port_pair()).stop();
     let port = reserve_port_pair();
     let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
-    let output = server(&properties(dir.path(), &data, port, ""));
+    let output = server(&write_properties(dir.path(), &data, port, ""));
     let expected = format!("Socket server failed to bind to port {port}: Address already in use by another program.\n");
     check_rejected(&output, &expected);
 }
@@ -179,7 +160,7 @@ fn a_port_in_use_is_rejected() {
 fn an_unformatted_directory_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let output = server(&properties(dir.path(), &data, reserve_port_pair(), ""));
+    let output = server(&write_properties(dir.path(), &data, reserve_port_pair(), ""));
     check_rejected(&output, "No `meta.properties` found in");
     assert!(!data.exists(), "a failed start must not create the directory");
 }
@@ -189,7 +170,7 @@ fn the_directory_of_another_node_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     start_dev(&data, reserve_port_pair()).stop();
-    let output = server(&properties(dir.path(), &data, reserve_port_pair(), "node.id=7\n"));
+    let output = server(&write_properties(dir.path(), &data, reserve_port_pair(), "node.id=7\n"));
     check_rejected(&output, "Invalid node.id in:");
 }
 
@@ -201,7 +182,7 @@ fn a_copy_of_a_directory_is_rejected() {
     std::fs::create_dir(&copy).unwrap();
     std::fs::copy(data.join("meta.properties"), copy.join("meta.properties")).unwrap();
     let both = format!("log.dirs={},{}\n", data.display(), copy.display());
-    let output = server(&properties(dir.path(), &data, reserve_port_pair(), &both));
+    let output = server(&write_properties(dir.path(), &data, reserve_port_pair(), &both));
     check_rejected(&output, "Duplicate directory ID ");
 }
 
@@ -269,7 +250,7 @@ fn invalid_configurations_are_rejected_with_kafkas_messages() {
             "no remote storage is configured",
         ),
     ] {
-        let output = server(&properties(dir.path(), &data, reserve_port_pair(), extra));
+        let output = server(&write_properties(dir.path(), &data, reserve_port_pair(), extra));
         check_rejected(&output, expected);
     }
 }
@@ -290,7 +271,7 @@ fn variables_in_the_properties_are_resolved() {
         let extra = format!("{providers}{line}\n");
         let output = klamm()
             .arg("server")
-            .arg(properties(dir.path(), &data, reserve_port_pair(), &extra))
+            .arg(write_properties(dir.path(), &data, reserve_port_pair(), &extra))
             .env("SEGMENT", "7")
             .output()
             .unwrap();
@@ -315,7 +296,7 @@ fn a_node_that_cannot_start_can_be_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let (data, port) = (dir.path().join("data"), reserve_port_pair());
     // The other voter is absent, so there is no leader and no broker can register.
-    let file = properties(dir.path(), &data, port, "");
+    let file = write_properties(dir.path(), &data, port, "");
     let text = std::fs::read_to_string(&file).unwrap();
     let voters = format!("controller.quorum.voters=1@127.0.0.1:{},2@127.0.0.1:9\n", port + 1);
     std::fs::write(
@@ -418,7 +399,10 @@ fn a_node_reports_an_empty_metadata_log() {
     let (data, port) = (dir.path().join("data"), reserve_port_pair());
     start_dev(&data, port).stop();
     std::fs::remove_dir_all(data.join("__cluster_metadata-0")).unwrap();
-    check_not_registered(&properties(dir.path(), &data, port, ""), "its metadata log is empty");
+    check_not_registered(
+        &write_properties(dir.path(), &data, port, ""),
+        "its metadata log is empty",
+    );
 }
 
 const OTHER_CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use klamm_testkit::PipedNode;
 
-use crate::process::{klamm, reserve_port_pair};
+use crate::process::{klamm, reserve_port_pair, tool_command};
 
 /// Starts a combined node that assumes `cpu_count` cores, and returns it with its address.
 fn start(dir: &Path, cpu_count: &str) -> (PipedNode, String) {
@@ -16,11 +16,7 @@ fn start(dir: &Path, cpu_count: &str) -> (PipedNode, String) {
 }
 
 fn run_tool(address: &str, arguments: &str) {
-    let output = klamm()
-        .args(arguments.split(' '))
-        .args(["--bootstrap-server", address])
-        .output()
-        .unwrap();
+    let output = tool_command(address, arguments).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 

@@ -3,10 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Output;
 
 use crate::cluster::ProcessCluster;
-use crate::process::klamm;
+use crate::process::{klamm, success_output, words};
 use crate::threads::await_threads;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
@@ -60,13 +59,6 @@ fn start(dir: &Path, ca: &CertificateAuthority, count: u16) -> ProcessCluster {
     })
 }
 
-#[track_caller]
-fn success_output(output: &Output) -> String {
-    let [out, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    assert!(output.status.success(), "{out}{error}");
-    out
-}
-
 #[test]
 fn a_cluster_with_tls_everywhere_replicates_and_survives_a_node_failure() {
     let dir = tempfile::tempdir().unwrap();
@@ -76,15 +68,7 @@ fn a_cluster_with_tls_everywhere_replicates_and_survives_a_node_failure() {
         "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location={}\n",
         ca.trusted.display()
     );
-    let create = [
-        "--create",
-        "--topic",
-        "orders",
-        "--replication-factor",
-        "3",
-        "--config",
-        "min.insync.replicas=2",
-    ];
+    let create = words("--create --topic orders --replication-factor 3 --config min.insync.replicas=2");
     success_output(&cluster.tool("topics", &client, &create, ""));
     let lines = |range: std::ops::Range<u32>| range.map(|line| format!("{line}\n")).collect::<String>();
     let produce = ["--topic", "orders", "--command-property", "acks=all"];

@@ -7,18 +7,18 @@ use std::process::{Command, Stdio};
 
 use klamm_testkit::{PipedNode, Signal, send_signal};
 
-use crate::process::{klamm, reserve_port_pair, start_broker, start_dev};
+use crate::process::{
+    klamm, reserve_port_pair, start_broker, start_dev, success_output, tool_command, words, write_properties,
+};
 
 /// Returns a tool's output lines, with times and rates masked.
 fn lines(args: &[&str]) -> Vec<String> {
-    let output = klamm().args(args).output().unwrap();
-    let printed = String::from_utf8(output.stdout).unwrap();
-    assert!(
-        output.status.success(),
-        "{printed}{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    let printed = success_output(&klamm().args(args).output().unwrap());
     printed.lines().map(without_times).collect()
+}
+
+fn run_tool(server: &str, line: &str) {
+    success_output(&tool_command(server, line).output().unwrap());
 }
 
 fn without_times(line: &str) -> String {
@@ -42,32 +42,15 @@ fn the_verifiable_producer_reports_every_message() {
     let node = start_dev(&dir.path().join("data"), port);
     assert!(node.startup_log.contains("Kafka Server started"));
     let server = format!("127.0.0.1:{port}");
-    lines(&[
-        "topics",
-        "--bootstrap-server",
-        &server,
-        "--create",
-        "--topic",
-        "vp",
-        "--partitions",
-        "1",
-    ]);
+    run_tool(&server, "topics --create --topic vp --partitions 1");
     let produce = |extra: &[&str]| {
         let common = ["verifiable-producer", "--bootstrap-server", &server, "--topic"];
         lines(&[&common, extra].concat())
     };
     // The expected lines are the output of Kafka's tool.
-    let keyed = produce(&[
-        "vp",
-        "--max-messages",
-        "2",
-        "--repeating-keys",
-        "2",
-        "--value-prefix",
-        "3",
-        "--throughput",
-        "100",
-    ]);
+    let keyed = produce(&words(
+        "vp --max-messages 2 --repeating-keys 2 --value-prefix 3 --throughput 100",
+    ));
     let expected = [
         r#"{"timestamp":N,"name":"startup_complete"}"#,
         r#"{"timestamp":N,"name":"producer_send_success","key":"0","value":"3.0","offset":0,"topic":"vp","partition":0}"#,
@@ -172,17 +155,7 @@ fn http(port: u16, request: &str) -> (String, String) {
 fn start_with_properties(dir: &Path, port: u16, extra: &str) -> PipedNode {
     let data = dir.join("data");
     start_dev(&data, reserve_port_pair()).stop();
-    let properties = format!(
-        "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\nlog.dirs={}\n\
-         controller.quorum.bootstrap.servers=127.0.0.1:{}\n{extra}\n",
-        port + 1,
-        data.display(),
-        port + 1,
-    );
-    let file = dir.join("server.properties");
-    std::fs::write(&file, properties).unwrap();
-    let node = start_broker(&file);
+    let node = start_broker(&write_properties(dir, &data, port, extra));
     assert!(node.startup_log.contains("Kafka Server started"));
     node
 }
@@ -213,38 +186,12 @@ fn metrics_are_served_in_the_prometheus_format() {
     let (port, metrics) = (reserve_port_pair(), reserve_port_pair());
     let node = start_with_properties(dir.path(), port, &format!("klamm.metrics.listeners=:{metrics}"));
     let server = format!("127.0.0.1:{port}");
-    lines(&[
-        "topics",
-        "--bootstrap-server",
+    run_tool(&server, "topics --create --topic t --partitions 1");
+    run_tool(&server, "verifiable-producer --topic t --max-messages 5");
+    run_tool(
         &server,
-        "--create",
-        "--topic",
-        "t",
-        "--partitions",
-        "1",
-    ]);
-    lines(&[
-        "verifiable-producer",
-        "--bootstrap-server",
-        &server,
-        "--topic",
-        "t",
-        "--max-messages",
-        "5",
-    ]);
-    lines(&[
-        "console-consumer",
-        "--bootstrap-server",
-        &server,
-        "--topic",
-        "t",
-        "--partition",
-        "0",
-        "--offset",
-        "earliest",
-        "--max-messages",
-        "5",
-    ]);
+        "console-consumer --topic t --partition 0 --offset earliest --max-messages 5",
+    );
 
     let (status, body) = http(metrics, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(status, "HTTP/1.1 200 OK");
@@ -293,11 +240,7 @@ fn lag_is_reported_in_records_and_seconds() {
     let extra = format!("klamm.metrics.listeners=:{metrics}\n{single_replica}");
     let node = start_with_properties(dir.path(), port, &extra);
     let server = format!("127.0.0.1:{port}");
-    let run = |command: &str| {
-        let mut words: Vec<&str> = command.split_whitespace().collect();
-        words.extend(["--bootstrap-server", &server]);
-        lines(&words)
-    };
+    let run = |command: &str| run_tool(&server, command);
     run("topics --create --topic t --partitions 1");
     run("configs --entity-type groups --entity-name shares --alter --add-config share.auto.offset.reset=earliest");
     run("verifiable-producer --topic t --max-messages 5");

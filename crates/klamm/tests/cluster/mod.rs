@@ -1,12 +1,11 @@
 //! A cluster of node processes with configurable listener security, and a way to run tools against it.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use klamm_testkit::{NodeSet, PipedNode};
 
-use crate::process::{format_storage, reserve_port_pairs};
+use crate::process::{format_storage, reserve_port_pairs, run_with_input};
 
 pub(crate) struct ProcessCluster {
     dir: PathBuf,
@@ -71,14 +70,6 @@ impl ProcessCluster {
         std::fs::write(&file, client).unwrap();
         let mut command = (self.program)();
         command.args([name, "--bootstrap-server", servers, "--command-config"]);
-        command
-            .arg(&file)
-            .args(args)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut tool = command.spawn().unwrap();
-        tool.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-        tool.wait_with_output().unwrap()
+        run_with_input(command.arg(&file).args(args), input)
     }
 }

@@ -14,7 +14,7 @@ use klamm_records::{BatchBuilder, Compression};
 use klamm_testkit::{ConnectionOptions, PipedNode};
 use klamm_types::{ErrorCode, Timestamp};
 
-use crate::process::{format_storage, klamm, reserve_port_pair};
+use crate::process::{format_storage, klamm, reserve_port_pair, tool_command, write_properties};
 
 /// The formatted directory and the ports of a combined node.
 struct Host {
@@ -29,15 +29,8 @@ impl Host {
             dir: tempfile::tempdir().unwrap(),
             port: reserve_port_pair(),
         };
-        let (port, controller, data) = (host.port, host.port + 1, host.path("data"));
-        let text = format!(
-            "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
-             listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-             controller.quorum.bootstrap.servers=127.0.0.1:{controller}\nlog.dirs={}\n{extra}",
-            data.display()
-        );
-        std::fs::write(host.path("server.properties"), text).unwrap();
-        format_storage(&host.path("server.properties"), &["--standalone"]);
+        let file = write_properties(host.dir.path(), &host.path("data"), host.port, extra);
+        format_storage(&file, &["--standalone"]);
         host
     }
 
@@ -63,11 +56,7 @@ impl Host {
     /// Runs a tool with space-separated arguments. Returns its standard output if it succeeds, and otherwise all its output.
     fn try_tool(&self, arguments: &str) -> Result<String, String> {
         let server = format!("127.0.0.1:{}", self.port);
-        let output = klamm()
-            .args(arguments.split(' '))
-            .args(["--bootstrap-server", &server])
-            .output()
-            .unwrap();
+        let output = tool_command(&server, arguments).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() {
             Ok(text)

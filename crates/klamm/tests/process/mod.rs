@@ -1,7 +1,8 @@
 //! Runs the binary as a separate process.
 
-use std::path::Path;
-use std::process::Command;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use klamm_testkit::{PipedNode, Runner, ports};
@@ -59,4 +60,52 @@ pub(crate) fn reserve_port_pair() -> u16 {
 /// Reserves `pairs` consecutive pairs of free ports.
 pub(crate) fn reserve_port_pairs(pairs: u16) -> u16 {
     ports::reserve_pairs(ports::PROCESS_TESTS, pairs).unwrap()
+}
+
+/// Splits a command line whose arguments contain no spaces.
+pub(crate) fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// Returns the command of a tool, such as `topics --list`, that connects to the broker at `server`.
+pub(crate) fn tool_command(server: &str, line: &str) -> Command {
+    let mut command = klamm();
+    command.args(words(line)).args(["--bootstrap-server", server]);
+    command
+}
+
+/// Runs a command to completion with `input` on its standard input.
+pub(crate) fn run_with_input(command: &mut Command, input: &str) -> Output {
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut process = command.stdin(Stdio::piped()).spawn().unwrap();
+    process.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    process.wait_with_output().unwrap()
+}
+
+/// Asserts that a program succeeded, and returns its standard output.
+#[track_caller]
+pub(crate) fn success_output(output: &Output) -> String {
+    let [out, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    assert!(output.status.success(), "{out}{error}");
+    out
+}
+
+/// Returns a command for the binary that logs at every level.
+pub(crate) fn traced() -> Command {
+    let mut command = klamm();
+    command.env("KLAMM_LOG", "trace");
+    command
+}
+
+/// Writes `server.properties` into `dir`, for a combined node that is the only voter of a dynamic quorum.
+pub(crate) fn write_properties(dir: &Path, data: &Path, port: u16, extra: &str) -> PathBuf {
+    let controller = format!("127.0.0.1:{}", port + 1);
+    let text = format!(
+        "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://{controller}\n\
+         controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers={controller}\nlog.dirs={}\n{extra}",
+        data.display()
+    );
+    let file = dir.join("server.properties");
+    std::fs::write(&file, text).unwrap();
+    file
 }

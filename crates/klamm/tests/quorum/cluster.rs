@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_testkit::{NodeSet, retry};
 
-use crate::process::{format_storage, klamm, reserve_port_pair, start_broker};
+use crate::process::{format_storage, klamm, reserve_port_pair, start_broker, success_output};
 
 /// How the voters are configured.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -260,17 +260,6 @@ pub(super) fn leader(bootstrap: &[&str]) -> (i64, i64) {
 
 pub(super) fn output(command: &mut Command) -> String {
     success_output(&command.output().unwrap())
-}
-
-/// Returns the output of a program that must have succeeded.
-pub(super) fn success_output(output: &Output) -> String {
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(
-        output.status.success(),
-        "{text}{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    text
 }
 
 /// Returns all output of a program that must have failed.

@@ -1,16 +1,16 @@
 //! Tests clusters of dedicated controllers and dedicated brokers.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::thread;
 use std::time::Instant;
 
 use klamm_testkit::PipedNode;
 
-use super::cluster::{WAIT_TIMEOUT, failure_output, success_output};
+use super::cluster::{WAIT_TIMEOUT, failure_output};
 use super::{leader, output};
-use crate::process::{format_storage, klamm, reserve_port_pair, start_broker, start_node};
+use crate::process::{
+    format_storage, klamm, reserve_port_pair, run_with_input, start_broker, start_node, success_output, tool_command,
+};
 
 struct DedicatedCluster {
     controllers: Vec<Member>,
@@ -110,42 +110,23 @@ impl Member {
         format!("127.0.0.1:{}", self.port)
     }
 
-    fn run_tool(&self, tool: &[&str]) -> String {
-        output(klamm().args(tool).args(["--bootstrap-server", &self.address()]))
+    fn run_tool(&self, line: &str) -> String {
+        output(&mut tool_command(&self.address(), line))
     }
 
     fn topics(&self) -> Vec<String> {
-        self.run_tool(&["topics", "--list"])
-            .lines()
-            .map(str::to_owned)
-            .collect()
+        self.run_tool("topics --list").lines().map(str::to_owned).collect()
     }
 
     fn produce(&self, topic: &str, line: &str) {
-        let mut command = klamm();
-        command.args([
-            "console-producer",
-            "--topic",
-            topic,
-            "--bootstrap-server",
-            &self.address(),
-        ]);
-        let mut producer = command.stdin(Stdio::piped()).spawn().unwrap();
-        writeln!(producer.stdin.take().unwrap(), "{line}").unwrap();
-        assert!(producer.wait().unwrap().success());
+        let mut producer = tool_command(&self.address(), &format!("console-producer --topic {topic}"));
+        success_output(&run_with_input(&mut producer, &format!("{line}\n")));
     }
 
     fn consume(&self, topic: &str, count: usize) -> Vec<String> {
-        let text = self.run_tool(&[
-            "console-consumer",
-            "--topic",
-            topic,
-            "--from-beginning",
-            "--timeout-ms",
-            "20000",
-            "--max-messages",
-            &count.to_string(),
-        ]);
+        let text = self.run_tool(&format!(
+            "console-consumer --topic {topic} --from-beginning --timeout-ms 20000 --max-messages {count}"
+        ));
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         lines.sort();
         lines
@@ -153,7 +134,7 @@ impl Member {
 
     /// Returns the rows of `list-endpoints` without the header, with whitespace normalized.
     fn endpoints(&self) -> Vec<String> {
-        let text = self.run_tool(&["cluster", "list-endpoints", "--include-fenced-brokers"]);
+        let text = self.run_tool("cluster list-endpoints --include-fenced-brokers");
         let lines = text.lines().skip(1);
         lines
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
@@ -182,14 +163,7 @@ fn brokers_serve_while_the_active_controller_is_killed() {
         panic!("the cluster has two brokers")
     };
     // Create a topic with one partition on each broker.
-    first.run_tool(&[
-        "topics",
-        "--create",
-        "--topic",
-        "split",
-        "--replica-assignment",
-        "11,12",
-    ]);
+    first.run_tool("topics --create --topic split --replica-assignment 11,12");
     let mut records: Vec<String> = (0..4).map(|number| format!("before-{number}")).collect();
     records.iter().for_each(|record| first.produce("split", record));
     assert_eq!(second.consume("split", records.len()), records);
@@ -204,7 +178,7 @@ fn brokers_serve_while_the_active_controller_is_killed() {
     first.produce("split", "without-controller");
     records.push("without-controller".to_owned());
     assert_eq!(second.consume("split", records.len()), records);
-    second.run_tool(&["topics", "--create", "--topic", "after", "--replica-assignment", "11"]);
+    second.run_tool("topics --create --topic after --replica-assignment 11");
     second.produce("after", "x");
     assert_eq!(second.consume("after", 1), ["x"]);
     let (next, next_epoch) = cluster.active();
@@ -230,7 +204,7 @@ fn a_broker_restarts_from_a_snapshot_and_can_be_unregistered() {
         cluster.brokers[1].endpoint(12, "unfenced"),
     ];
     assert_eq!(cluster.brokers[0].endpoints(), registered);
-    cluster.brokers[0].run_tool(&["topics", "--create", "--topic", "kept", "--replica-assignment", "12"]);
+    cluster.brokers[0].run_tool("topics --create --topic kept --replica-assignment 12");
     cluster.brokers[1].produce("kept", "x");
     let first_epoch = broker_epoch(&cluster.brokers[1].node.as_ref().unwrap().startup_log);
 
@@ -244,7 +218,7 @@ fn a_broker_restarts_from_a_snapshot_and_can_be_unregistered() {
     let mut expected = vec!["kept".to_owned()];
     for number in 0..8 {
         let topic = format!("topic-{number}");
-        cluster.brokers[0].run_tool(&["topics", "--create", "--topic", &topic, "--partitions", "8"]);
+        cluster.brokers[0].run_tool(&format!("topics --create --topic {topic} --partitions 8"));
         expected.push(topic);
     }
     cluster.brokers[1].start();
@@ -261,7 +235,7 @@ fn a_broker_restarts_from_a_snapshot_and_can_be_unregistered() {
     assert!(names.iter().any(|name| name.ends_with(".checkpoint")), "{names:?}");
 
     cluster.brokers[1].kill();
-    let text = cluster.brokers[0].run_tool(&["cluster", "unregister", "--id", "12"]);
+    let text = cluster.brokers[0].run_tool("cluster unregister --id 12");
     assert_eq!(text, "Broker 12 is no longer registered.\n");
     assert_eq!(cluster.brokers[0].endpoints(), registered[..1]);
     // The broker registers again when it restarts.
@@ -290,7 +264,7 @@ fn a_broker_refetches_corrupt_metadata() {
     for (round, end) in [".log", ".checkpoint", ".log"].into_iter().enumerate() {
         for number in 0..8 {
             let topic = format!("topic-{round}-{number}");
-            cluster.brokers[0].run_tool(&["topics", "--create", "--topic", &topic, "--partitions", "8"]);
+            cluster.brokers[0].run_tool(&format!("topics --create --topic {topic} --partitions 8"));
             expected.push(topic);
         }
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -356,7 +330,7 @@ fn the_example_configurations_form_a_cluster() {
     };
     cluster.controllers.iter_mut().for_each(Member::start);
     cluster.brokers[0].start();
-    cluster.brokers[0].run_tool(&["topics", "--create", "--topic", "t"]);
+    cluster.brokers[0].run_tool("topics --create --topic t");
     assert_eq!(cluster.brokers[0].topics(), ["t"]);
 
     let active = ["--bootstrap-controller".to_owned(), cluster.controllers[0].address()];

@@ -3,8 +3,8 @@
 
 use std::time::Instant;
 
-use super::cluster::{CombinedCluster, Voters, WAIT_TIMEOUT, failure_output, output, success_output};
-use crate::process::klamm;
+use super::cluster::{CombinedCluster, Voters, WAIT_TIMEOUT, failure_output, output};
+use crate::process::{klamm, success_output};
 
 #[test]
 fn static_voters_become_dynamic() {

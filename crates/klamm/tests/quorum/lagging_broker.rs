@@ -1,7 +1,7 @@
 //! Tests starting a broker whose metadata log lags behind the controller's log.
 
 use super::output;
-use crate::process::{format_storage, klamm, reserve_port_pair, start_broker, start_node};
+use crate::process::{format_storage, klamm, reserve_port_pair, start_broker, start_node, words};
 
 #[test]
 fn security_settings_that_changed_while_a_broker_was_stopped_apply_before_it_serves() {
@@ -32,16 +32,8 @@ fn security_settings_that_changed_while_a_broker_was_stopped_apply_before_it_ser
     let key = "listener.name.plaintext.ssl.client.auth";
     let backlog = (1..=20).map(|count| format!("max.connections={count}000"));
     for setting in backlog.chain([format!("{key}=required")]) {
-        let mut configs = klamm();
-        configs.args([
-            "configs",
-            "--bootstrap-controller",
-            &controller,
-            "--alter",
-            "--broker",
-            "2",
-        ]);
-        output(configs.args(["--add-config", &setting]));
+        let alter = format!("configs --bootstrap-controller {controller} --alter --broker 2 --add-config {setting}");
+        output(klamm().args(words(&alter)));
     }
     let log = start_broker(&broker_file).startup_log;
     assert!(log.contains(&format!("override the properties file: {key}")), "{log}");

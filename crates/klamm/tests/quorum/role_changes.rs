@@ -1,12 +1,14 @@
 //! Tests nodes that restart on the same directories with different `process.roles`.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use klamm_testkit::PipedNode;
 
 use super::{leader, output};
-use crate::process::{format_storage, klamm, reserve_port_pair, start_broker, start_node};
+use crate::process::{
+    format_storage, klamm, reserve_port_pair, run_with_input, start_broker, start_node, success_output, tool_command,
+    words,
+};
 
 /// One node and its configuration files.
 struct ReconfigurableNode {
@@ -64,43 +66,20 @@ impl ReconfigurableNode {
         format!("127.0.0.1:{}", self.port + 1)
     }
 
-    fn run_tool(&self, tool: &[&str]) -> String {
-        output(klamm().args(tool).args(["--bootstrap-server", &self.broker()]))
+    fn run_tool(&self, line: &str) -> String {
+        output(&mut tool_command(&self.broker(), line))
     }
 
     fn create_with_record(&self, topic: &str) {
-        let assignment = self.id.to_string();
-        self.run_tool(&[
-            "topics",
-            "--create",
-            "--topic",
-            topic,
-            "--replica-assignment",
-            &assignment,
-        ]);
-        let mut producer = klamm();
-        producer.args([
-            "console-producer",
-            "--topic",
-            topic,
-            "--bootstrap-server",
-            &self.broker(),
-        ]);
-        let mut producer = producer.stdin(Stdio::piped()).spawn().unwrap();
-        std::io::Write::write_all(&mut producer.stdin.take().unwrap(), b"x\n").unwrap();
-        assert!(producer.wait().unwrap().success());
+        let id = self.id;
+        self.run_tool(&format!("topics --create --topic {topic} --replica-assignment {id}"));
+        let mut producer = tool_command(&self.broker(), &format!("console-producer --topic {topic}"));
+        success_output(&run_with_input(&mut producer, "x\n"));
     }
 
     fn check_record(&self, topic: &str) {
-        let read = [
-            "console-consumer",
-            "--from-beginning",
-            "--max-messages",
-            "1",
-            "--timeout-ms",
-            "20000",
-        ];
-        let consumed = self.run_tool(&[&read[..], &["--topic", topic]].concat());
+        let read = "console-consumer --from-beginning --max-messages 1 --timeout-ms 20000";
+        let consumed = self.run_tool(&format!("{read} --topic {topic}"));
         assert_eq!(consumed, "x\n", "{topic}");
     }
 }
@@ -183,12 +162,8 @@ fn a_broker_can_run_temporarily_as_a_combined_node() {
             .to_owned()
     };
     assert_eq!([status("1"), status("2")], ["Leader", "Observer"], "{replicas}");
-    let endpoints = output(klamm().args([
-        "cluster",
-        "list-endpoints",
-        "--bootstrap-controller",
-        &node.controller(),
-    ]));
+    let list = format!("cluster list-endpoints --bootstrap-controller {}", node.controller());
+    let endpoints = output(klamm().args(words(&list)));
     let ids: Vec<&str> = endpoints
         .lines()
         .skip(1)

@@ -5,8 +5,8 @@ use std::time::Duration;
 use klamm_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use klamm_testkit::ConnectionOptions;
 
-use super::cluster::{CombinedCluster, Voters, failure_output, output, success_output};
-use crate::process::klamm;
+use super::cluster::{CombinedCluster, Voters, failure_output, output};
+use crate::process::{klamm, success_output, tool_command, words};
 
 #[test]
 fn voters_are_added_removed_and_replaced() {
@@ -132,14 +132,7 @@ fn an_unregistered_controller_does_not_block_feature_updates() {
     success_output(&cluster.remove_voter(removed, &cluster.directory_id(removed)));
     let server = cluster.broker(leader);
     let id = (removed + 1).to_string();
-    output(klamm().args([
-        "cluster",
-        "unregister-controller",
-        "--bootstrap-server",
-        &server,
-        "--id",
-        &id,
-    ]));
+    output(tool_command(&server, "cluster unregister-controller").args(["--id", &id]));
     let change = ["downgrade", "--feature", "share.version=0"];
     let changed = output(klamm().args(["features", "--bootstrap-server", &server]).args(change));
     assert!(changed.contains("share.version"), "{changed}");
@@ -178,15 +171,8 @@ fn a_removed_voter_is_unregistered_on_request() {
         format!("Removed {voter}\nUnregistered KRaft controller 3\n")
     );
     cluster.await_voters(&[0, 1]);
-    let unregister = [
-        "cluster",
-        "unregister-controller",
-        "--id",
-        "3",
-        "--bootstrap-controller",
-        &controller,
-    ];
-    let absent = failure_output(&klamm().args(unregister).output().unwrap());
+    let unregister = format!("cluster unregister-controller --id 3 --bootstrap-controller {controller}");
+    let absent = failure_output(&klamm().args(words(&unregister)).output().unwrap());
     assert!(
         absent.contains("Controller ID 3 is not currently registered."),
         "{absent}"
