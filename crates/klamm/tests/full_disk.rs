@@ -7,16 +7,14 @@ use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
 use klamm_builders::requests;
-use klamm_client::{
-    Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, PartitionConsumer, Producer, ProducerConfig,
-    ProducerRecord, StartOffset, Target,
-};
+use klamm_client::{Client, ConsumerConfig, PartitionConsumer, Producer, ProducerConfig, StartOffset, Target};
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Disk, TaskKind, time};
 use klamm_types::{ErrorCode, TopicPartition};
 use tokio::sync::oneshot;
 
+use crate::clients::{broker_client, keyless_record};
 use crate::simulated_storage::format;
 
 const DISK_BYTES: u64 = 24 << 20;
@@ -60,14 +58,7 @@ async fn send(client: &Client, count_max: usize) -> usize {
     };
     let producer = Producer::new(client.clone(), config);
     for count in 0..count_max {
-        let record = ProducerRecord {
-            topic: "t".to_owned(),
-            partition: Some(0),
-            timestamp: None,
-            key: None,
-            value: Some(vec![b'v'; 100_000].into()),
-            headers: Vec::new(),
-        };
+        let record = keyless_record("t", Some(0), Some(vec![b'v'; 100_000]));
         if producer
             .send(record, client.io().clock.wall().0)
             .await
@@ -90,11 +81,7 @@ async fn start_with_topic(simulation: &Simulation, extra: &str) -> (SimHost, Nod
     host.disk.set_capacity(Some(DISK_BYTES));
     format(&host);
     let node = start(&host, extra).await.unwrap();
-    let bootstrap = vec![Endpoint::new("broker", 9092)];
-    let client = Client::new(
-        simulation.host("client").io(),
-        ClientConfig::new(bootstrap, EndpointKind::Brokers),
-    );
+    let client = broker_client(simulation.host("client").io(), "broker", 9092);
     assert!(create_topic(&client, "t").await);
     (host, node, client)
 }

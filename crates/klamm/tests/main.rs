@@ -5,6 +5,7 @@ mod audit;
 mod backup;
 mod balancing;
 mod check;
+mod clients;
 mod cluster;
 mod completions;
 mod console;

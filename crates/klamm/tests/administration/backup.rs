@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use klamm_client::{
-    Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord, ShareConfig, ShareConsumer,
-};
+use klamm_client::{Client, Producer, ProducerConfig, ShareConfig, ShareConsumer};
 use klamm_io::time;
 use serde_json::{Value, json};
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::clients::{broker_client, keyless_record};
 
 /// Imports `/backup.json` with `options`, checks the exit code and some lines, and returns the whole output.
 async fn import(cluster: &SimulatedCluster, options: &str, code: u8, expected: &[&str]) -> String {
@@ -33,17 +32,13 @@ async fn export(cluster: &SimulatedCluster) -> Value {
 }
 
 fn client(cluster: &SimulatedCluster) -> Client {
-    let bootstrap = vec![Endpoint::new("n1", 9092)];
-    Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers))
+    broker_client(cluster.io(), "n1", 9092)
 }
 
 async fn produce(cluster: &SimulatedCluster, topic: &str, count: usize) {
     let producer = Producer::new(client(cluster), ProducerConfig::default());
     for _ in 0..count {
-        let record = ProducerRecord {
-            topic: topic.to_owned(),
-            ..Default::default()
-        };
+        let record = keyless_record(topic, None, None);
         let delivery = producer.send(record, cluster.io().clock.wall().0).await.unwrap();
         delivery.await.unwrap();
         // Each record gets its own timestamp.
@@ -272,9 +267,7 @@ fn an_import_that_fails_halfway_lists_its_changes_and_can_be_repeated() {
 #[test]
 fn an_export_fails_rather_than_omit_the_groups_of_an_offline_coordinator() {
     with_cluster(|mut cluster| async move {
-        cluster
-            .output("topics --create --topic __consumer_offsets --replica-assignment 1,3")
-            .await;
+        cluster.create_topic("__consumer_offsets", "1,3").await;
         cluster.kill(3);
         time::sleep(Duration::from_secs(30)).await;
         let output = cluster.run("export").await;
@@ -353,12 +346,8 @@ fn the_offsets_of_a_group_with_members_are_not_changed() {
 #[test]
 fn a_partition_without_a_leader_does_not_block_the_other_offsets() {
     with_cluster(|mut cluster| async move {
-        cluster
-            .output("topics --create --topic __consumer_offsets --replica-assignment 1")
-            .await;
-        cluster
-            .output("topics --create --topic one --replica-assignment 1,3")
-            .await;
+        cluster.create_topic("__consumer_offsets", "1").await;
+        cluster.create_topic("one", "1,3").await;
         cluster.kill(3);
         time::sleep(Duration::from_secs(30)).await;
         let offsets = json!([{"group": "g", "topic": "one", "partitions": {"0": 0, "1": 0}}]);

@@ -119,9 +119,7 @@ fn a_second_verifiable_consumer_takes_over_half_of_the_partitions() {
         ("--group-protocol consumer", ["+2 -1 +0 -1", "+0 +1 -1"]),
     ] {
         with_cluster(|cluster| async move {
-            cluster
-                .output("topics --create --topic t --replica-assignment 1,1")
-                .await;
+            cluster.create_topic("t", "1,1").await;
             let options = options.replace('*', "org.apache.kafka.clients.consumer");
             let consume = async |delay: u64| {
                 time::sleep(Duration::from_secs(delay)).await;

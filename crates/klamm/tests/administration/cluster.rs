@@ -122,6 +122,12 @@ impl SimulatedCluster {
         self.run_at(&format!("n{id}:9092"), line).await.output(line)
     }
 
+    /// Creates a topic. `assignment` has the format of `--replica-assignment`.
+    pub(crate) async fn create_topic(&self, name: &str, assignment: &str) {
+        let line = format!("topics --create --topic {name} --replica-assignment {assignment}");
+        self.output(&line).await;
+    }
+
     /// Returns the I/O handle of the host that runs tools and clients.
     pub(crate) fn io(&self) -> Io {
         self.tools.io()

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::Producer;
 use klamm_io::time;
 use serde_json::{Value, json};
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::clients::{broker_client, keyless_record, transactional_config};
 
 /// Runs a command with `--json`, and checks that its whole output is one document with `expected` at `pointer`.
 async fn check(cluster: &SimulatedCluster, line: &str, pointer: &str, expected: Value) {
@@ -107,17 +108,10 @@ fn the_cluster_is_described_as_json() {
 
 /// Writes a record to the topic `t` with the transactional ID `x`, and leaves the transaction open.
 async fn open_transaction(cluster: &SimulatedCluster) {
-    let config = ProducerConfig {
-        transactional_id: Some("x".to_owned()),
-        ..ProducerConfig::default()
-    };
-    let bootstrap = ClientConfig::new(vec![Endpoint::new("n1", 9092)], EndpointKind::Brokers);
-    let producer = Producer::new(Client::new(cluster.io(), bootstrap), config);
+    let config = transactional_config("x");
+    let producer = Producer::new(broker_client(cluster.io(), "n1", 9092), config);
     producer.init_transactions().await.unwrap();
-    let record = ProducerRecord {
-        topic: "t".to_owned(),
-        ..ProducerRecord::default()
-    };
+    let record = keyless_record("t", None, None);
     producer
         .send(record, cluster.io().clock.wall().0)
         .await

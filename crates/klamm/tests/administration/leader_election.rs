@@ -5,9 +5,7 @@ use super::cluster::with_cluster;
 #[test]
 fn election_results_are_reported_per_partition() {
     with_cluster(|cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1,2")
-            .await;
+        cluster.create_topic("t", "1,2").await;
         let elect = |which: &str| format!("leader-election --election-type preferred {which}");
         assert_eq!(cluster.output(&elect("--all-topic-partitions")).await, "");
         assert_eq!(

@@ -2,30 +2,20 @@
 
 use std::time::Duration;
 
-use klamm_client::{
-    Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, PartitionConsumer, Producer, ProducerConfig,
-    ProducerRecord, StartOffset,
-};
+use klamm_client::{ConsumerConfig, PartitionConsumer, Producer, ProducerConfig, StartOffset};
 use klamm_io::time;
 use klamm_types::TopicPartition;
 
 use super::cluster::with_cluster;
+use crate::clients::{broker_client, keyless_record};
 
 #[test]
 fn a_leaderless_partition_does_not_block_other_partitions() {
     with_cluster(|mut cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1,3")
-            .await;
-        let bootstrap = vec![Endpoint::new("n1", 9092)];
-        let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+        cluster.create_topic("t", "1,3").await;
+        let client = broker_client(cluster.io(), "n1", 9092);
         let producer = Producer::new(client.clone(), ProducerConfig::default());
-        let record = ProducerRecord {
-            topic: "t".to_owned(),
-            partition: Some(0),
-            value: Some("v".into()),
-            ..Default::default()
-        };
+        let record = keyless_record("t", Some(0), Some("v".into()));
         let now = cluster.io().clock.wall().0;
         producer.send(record, now).await.unwrap().await.unwrap();
         cluster.kill(3);

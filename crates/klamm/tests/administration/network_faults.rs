@@ -3,12 +3,11 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use klamm_client::{
-    Admin, Client, ClientConfig, CoordinatorKey, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord,
-};
+use klamm_client::{Admin, Client, CoordinatorKey, Producer, ProducerConfig};
 use klamm_io::time;
 
 use super::cluster::{SimulatedCluster, with_properties};
+use crate::clients::{broker_client, keyless_record, transactional_config};
 
 #[test]
 fn a_marker_for_a_fenced_broker_is_resent_to_the_new_leader() {
@@ -20,10 +19,7 @@ fn a_marker_for_a_fenced_broker_is_resent_to_the_new_leader() {
             .id as usize;
         let leader = next(coordinator);
         create_topic(&cluster, leader).await;
-        let config = ProducerConfig {
-            transactional_id: Some("id".to_owned()),
-            ..ProducerConfig::default()
-        };
+        let config = transactional_config("id");
         let producer = Producer::new(client(&cluster, coordinator), config);
         producer.init_transactions().await.unwrap();
         write(&cluster, &producer).await;
@@ -129,18 +125,13 @@ async fn create_topic(cluster: &SimulatedCluster, leader: usize) {
 }
 
 fn client(cluster: &SimulatedCluster, bootstrap: usize) -> Client {
-    let servers = vec![Endpoint::new(&format!("n{bootstrap}"), 9092)];
-    Client::new(cluster.io(), ClientConfig::new(servers, EndpointKind::Brokers))
+    broker_client(cluster.io(), &format!("n{bootstrap}"), 9092)
 }
 
 /// Writes a record with `acks=all`, and returns the latency.
 async fn write(cluster: &SimulatedCluster, producer: &Producer) -> Duration {
     let start = cluster.now();
-    let record = ProducerRecord {
-        topic: "t".to_owned(),
-        value: Some("v".into()),
-        ..ProducerRecord::default()
-    };
+    let record = keyless_record("t", None, Some("v".into()));
     let delivery = producer.send(record, cluster.io().clock.wall().0).await.unwrap();
     delivery.await.unwrap();
     cluster.now() - start

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Producer, ProducerConfig};
 use klamm_io::time;
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::clients::{broker_client, keyless_record};
 
 #[test]
 fn records_wait_until_their_broker_knows_the_topic() {
@@ -21,8 +22,7 @@ fn records_wait_until_their_broker_knows_the_topic() {
             let creation = format!("topics --create --topic {topic} --replica-assignment {lagging}");
             cluster.output_from(bootstrap_broker, &creation).await;
 
-            let bootstrap = vec![Endpoint::new(&format!("n{bootstrap_broker}"), 9092)];
-            let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+            let client = broker_client(cluster.io(), &format!("n{bootstrap_broker}"), 9092);
             let config = ProducerConfig {
                 acks,
                 is_idempotent: acks == -1,
@@ -32,11 +32,7 @@ fn records_wait_until_their_broker_knows_the_topic() {
             };
             let producer = Producer::new(client, config);
             for _ in 0..20 {
-                let record = ProducerRecord {
-                    topic: topic.clone(),
-                    value: Some("v".into()),
-                    ..Default::default()
-                };
+                let record = keyless_record(&topic, None, Some("v".into()));
                 producer.send(record, 0).await.unwrap();
             }
             time::sleep(Duration::from_millis(100)).await;

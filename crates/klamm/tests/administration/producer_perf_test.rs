@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, PartitionConsumer, StartOffset};
+use klamm_client::{ConsumerConfig, PartitionConsumer, StartOffset};
 use klamm_types::TopicPartition;
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::clients::broker_client;
 
 /// Returns the records of the topic's first partition as `key:value`.
 async fn consume(cluster: &SimulatedCluster, topic: &str) -> Vec<String> {
-    let bootstrap = vec![Endpoint::new("n1", 9092)];
-    let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+    let client = broker_client(cluster.io(), "n1", 9092);
     let mut consumer = PartitionConsumer::new(client, ConsumerConfig::default());
     consumer.assign(TopicPartition::new(topic, 0), StartOffset::Earliest);
     let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"null")).into_owned();

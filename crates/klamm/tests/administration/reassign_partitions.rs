@@ -7,11 +7,12 @@ use klamm_io::time;
 use klamm_tools::Terminal;
 
 use super::cluster::{ToolOutput, with_cluster, with_log_dirs, with_properties};
+use crate::clients::reassignment_json;
 
 #[test]
 fn reassignments_are_generated_executed_verified_and_cancelled() {
     with_properties("broker.session.timeout.ms=9000", |mut cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
+        cluster.create_topic("t", "1").await;
         assert_eq!(
             cluster.output("reassign-partitions --list").await,
             "No partition reassignments found.\n"
@@ -30,10 +31,7 @@ fn reassignments_are_generated_executed_verified_and_cancelled() {
 
         // A broker that just lost power is still registered, but a reassignment to it never completes.
         cluster.power_off(3);
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[3]}]}"#,
-        );
+        cluster.write("/moves", &reassignment_json("t", &[3]));
         assert_eq!(
             cluster
                 .output("reassign-partitions --execute --reassignment-json-file /moves")
@@ -77,13 +75,8 @@ fn reassignments_are_generated_executed_verified_and_cancelled() {
 #[test]
 fn throttles_are_set_for_a_reassignment_and_removed_after_it() {
     with_cluster(|cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1:2")
-            .await;
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}"#,
-        );
+        cluster.create_topic("t", "1:2").await;
+        cluster.write("/moves", &reassignment_json("t", &[1]));
         let execute = "reassign-partitions --execute --throttle 1000 --reassignment-json-file /moves";
         let output = cluster.output(execute).await;
         let expected = "option during rollback\nWarning: You must run --verify periodically, until the reassignment \
@@ -118,9 +111,7 @@ fn throttles_are_set_for_a_reassignment_and_removed_after_it() {
 #[test]
 fn a_replica_moves_to_another_log_directory() {
     with_log_dirs(&["/log", "/more"], |cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1:2")
-            .await;
+        cluster.create_topic("t", "1:2").await;
         for directory in ["/log", "/more", "/log"] {
             let moves = format!(
                 r#"{{"partitions":[{{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any","{directory}"]}}]}}"#
@@ -146,10 +137,7 @@ fn a_replica_moves_to_another_log_directory() {
 #[test]
 fn a_missing_topic_is_reported_immediately() {
     with_cluster(|cluster| async move {
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"nosuch","partition":0,"replicas":[1]}]}"#,
-        );
+        cluster.write("/moves", &reassignment_json("nosuch", &[1]));
         let start_time = cluster.now();
         let output = cluster
             .run("reassign-partitions --verify --reassignment-json-file /moves")
@@ -179,11 +167,8 @@ fn a_missing_topic_is_reported_immediately() {
 #[test]
 fn an_offline_broker_does_not_block_throttle_removal() {
     with_cluster(|mut cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[3]}]}"#,
-        );
+        cluster.create_topic("t", "1").await;
+        cluster.write("/moves", &reassignment_json("t", &[3]));
         cluster.kill(3);
         while !cluster.run("log-dirs --describe").await.out.contains("brokers 1,2\n") {}
         let start_time = cluster.now();
@@ -205,7 +190,7 @@ fn an_offline_broker_does_not_block_throttle_removal() {
 #[test]
 fn the_rollback_plan_is_printed_before_the_reassignment_starts() {
     with_properties("broker.session.timeout.ms=9000", |mut cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
+        cluster.create_topic("t", "1").await;
         cluster.power_off(3);
         cluster.write(
             "/moves",

@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Producer, ProducerConfig};
 use klamm_io::sim::BucketBehavior;
 use klamm_io::{Disk, time};
 
 use super::cluster::{SimulatedCluster, with_cluster, with_properties};
+use crate::clients::{broker_client, keyless_record};
 
 const RECORDS: usize = 200;
 
@@ -81,8 +82,7 @@ fn a_cluster_with_an_unrepaired_segment_is_not_healthy() {
 }
 
 async fn produce(cluster: &SimulatedCluster) {
-    let bootstrap = vec![Endpoint::new("n1", 9092)];
-    let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+    let client = broker_client(cluster.io(), "n1", 9092);
     let config = ProducerConfig {
         batch_bytes: 1000,
         ..ProducerConfig::default()
@@ -90,11 +90,7 @@ async fn produce(cluster: &SimulatedCluster) {
     let producer = Producer::new(client, config);
     let now = cluster.io().clock.wall().0;
     for _ in 0..RECORDS {
-        let record = ProducerRecord {
-            topic: "t".to_owned(),
-            value: Some(vec![b'v'; 100].into()),
-            ..ProducerRecord::default()
-        };
+        let record = keyless_record("t", None, Some(vec![b'v'; 100]));
         producer.send(record, now).await.unwrap();
     }
     producer.flush().await.unwrap();

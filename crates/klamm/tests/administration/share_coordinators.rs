@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use klamm_client::{
-    Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord, ShareConfig, ShareConsumer,
-};
+use klamm_client::{Producer, ProducerConfig, ShareConfig, ShareConsumer};
 use klamm_io::time;
 
 use super::cluster::with_cluster;
+use crate::clients::{broker_client, keyless_record};
 
 #[test]
 fn an_acknowledgement_is_retried_at_the_new_coordinator() {
@@ -20,13 +19,9 @@ fn an_acknowledgement_is_retried_at_the_new_coordinator() {
         ] {
             assert_eq!(cluster.run(line).await.code, 0, "{line}");
         }
-        let bootstrap = vec![Endpoint::new("n1", 9092)];
-        let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+        let client = broker_client(cluster.io(), "n1", 9092);
         let producer = Producer::new(client.clone(), ProducerConfig::default());
-        let record = ProducerRecord {
-            topic: "jobs".to_owned(),
-            ..Default::default()
-        };
+        let record = keyless_record("jobs", None, None);
         producer.send(record, cluster.io().clock.wall().0).await.unwrap();
         producer.flush().await.unwrap();
         let mut consumer = ShareConsumer::new(&client, ShareConfig::new("g"));

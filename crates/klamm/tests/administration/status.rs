@@ -204,9 +204,7 @@ fn waiting_ends_when_the_cluster_has_recovered() {
 #[test]
 fn a_partition_without_replicas_to_spare_needs_accepted_downtime() {
     with_cluster(|cluster| async move {
-        cluster
-            .output("topics --create --topic single --replica-assignment 2")
-            .await;
+        cluster.create_topic("single", "2").await;
         let lines = ["- 1 partition would go offline: single-0\n", "pass --accept-downtime"];
         check(&cluster, "--wait-healthy --safe-to-stop 2", 2, &lines).await;
         check(&cluster, "--safe-to-stop 2 --accept-downtime", 0, &lines[..1]).await;

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, CoordinatorKey, Endpoint, EndpointKind};
+use klamm_client::CoordinatorKey;
 use klamm_io::time;
 use klamm_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 use klamm_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use klamm_types::ErrorCode;
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::clients::broker_client;
 
 const CHANGELOG: &str = "app-counts-changelog";
 
@@ -40,8 +41,7 @@ async fn heartbeat(cluster: &SimulatedCluster, member_epoch: i32) {
         warmup_tasks: Some(Vec::new()),
         ..Default::default()
     };
-    let bootstrap = vec![Endpoint::new("n1", 9092)];
-    let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+    let client = broker_client(cluster.io(), "n1", 9092);
     let code = |response: &StreamsGroupHeartbeatResponse| ErrorCode(response.error_code);
     let response = client
         .send_to_coordinator(CoordinatorKey::Group("app"), &request, code)

@@ -48,9 +48,7 @@ fn a_closed_port_fails_as_quickly_as_in_the_kafka_tools() {
 #[test]
 fn a_leaderless_partition_is_reported_without_waiting_for_a_leader() {
     with_cluster(|mut cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1,3")
-            .await;
+        cluster.create_topic("t", "1,3").await;
         cluster
             .output("consumer-groups --reset-offsets --group g --topic t --to-earliest --execute")
             .await;
@@ -75,9 +73,7 @@ fn a_leaderless_partition_is_reported_without_waiting_for_a_leader() {
 #[test]
 fn describing_topics_does_not_wait_for_a_stopped_broker() {
     with_properties("broker.session.timeout.ms=9000", |cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1:2:3")
-            .await;
+        cluster.create_topic("t", "1:2:3").await;
         let quorum = cluster.output("metadata-quorum describe --json").await;
         let stopped = if quorum.contains("\"leaderId\":3") { 2 } else { 3 };
         cluster.pause(stopped);
@@ -143,7 +139,7 @@ fn a_reset_file_is_read_completely_and_its_mistakes_are_named() {
 #[test]
 fn every_json_file_may_have_a_byte_order_mark_and_trailing_text() {
     with_cluster(|cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
+        cluster.create_topic("t", "1").await;
         let entry = r#"{"topic":"t","partition":0,"offset":0,"replicas":[1]}"#;
         for line in [
             "leader-election --election-type preferred --path-to-json-file /f",

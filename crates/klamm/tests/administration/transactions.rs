@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::Producer;
 use klamm_io::time;
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::clients::{broker_client, keyless_record, transactional_config};
 
 #[test]
 fn transactions_are_listed_described_and_terminated() {
     with_cluster(|cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
+        cluster.create_topic("t", "1").await;
         let committer = producer(&cluster, "teller").await;
         write(&cluster, &committer).await;
         committer.commit().await.unwrap();
@@ -78,7 +79,7 @@ fn producers_commit_under_both_transaction_versions() {
                     .await;
                 time::sleep(Duration::from_secs(1)).await;
             }
-            cluster.output("topics --create --topic t --replica-assignment 1").await;
+            cluster.create_topic("t", "1").await;
             let committer = producer(&cluster, "teller").await;
             for _ in 0..3 {
                 write(&cluster, &committer).await;
@@ -96,9 +97,7 @@ fn producers_commit_under_both_transaction_versions() {
 #[test]
 fn hanging_transactions_are_found_and_aborted() {
     with_cluster(|cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1:2")
-            .await;
+        cluster.create_topic("t", "1:2").await;
         let open = producer(&cluster, "late").await;
         write(&cluster, &open).await;
         time::sleep(Duration::from_secs(5)).await;
@@ -134,22 +133,14 @@ fn hanging_transactions_are_found_and_aborted() {
 }
 
 async fn producer(cluster: &SimulatedCluster, id: &str) -> Producer {
-    let client = ClientConfig::new(vec![Endpoint::new("n1", 9092)], EndpointKind::Brokers);
-    let config = ProducerConfig {
-        transactional_id: Some(id.to_owned()),
-        ..Default::default()
-    };
-    let producer = Producer::new(Client::new(cluster.io(), client), config);
+    let config = transactional_config(id);
+    let producer = Producer::new(broker_client(cluster.io(), "n1", 9092), config);
     producer.init_transactions().await.unwrap();
     producer
 }
 
 async fn write(cluster: &SimulatedCluster, producer: &Producer) {
-    let record = ProducerRecord {
-        topic: "t".to_owned(),
-        value: Some("v".into()),
-        ..Default::default()
-    };
+    let record = keyless_record("t", None, Some("v".into()));
     producer.send(record, cluster.io().clock.wall().0).await.unwrap();
     producer.flush().await.unwrap();
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
-use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig};
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{self, SimHost, Simulation};
@@ -15,6 +15,7 @@ use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration};
 use klamm_tools::{Terminal, execute};
 use klamm_types::NodeId;
 
+use crate::clients::keyless_record;
 use crate::simulated_storage::format_disks;
 
 pub(super) struct TestCluster {
@@ -334,14 +335,7 @@ impl Tools {
 
     /// Writes a record, and returns its offset.
     pub(super) async fn send(&self, producer: &Producer, topic: &str, partition: usize, bytes: usize) -> i64 {
-        let record = ProducerRecord {
-            topic: topic.to_owned(),
-            partition: Some(partition as i32),
-            timestamp: None,
-            key: None,
-            value: Some(vec![b'x'; bytes].into()),
-            headers: Vec::new(),
-        };
+        let record = keyless_record(topic, Some(partition as i32), Some(vec![b'x'; bytes]));
         producer
             .send(record, self.0.clock.wall().0)
             .await

@@ -4,6 +4,7 @@ use klamm_io::Disk;
 use klamm_types::NodeId;
 
 use super::cluster::{TestCluster, Tools, sleep, with_cluster};
+use crate::clients::reassignment_json;
 
 /// Leaves broker 4 empty and stopped, and writes a reassignment of topic `t` between other brokers to `/move.json`.
 async fn prepare_unregistration_and_move(cluster: &mut TestCluster, tools: &Tools) {
@@ -12,10 +13,7 @@ async fn prepare_unregistration_and_move(cluster: &mut TestCluster, tools: &Tool
     tools.succeed("brokers decommission 4").await;
     cluster.kill(4);
     sleep(15).await;
-    tools.write(
-        "/move.json",
-        r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,3]}]}"#,
-    );
+    tools.write("/move.json", &reassignment_json("t", &[1, 3]));
 }
 
 #[test]

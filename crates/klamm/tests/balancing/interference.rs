@@ -9,6 +9,7 @@ use klamm_io::{Disk, time};
 use klamm_types::{NodeId, TopicPartition};
 
 use super::cluster::{Tools, sleep, with_cluster};
+use crate::clients::reassignment_json;
 
 const SLOW_DRAIN: &str = "brokers decommission 4 --throttle 4000";
 
@@ -345,10 +346,7 @@ fn a_move_that_another_client_turned_into_an_additional_replica_is_not_cancelled
             )
             .await;
         tools.succeed("brokers decommission 2 --cancel").await;
-        tools.write(
-            "/wider.json",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}]}"#,
-        );
+        tools.write("/wider.json", &reassignment_json("t", &[1, 2, 3]));
         tools
             .succeed("reassign-partitions --execute --additional --reassignment-json-file /wider.json")
             .await;

@@ -4,6 +4,7 @@ use klamm_client::{Target, resource_type};
 use klamm_protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig};
 
 use super::cluster::{TestCluster, Tools, sleep, with_cluster, with_dedicated_controller};
+use crate::clients::reassignment_json;
 
 const TWO_DISKS: &str = "log.dirs=/a,/b\nklamm.balancer.check.interval.ms=5000\n";
 
@@ -45,16 +46,10 @@ fn a_failed_command_reports_every_rejection_and_keeps_only_the_throttles_of_runn
         tools.fill("slow", "1", 200).await;
         tools.fill("t", "3:1", 10).await;
         let apply = "balance apply --reassignment-json-file /move.json --throttle 8000";
-        tools.write(
-            "/move.json",
-            r#"{"partitions":[{"topic":"slow","partition":0,"replicas":[2]}]}"#,
-        );
+        tools.write("/move.json", &reassignment_json("slow", &[2]));
         tools.check(&format!("{apply} --timeout 5"), 2, &["with 1 move"]).await;
         let before = cluster.throttles();
-        tools.write(
-            "/move.json",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[4,5]}]}"#,
-        );
+        tools.write("/move.json", &reassignment_json("t", &[4, 5]));
         tools
             .check(
                 apply,

@@ -9,10 +9,7 @@ use super::console_node::{ConsoleNode, eventually, now, record, send};
 fn a_topic_is_emptied_only_after_confirmation() {
     let console = ConsoleNode::start("");
     console.run("topics --create --topic t --partitions 2");
-    console.produce(
-        ProducerConfig::default(),
-        (0..5).map(|n| record("t", n % 2, now(), "k", "v")),
-    );
+    console.produce((0..5).map(|n| record("t", n % 2, now(), "k", "v")));
     let id = console.get("/topics/t/empty").hidden_field("id");
     for form in [format!("name=u&id={id}"), "name=t&id=another".to_owned()] {
         console

@@ -3,11 +3,12 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Producer, ProducerConfig, ProducerRecord};
 use klamm_io::{Clock, Io, SystemClock, block_on};
 pub(crate) use klamm_testkit::eventually;
 use tempfile::TempDir;
 
+use crate::clients::broker_client;
 use crate::cluster::ProcessCluster;
 use crate::process::{klamm, reserve_port_pair};
 
@@ -69,15 +70,15 @@ impl ConsoleNode {
 
     /// Runs `action` with a producer.
     pub(crate) fn with_producer(&self, config: ProducerConfig, action: impl AsyncFnOnce(&Producer)) {
-        let bootstrap = vec![Endpoint::new("127.0.0.1", self.cluster.port)];
-        let client = Client::new(
-            Io::real(1).unwrap(),
-            ClientConfig::new(bootstrap, EndpointKind::Brokers),
-        );
+        let client = broker_client(Io::real(1).unwrap(), "127.0.0.1", self.cluster.port);
         block_on(async { action(&Producer::new(client, config)).await }).unwrap();
     }
 
-    pub(crate) fn produce(&self, config: ProducerConfig, records: impl IntoIterator<Item = ProducerRecord>) {
+    pub(crate) fn produce(&self, records: impl IntoIterator<Item = ProducerRecord>) {
+        self.produce_with(ProducerConfig::default(), records);
+    }
+
+    pub(crate) fn produce_with(&self, config: ProducerConfig, records: impl IntoIterator<Item = ProducerRecord>) {
         self.with_producer(config, async |producer| send(producer, records).await);
     }
 }

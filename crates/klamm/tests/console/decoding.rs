@@ -8,6 +8,7 @@ use klamm_testkit::{SchemaRegistry, serialized_records};
 use serde_json::json;
 
 use super::console_node::{ConsoleNode, eventually, now, record, send};
+use crate::clients::transactional_config;
 
 /// Starts a node whose topic `t` contains the serialized records. `settings` follow `klamm.console.schema.registry.`.
 fn start(settings: &[&str]) -> ConsoleNode {
@@ -25,7 +26,7 @@ fn start(settings: &[&str]) -> ConsoleNode {
             .collect(),
         ..record("t", 0, now(), "", serialized.value)
     });
-    console.produce(ProducerConfig::default(), records);
+    console.produce(records);
     console
 }
 
@@ -136,7 +137,7 @@ fn an_undecodable_record_shows_its_bytes_and_the_reason() {
         ..ProducerConfig::default()
     };
     let value = |id: u8, rest: &[u8]| [&[0, 0, 0, 0, id], rest].concat();
-    console.produce(
+    console.produce_with(
         config,
         cases
             .iter()
@@ -161,7 +162,7 @@ fn an_undecodable_record_shows_its_bytes_and_the_reason() {
     // Binary data that only looks like schema IDs causes a limited number of requests.
     console.run("topics --create --topic noise");
     let noise = (1000..2000_i32).map(|id| record("noise", 0, now(), "k", [&[0][..], &id.to_be_bytes()].concat()));
-    console.produce(ProducerConfig::default(), noise);
+    console.produce(noise);
     let requests = registry.requested_paths().len();
     console
         .get("/topics/noise/messages?q=text&seconds=15")
@@ -223,10 +224,7 @@ fn internal_topics_are_decoded_without_a_registry() {
             "{'offset': 4, 'leaderEpoch': -1,",
         ],
     );
-    let config = ProducerConfig {
-        transactional_id: Some("teller".to_owned()),
-        ..ProducerConfig::default()
-    };
+    let config = transactional_config("teller");
     console.with_producer(config, async |producer| {
         producer.init_transactions().await.unwrap();
         send(producer, [record("t", 0, now(), "k", "v")]).await;

@@ -5,6 +5,7 @@ use klamm_client::ProducerConfig;
 use klamm_records::{Compression, CompressionType};
 
 use super::console_node::{ConsoleNode, eventually, now, record, send};
+use crate::clients::transactional_config;
 
 /// A function that returns a group's lag in records and in seconds.
 type LagSource<'a> = &'a dyn Fn() -> (i64, f64);
@@ -65,7 +66,7 @@ fn lag_is_accurate_for_stopped_slow_and_caught_up_consumers() {
         compression: Compression::with_default_level(CompressionType::Lz4),
         ..ProducerConfig::default()
     };
-    console.produce(config, (0..10).map(|n| record("t", 0, start_time + 3000 * n, "k", "v")));
+    console.produce_with(config, (0..10).map(|n| record("t", 0, start_time + 3000 * n, "k", "v")));
     commit(&console, "stopped", "t", 1);
     commit(&console, "done", "t", 10);
     // Each record in a batch has its own timestamp.
@@ -95,10 +96,7 @@ fn time_lag_skips_transaction_markers_and_compaction_gaps() {
     console.run("topics --create --topic moves");
     console.run("topics --create --topic state --config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0");
     let start_time = now() - 30_000;
-    let config = ProducerConfig {
-        transactional_id: Some("teller".to_owned()),
-        ..ProducerConfig::default()
-    };
+    let config = transactional_config("teller");
     console.with_producer(config, async |producer| {
         producer.init_transactions().await.unwrap();
         for timestamp in [start_time, start_time + 10_000] {
@@ -116,10 +114,7 @@ fn time_lag_skips_transaction_markers_and_compaction_gaps() {
 
     let keys = ["kept", "a", "a", "a", "last"];
     for (n, key) in (0..).zip(keys) {
-        console.produce(
-            ProducerConfig::default(),
-            [record("state", 0, start_time + 5000 * n, key, "v")],
-        );
+        console.produce([record("state", 0, start_time + 5000 * n, key, "v")]);
     }
     eventually("the log is compacted", || {
         (console.get("/topics/state/messages").rows().len() == 3).then_some(())
@@ -133,10 +128,7 @@ fn lag_queries_are_not_counted_as_consumer_traffic_or_throttled() {
     let console = ConsoleNode::start("");
     console.run("topics --create --topic t");
     let start_time = now() - 20_000;
-    console.produce(
-        ProducerConfig::default(),
-        [record("t", 0, start_time, "k", vec![b'v'; 500_000])],
-    );
+    console.produce([record("t", 0, start_time, "k", vec![b'v'; 500_000])]);
     commit(&console, "g", "t", 0);
     console.run("configs --entity-type clients --entity-default --alter --add-config consumer_byte_rate=1000");
     for _ in 0..3 {
@@ -166,7 +158,7 @@ fn a_batch_that_is_too_large_to_decompress_uses_its_header_timestamp() {
         linger: std::time::Duration::from_secs(1),
         ..ProducerConfig::default()
     };
-    console.produce(
+    console.produce_with(
         config,
         [
             record("t", 0, start_time, "k", vec![0; 10 << 20]),
@@ -181,10 +173,7 @@ fn a_batch_that_is_too_large_to_decompress_uses_its_header_timestamp() {
 fn offsets_are_reset_only_as_previewed() {
     let console = ConsoleNode::start("");
     console.run("topics --create --topic t --partitions 2");
-    console.produce(
-        ProducerConfig::default(),
-        (0..20).map(|n| record("t", n % 2, now(), "k", "v")),
-    );
+    console.produce((0..20).map(|n| record("t", n % 2, now(), "k", "v")));
     console
         .run("configs --entity-type groups --entity-name queue --alter --add-config share.auto.offset.reset=earliest");
     console.run("console-share-consumer --topic t --group queue --max-messages 20");

@@ -6,6 +6,7 @@ use klamm_records::{Compression, CompressionType};
 use klamm_testkit::PipedNode;
 
 use super::console_node::{ConsoleNode, eventually, now, record, send};
+use crate::clients::transactional_config;
 use crate::process::klamm;
 
 /// Returns the message values of the page at the path `first` and of all following pages.
@@ -40,7 +41,7 @@ fn pages_show_each_message_once_in_timestamp_order() {
             compression: Compression::with_default_level(codec),
             ..ProducerConfig::default()
         };
-        console.produce(
+        console.produce_with(
             config,
             range.map(|n: i64| {
                 record(
@@ -73,10 +74,7 @@ fn pages_show_each_message_once_in_timestamp_order() {
 
     // A new record with an old timestamp still appears in follow mode.
     let following = console.get("/topics/t/messages?follow=1").header("location").to_owned();
-    console.produce(
-        ProducerConfig::default(),
-        [record("t", 3, start_time - 60_000, "k", "replayed")],
-    );
+    console.produce([record("t", 3, start_time - 60_000, "k", "replayed")]);
     assert_eq!(values(&console, &following), ["replayed"]);
 }
 
@@ -89,16 +87,13 @@ fn text_is_searched_in_keys_values_and_headers() {
         ..record("t", 0, now(), "k", value)
     };
     let long_value = "x".repeat(100_000) + "needle";
-    console.produce(
-        ProducerConfig::default(),
-        [
-            record("t", 0, now(), "a-Needle", "0"),
-            record("t", 0, now(), "k", long_value),
-            with_header("2", "NEEDLE", "v"),
-            with_header("3", "h", "needles"),
-            record("t", 0, now(), "k", "need"),
-        ],
-    );
+    console.produce([
+        record("t", 0, now(), "a-Needle", "0"),
+        record("t", 0, now(), "k", long_value),
+        with_header("2", "NEEDLE", "v"),
+        with_header("3", "h", "needles"),
+        record("t", 0, now(), "k", "need"),
+    ]);
     let offsets = |query: &str| {
         let rows = console
             .get(&format!("/topics/t/messages?from=oldest&q=needle&{query}"))
@@ -133,11 +128,8 @@ fn compaction_gaps_are_skipped() {
             "often".to_owned()
         }
     };
-    console.produce(
-        ProducerConfig::default(),
-        (0..5000).map(|n| record("t", 0, now() - 5000, &key(n), n.to_string())),
-    );
-    console.produce(ProducerConfig::default(), [record("t", 0, now(), "last", "5000")]);
+    console.produce((0..5000).map(|n| record("t", 0, now() - 5000, &key(n), n.to_string())));
+    console.produce([record("t", 0, now(), "last", "5000")]);
     let expected = [0, 1000, 2000, 3000, 4000, 4999, 5000];
     eventually("the log is compacted", || {
         (console.get("/topics/t/messages?from=oldest").rows().len() == expected.len()).then_some(())
@@ -160,10 +152,7 @@ fn transactional_records_show_their_outcome() {
     // The second producer leaves its transaction open. The third producer has the same transactional ID, so it aborts that
     // transaction, and then leaves its own transaction open.
     for (value, commits) in [("first", true), ("second", false), ("third", false)] {
-        let config = ProducerConfig {
-            transactional_id: Some("teller".to_owned()),
-            ..ProducerConfig::default()
-        };
+        let config = transactional_config("teller");
         console.with_producer(config, async |producer| {
             producer.init_transactions().await.unwrap();
             send(producer, [record("t", 0, now(), "k", value)]).await;
@@ -198,7 +187,7 @@ fn pages_stay_small_with_ten_megabyte_records() {
         request_bytes_max: 40 << 20,
         ..ProducerConfig::default()
     };
-    console.produce(
+    console.produce_with(
         config,
         (0..9).map(|n| record("t", 0, now(), &"<".repeat(100_000), value(n))),
     );
@@ -229,7 +218,7 @@ fn pages_stay_small_with_ten_megabyte_records() {
 fn every_record_of_a_compressed_legacy_message_has_a_page() {
     let mut console = ConsoleNode::start("");
     console.run("topics --create --topic t --partitions 1 --config retention.ms=-1");
-    console.produce(ProducerConfig::default(), [record("t", 0, now(), "k", "v")]);
+    console.produce([record("t", 0, now(), "k", "v")]);
     console.cluster.nodes.take(0).kill();
     let segment = console.dir.path().join("data-1/t-0/00000000000000000000.log");
     std::fs::write(

@@ -1,7 +1,5 @@
 //! Tests the read-only role, the users who are limited by their ACLs, and the pages of ACLs and quotas.
 
-use klamm_client::ProducerConfig;
-
 use super::console_node::{ConsoleNode, HttpResponse, eventually, http_request, now, record};
 use super::login::{log_in, set_password};
 
@@ -41,7 +39,7 @@ fn start(users: &str) -> ConsoleNode {
     ));
     for topic in ["t", "hidden-topic"] {
         console.run(&format!("topics --create --topic {topic}"));
-        console.produce(ProducerConfig::default(), [record(topic, 0, now(), "k", "v")]);
+        console.produce([record(topic, 0, now(), "k", "v")]);
     }
     for group in ["g --topic hidden-topic", "hidden-group"] {
         console.run(&format!(

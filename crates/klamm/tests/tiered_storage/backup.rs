@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::{Producer, ProducerConfig, ProducerRecord, Target};
+use klamm_client::{Producer, ProducerConfig, Target};
 use klamm_io::ConnectOptions;
-use klamm_io::sim::{self, BucketBehavior, NetBehavior, Simulation};
+use klamm_io::sim::{self, NetBehavior, Simulation};
 use klamm_protocol::messages::ListGroupsRequest;
 use klamm_tools::{Terminal, execute};
 use klamm_types::{ErrorCode, TopicPartition};
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds, until};
+use crate::clients::keyless_record;
 
 /// Appends the first broker to a command line as its bootstrap server.
 fn arguments(cluster: &Cluster, line: &str) -> Vec<String> {
@@ -70,10 +71,7 @@ async fn commit(cluster: &Cluster, group: &str, offset: i64) {
 }
 
 async fn interrupt_restore(cluster: &Cluster) {
-    cluster.bucket.set_behavior(BucketBehavior {
-        latency: Duration::from_secs(1),
-        ..BucketBehavior::default()
-    });
+    cluster.set_latency(Duration::from_secs(1));
     let count = cluster.bucket.keys().len();
     tokio::select! {
         biased;
@@ -376,10 +374,7 @@ async fn lose_partition(cluster: &mut Cluster) {
 async fn produce_at(cluster: &Cluster, timestamps: &[i64]) {
     let producer = Producer::new(cluster.client.clone(), ProducerConfig::default());
     for &timestamp in timestamps {
-        let record = ProducerRecord {
-            topic: "t".to_owned(),
-            ..ProducerRecord::default()
-        };
+        let record = keyless_record("t", None, None);
         producer.send(record, timestamp).await.unwrap().await.unwrap();
     }
 }

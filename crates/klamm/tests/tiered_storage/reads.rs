@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_client::{ShareConfig, ShareConsumer, Target, resource_type};
-use klamm_io::sim::{self, BucketBehavior};
+use klamm_io::sim;
 use klamm_io::time;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::fetch_response::PartitionData;
@@ -121,10 +121,7 @@ fn a_slow_store_neither_starves_its_consumers_nor_delays_other_requests() {
         let records = cluster.tier(&[1]).await;
         cluster.create("local", &[1], &[]).await;
         cluster.produce("local", 1).await;
-        cluster.bucket.set_behavior(BucketBehavior {
-            latency: Duration::from_secs(3),
-            ..BucketBehavior::default()
-        });
+        cluster.set_latency(Duration::from_secs(3));
         let both = time::timeout(Duration::from_millis(400), fetch(&cluster, &["t", "local"], 1 << 20));
         let sizes: Vec<_> = both.await.unwrap().iter().map(size).collect();
         assert!(sizes[0] == 0 && sizes[1] > 0, "{sizes:?}");

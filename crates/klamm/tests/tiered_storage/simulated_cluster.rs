@@ -20,6 +20,7 @@ use klamm_remote::{SegmentStorage, StorageSettings, tools};
 use klamm_types::{NodeId, TopicPartition};
 use tokio::sync::oneshot;
 
+use crate::clients::transactional_config;
 use crate::simulated_storage::format_disks;
 
 pub(super) const EARLIEST: i64 = -2;
@@ -220,10 +221,7 @@ impl Cluster {
     }
 
     pub(super) async fn transactional_producer(&self) -> Producer {
-        let config = ProducerConfig {
-            transactional_id: Some("id".to_owned()),
-            ..ProducerConfig::default()
-        };
+        let config = transactional_config("id");
         let producer = Producer::new(self.client.clone(), config);
         producer.init_transactions().await.unwrap();
         producer
@@ -294,6 +292,13 @@ impl Cluster {
     pub(super) fn set_outage(&self, is_down: bool) {
         self.bucket.set_behavior(BucketBehavior {
             outage: is_down.then_some(StoreErrorKind::Unavailable),
+            ..BucketBehavior::default()
+        });
+    }
+
+    pub(super) fn set_latency(&self, latency: Duration) {
+        self.bucket.set_behavior(BucketBehavior {
+            latency,
             ..BucketBehavior::default()
         });
     }

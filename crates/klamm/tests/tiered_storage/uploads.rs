@@ -55,10 +55,7 @@ fn failed_and_hung_requests_leave_no_objects_behind() {
 fn an_upload_that_a_crash_interrupts_is_repeated_and_its_objects_are_deleted() {
     sim::run(3, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 1, "").await;
-        cluster.bucket.set_behavior(BucketBehavior {
-            latency: Duration::from_secs(1),
-            ..BucketBehavior::default()
-        });
+        cluster.set_latency(Duration::from_secs(1));
         cluster.create("t", &[1], &TIERED).await;
         let records = cluster.produce("t", 20).await;
         until("the first object", async || !cluster.bucket.keys().is_empty()).await;
@@ -164,10 +161,7 @@ fn enabling_tiering_again_cancels_the_deletions_that_have_not_started() {
         cluster.create("t", &[1], &TIERED[..1]).await;
         let records = cluster.produce("t", 40).await;
         until("the uploads", async || cluster.offset("t", LATEST_TIERED).await >= 35).await;
-        cluster.bucket.set_behavior(BucketBehavior {
-            latency: Duration::from_secs(3),
-            ..BucketBehavior::default()
-        });
+        cluster.set_latency(Duration::from_secs(3));
         let (count, disabled) = (
             cluster.bucket.keys().len(),
             [

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use klamm_io::sim::{BucketBehavior, Simulation};
+use klamm_io::sim::Simulation;
 use klamm_types::Uuid;
 
 use crate::tiered_storage::simulated_cluster::{Cluster, LATEST_TIERED, Records, sleep_seconds, until};
@@ -58,10 +58,7 @@ pub(super) async fn interrupt(cluster: &Cluster, line: &str, objects: usize) {
 }
 
 pub(super) fn set_latency(cluster: &Cluster, milliseconds: u64) {
-    cluster.bucket.set_behavior(BucketBehavior {
-        latency: Duration::from_millis(milliseconds),
-        ..BucketBehavior::default()
-    });
+    cluster.set_latency(Duration::from_millis(milliseconds));
 }
 
 pub(super) async fn topic_id(cluster: &Cluster, name: &str) -> Uuid {
