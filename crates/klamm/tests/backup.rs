@@ -6,6 +6,7 @@ use std::path::Path;
 
 use klamm_testkit::wait_until;
 
+use crate::assertions::AssertText;
 use crate::cluster::ProcessCluster;
 use crate::process::klamm;
 
@@ -34,7 +35,7 @@ fn run(cluster: &ProcessCluster, user: &str, line: &str, input: &str, code: i32)
     let output = cluster.tool(words[0], &client, &words[1..], input);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
-    assert!(!text.contains("canary"), "{text}");
+    text.assert_lacks("canary");
     text
 }
 
@@ -42,7 +43,7 @@ fn check_file_mode_and_permissions(source: &ProcessCluster, file: &Path) {
     for mode in [0o440, 0o600] {
         fs::set_permissions(file, fs::Permissions::from_mode(mode)).unwrap();
         let text = run(source, "admin", &format!("export {}", file.display()), "", 0);
-        assert!(!text.contains("--unverified"), "{text}");
+        text.assert_lacks("--unverified");
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, mode);
     }
     for (user, section, expected) in [
@@ -51,9 +52,9 @@ fn check_file_mode_and_permissions(source: &ProcessCluster, file: &Path) {
         ("reader", "offsets", "not authorized to describe all topics"),
     ] {
         let text = run(source, user, &format!("export --only {section}"), "", 1);
-        assert!(text.contains(expected), "{text}");
+        text.assert_contains(expected);
         let text = run(source, user, &format!("export --only {section} --unverified"), "", 0);
-        assert!(text.contains("Not in the backup: anything that ACLs hid"), "{text}");
+        text.assert_contains("Not in the backup: anything that ACLs hid");
     }
 }
 
@@ -77,28 +78,20 @@ fn a_secured_cluster_is_restored_without_its_secrets() {
     assert!(!file.exists());
     wait_until(|| run(&source, "admin", &export, "", 0).contains("the hidden value of vendor.key of broker 1"));
     let backup = fs::read_to_string(&file).unwrap();
-    assert!(
-        !backup.contains("canary") && backup.contains("the SCRAM credentials of user app"),
-        "{backup}"
-    );
+    backup.assert_lacks("canary");
+    backup.assert_contains("the SCRAM credentials of user app");
 
     check_file_mode_and_permissions(&source, &file);
     let backup = fs::read_to_string(&file).unwrap();
 
     // A client that cannot see every topic gets neither a partial backup nor a verdict on the visible topics only.
     let denied = run(&source, "reader", &export, "", 1);
-    assert!(
-        denied.contains("not authorized to describe all topics, for example orders"),
-        "{denied}"
-    );
+    denied.assert_contains("not authorized to describe all topics, for example orders");
     assert_eq!(fs::read_to_string(&file).unwrap(), backup);
     let status = run(&source, "reader", "status --safe-to-stop 1 --accept-downtime", "", 2);
-    assert!(
-        status.contains("not safe to stop:\n- This client is not authorized"),
-        "{status}"
-    );
+    status.assert_contains("not safe to stop:\n- This client is not authorized");
     let directory = run(&source, "admin", &format!("export {}", dir.path().display()), "", 1);
-    assert!(directory.contains("not a regular file"), "{directory}");
+    directory.assert_contains("not a regular file");
 
     let imported = run(&target, "admin", "import -", &backup, 0);
     let deny = imported.find("applied  add the ACL DENY ALL to User:app from 127.0.0.9 on LITERAL TOPIC 'orders'");
@@ -106,10 +99,8 @@ fn a_secured_cluster_is_restored_without_its_secrets() {
         deny.is_some() && deny < imported.find("add the ACL ALLOW"),
         "{imported}"
     );
-    assert!(
-        imported.contains("acls: 4 applied") && imported.contains("Not in the backup: the SCRAM"),
-        "{imported}"
-    );
+    imported.assert_contains("acls: 4 applied");
+    imported.assert_contains("Not in the backup: the SCRAM");
     let acls = |cluster| {
         run(cluster, "admin", "export --only acls", "", 0)
             .split_once("\"acls\"")
@@ -119,14 +110,11 @@ fn a_secured_cluster_is_restored_without_its_secrets() {
     };
     wait_until(|| acls(&target) == acls(&source));
     let repeated = run(&target, "admin", "import -", &backup, 0);
-    assert!(repeated.contains("acls: 0 applied, 4 unchanged"), "{repeated}");
+    repeated.assert_contains("acls: 0 applied, 4 unchanged");
 
     let with_password = r#"{"version":1,"configs":[{"type":"broker","name":"1","configs":{"listener.name.other.ssl.key.password":"canary"}}]}"#;
     let imported = run(&target, "admin", "import - --only broker-configs", with_password, 0);
-    assert!(
-        imported.contains("applied  set listener.name.other.ssl.key.password for broker 1"),
-        "{imported}"
-    );
+    imported.assert_contains("applied  set listener.name.other.ssl.key.password for broker 1");
 }
 
 #[test]
@@ -146,5 +134,5 @@ fn a_denied_group_and_an_oversized_file_are_reported_with_the_remedy() {
     let sparse = dir.path().join("large.json");
     fs::File::create(&sparse).unwrap().set_len(1100 << 20).unwrap();
     let text = run(&cluster, "admin", &format!("import {}", sparse.display()), "", 1);
-    assert!(text.contains("export the sections to separate files"), "{text}");
+    text.assert_contains("export the sections to separate files");
 }

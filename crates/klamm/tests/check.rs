@@ -17,6 +17,7 @@ use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::Timestamp;
 use serde_json::Value;
 
+use crate::assertions::AssertText;
 use crate::process::{
     format_storage, format_storage_for_cluster, klamm, remove_kafka_variables, reserve_port_pairs, start_broker,
 };
@@ -148,7 +149,7 @@ fn report(command: &mut Command, obstacles: &[&str]) -> String {
         assert!(found[1].trim_start().starts_with("Fix: "), "{text}");
     }
     assert_eq!(output.status.code(), Some(i32::from(!obstacles.is_empty())), "{text}");
-    assert!(!text.contains("canary"), "{text}");
+    text.assert_lacks("canary");
     text
 }
 
@@ -202,14 +203,9 @@ fn ten_obstacles_are_reported_at_once_and_nothing_is_written() {
         "The hard limit of open files is 512",
     ];
     let text = report(&mut command, &obstacles);
-    assert!(
-        text.contains("Fix: Klamm does not check certificates for revocation."),
-        "{text}"
-    );
-    assert!(
-        text.contains("\n10 obstacles, ") && !text.contains("super.users"),
-        "{text}"
-    );
+    text.assert_contains("Fix: Klamm does not check certificates for revocation.");
+    text.assert_contains("\n10 obstacles, ");
+    text.assert_lacks("super.users");
 
     let json: Value = serde_json::from_slice(&command.arg("--json").output().unwrap().stdout).unwrap();
     let listed = json["obstacles"].as_array().unwrap();
@@ -255,14 +251,9 @@ fn a_running_node_has_no_obstacles() {
     let running = start_broker(&node.file());
     let servers = ["--bootstrap-server", &format!("127.0.0.1:{}", node.port)];
     let text = report(node.check().args(servers), &[]);
-    assert!(
-        text.contains("ok        dynamic configs\n") && !text.contains("skipped"),
-        "{text}"
-    );
-    assert!(
-        text.contains("If node 1 stops now: The quorum would lose its majority"),
-        "{text}"
-    );
+    text.assert_contains("ok        dynamic configs\n");
+    text.assert_lacks("skipped");
+    text.assert_contains("If node 1 stops now: The quorum would lose its majority");
 
     let other = TestNode::new();
     format_storage_for_cluster("5L6g3nShT-eMCtK--X86sw", &other.file(), &[]);
@@ -290,10 +281,7 @@ fn listeners_are_also_loaded_with_their_dynamic_configs() {
     report(&mut node.check(), &[]);
     node.write_metadata(1, ("listener.name.secure.ssl.keystore.password", "canary"));
     let text = report(&mut node.check(), &["dynamic configs: Listener SECURE: "]);
-    assert!(
-        text.contains("kafka-configs.sh: listener.name.secure.ssl.keystore.password."),
-        "{text}"
-    );
+    text.assert_contains("kafka-configs.sh: listener.name.secure.ssl.keystore.password.");
     report(
         node.check().args([
             "--override",
@@ -346,10 +334,7 @@ fn unusable_files_and_provided_secrets_are_handled() {
         node.check().env("SECRET", "canary"),
         &["Invalid value ${env:SECRET} for configuration num.partitions"],
     );
-    assert!(
-        text.contains("warning   configuration: The configuration 'ssl.keystore.pasword'"),
-        "{text}"
-    );
+    text.assert_contains("warning   configuration: The configuration 'ssl.keystore.pasword'");
     // The variable is resolved only after the unsupported provider has been removed.
     let mut with_vault = node.check();
     with_vault.args(["--override", "config.providers=env,v"]);
@@ -360,7 +345,7 @@ fn unusable_files_and_provided_secrets_are_handled() {
         &["com.example.Vault", "Invalid value ${env:SECRET}"],
     );
     let text = report(klamm().arg("check").arg(node.path("missing")), &["cannot read"]);
-    assert!(text.contains("skipped   log directories"), "{text}");
+    text.assert_contains("skipped   log directories");
     report(klamm().arg("check").arg(node.dir.path()), &["not a regular file"]);
     report(klamm().arg("check"), &["There is no properties file"]);
 }
@@ -410,10 +395,7 @@ fn a_directory_that_the_user_cannot_write_is_an_obstacle() {
             .env("LOG_DIR", node.path("b/logs")),
         &[&format!("This user cannot write {}", node.path("b").display())],
     );
-    assert!(
-        text.contains("warning   log directories: This user cannot write LOG_DIR"),
-        "{text}"
-    );
+    text.assert_contains("warning   log directories: This user cannot write LOG_DIR");
     fs::set_permissions(node.path("b"), fs::Permissions::from_mode(0o755)).unwrap();
 }
 
@@ -422,10 +404,8 @@ fn a_mistyped_directory_is_not_answered_with_a_new_cluster() {
     let node = TestNode::formatted();
     node.configure(&format!("log.dirs={}", node.path("typo").display()));
     let text = report(&mut node.check(), &["Check the path in log.dirs"]);
-    assert!(
-        text.contains("--cluster-id CLUSTER_ID") && !text.contains("$("),
-        "{text}"
-    );
+    text.assert_contains("--cluster-id CLUSTER_ID");
+    text.assert_lacks("$(");
 }
 
 #[test]
@@ -443,7 +423,7 @@ fn logging_problems_are_warnings_and_a_jvm_option_is_listed_once() {
         "ignoring KLAMM_LOG_FORMAT=xml",
         "log4j2.xml: only YAML",
     ] {
-        assert!(text.contains(expected), "{text}");
+        text.assert_contains(expected);
     }
     assert_eq!(text.matches("-Docsp.enable").count(), 1, "{text}");
 }

@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 
 use klamm_testkit::PipedNode;
 
+use crate::assertions::AssertText;
 use crate::process::{format_storage_for_cluster, klamm, remove_kafka_variables, reserve_port_pair, start_broker};
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
@@ -87,7 +88,7 @@ fn a_container_starts_even_if_it_cannot_save_its_configuration() {
     let container = Container::new();
     let mut start = container.step("start");
     let node = PipedNode::start(start.arg("--output").arg(container.path("missing/server.properties")));
-    assert!(node.startup_log.contains("not saving a copy"), "{}", node.startup_log);
+    node.startup_log.assert_contains("not saving a copy");
     node.stop_cleanly();
     assert!(
         container
@@ -168,10 +169,8 @@ fn kafkas_docker_wrapper_writes_the_properties_and_formats() {
         assert!(output.status.success(), "{output:?}");
     }
     let saved = container.read("server.properties");
-    assert!(
-        saved.contains("num.partitions=3\n") && saved.contains("node.id=1\n"),
-        "{saved}"
-    );
+    saved.assert_contains("num.partitions=3\n");
+    saved.assert_contains("node.id=1\n");
     assert_eq!(container.read("log4j2.yaml"), "Configuration: {}");
     assert!(container.read("data/meta.properties").contains(CLUSTER_ID));
 }

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use klamm_testkit::{PipedNode, Signal};
 
+use crate::assertions::AssertText;
 use crate::process::{klamm, reserve_port_pairs};
 
 fn dev(data: &Path, port: u16) -> Command {
@@ -39,11 +40,9 @@ fn a_cluster_survives_a_node_failure_and_stops_on_ctrl_c() {
     let port = reserve_port_pairs(3);
     let mut cluster = PipedNode::start_until(dev(&data, port).args(["--nodes", "3"]), "Ctrl-C stops all.\n");
     let servers = format!("127.0.0.1:{port},127.0.0.1:{},127.0.0.1:{}", port + 1, port + 2);
-    assert!(
-        cluster.startup_log.contains(&format!("bootstrap.servers={servers}.")),
-        "{}",
-        cluster.startup_log
-    );
+    cluster
+        .startup_log
+        .assert_contains(&format!("bootstrap.servers={servers}."));
     let nodes = processes(&cluster.startup_log);
     assert_eq!(nodes.len(), 3, "{}", cluster.startup_log);
 
@@ -104,7 +103,7 @@ fn nodes_exit_with_their_parent_process() {
     let mut cluster = PipedNode::start_until(command.args(["--nodes", "2"]), "Ctrl-C stops all.\n");
     // The banner must not suggest killing a node of a two-node cluster, because the remaining node would not be a majority
     // of the voters.
-    assert!(!cluster.startup_log.contains("kill -9"), "{}", cluster.startup_log);
+    cluster.startup_log.assert_lacks("kill -9");
     cluster.kill();
     // The nodes share the parent's standard output, so this read returns only once all of them have exited.
     cluster.read_to_end();

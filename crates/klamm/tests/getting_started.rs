@@ -10,6 +10,7 @@ use klamm_config::IN_MEMORY_TOPOLOGY_DESCRIPTIONS;
 use klamm_testkit::{PipedNode, Signal};
 use klamm_tools::Tool;
 
+use crate::assertions::AssertText;
 use crate::process::{klamm, reserve_port_pair, words};
 
 /// Starts `klamm dev` and reads its startup banner up to the line that explains how to stop the node.
@@ -58,7 +59,7 @@ fn the_dev_greeting_names_the_log_file_and_contains_no_log_lines() {
         log.display()
     );
     assert!(dev.startup_log.contains(&location), "{}", dev.startup_log);
-    assert!(!dev.startup_log.contains("INFO"), "{}", dev.startup_log);
+    dev.startup_log.assert_lacks("INFO");
     assert!(std::fs::read_to_string(log).unwrap().contains("Kafka Server started"));
     interrupt(dev);
 }
@@ -148,10 +149,7 @@ fn an_unknown_command_suggests_the_intended_one() {
 fn an_unresolvable_host_fails_a_tool_immediately() {
     let output = run(&["topics", "--list", "--bootstrap-server", "nowhere.invalid:9092"]);
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        text.contains("No resolvable bootstrap urls given in bootstrap.servers"),
-        "{text}"
-    );
+    text.assert_contains("No resolvable bootstrap urls given in bootstrap.servers");
     assert_eq!(output.status.code(), Some(1));
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use klamm_testkit::PipedNode;
 
+use crate::assertions::AssertText;
 use crate::process::{format_storage, klamm, reserve_port_pair};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_node=\"a\" user_other=\"a\"";
@@ -59,11 +60,9 @@ fn both_nodes_log_a_wrong_password() {
     let second_log = second.startup_log.clone();
     second.stop();
     first.stop();
-    assert!(second_log.contains("Invalid username or password"), "{second_log}");
-    assert!(
-        first_log.contains("listener=\"CONTROLLER\"") && first_log.contains("as user node"),
-        "{first_log}"
-    );
+    second_log.assert_contains("Invalid username or password");
+    first_log.assert_contains("listener=\"CONTROLLER\"");
+    first_log.assert_contains("as user node");
 }
 
 #[test]

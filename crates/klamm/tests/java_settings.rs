@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use klamm_testkit::PipedNode;
 
+use crate::assertions::AssertText;
 use crate::process::{klamm, reserve_port_pair, tool_command};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -59,7 +60,7 @@ fn jaas_options(dir: &Path) -> String {
 fn printed(output: &Output, succeeds: bool) -> String {
     let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
     assert_eq!(output.status.success(), succeeds, "{text}");
-    assert!(!text.contains("canary"), "{text}");
+    text.assert_lacks("canary");
     text
 }
 
@@ -116,10 +117,7 @@ fn nodes_and_tools_use_jaas_files_and_config_providers() {
         &tool("topics --list", &providers, "-Djava.security.properties=canary"),
         false,
     );
-    assert!(
-        rejected.contains("-Djava.security.properties in KAFKA_OPTS is not supported"),
-        "{rejected}"
-    );
+    rejected.assert_contains("-Djava.security.properties in KAFKA_OPTS is not supported");
     node.stop_cleanly();
 }
 
@@ -132,9 +130,6 @@ fn an_unsupported_security_option_stops_the_node_before_it_writes() {
         "-Dcom.sun.net.ssl.checkRevocation=true -Djavax.net.ssl.trustStorePassword=canary",
     );
     let error = printed(&command.output().unwrap(), false);
-    assert!(
-        error.contains("-Dcom.sun.net.ssl.checkRevocation in JAVA_TOOL_OPTIONS is not supported"),
-        "{error}"
-    );
+    error.assert_contains("-Dcom.sun.net.ssl.checkRevocation in JAVA_TOOL_OPTIONS is not supported");
     assert!(!dir.path().join("data").exists());
 }

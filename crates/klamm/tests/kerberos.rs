@@ -6,6 +6,7 @@ use std::net::TcpListener;
 
 use klamm_testkit::PipedNode;
 
+use crate::assertions::AssertText;
 use crate::process::{format_storage, klamm, reserve_port_pair};
 
 /// Returns a keytab with one key for `kafka/localhost@TEST`, in version 2 of MIT's format.
@@ -47,12 +48,6 @@ fn an_unresponsive_kdc_is_reported_instead_of_the_controller() {
     // Wait for a second attempt, which must not block another thread on the unresponsive key distribution center.
     log += &node.read_until("channel manager timed out");
     node.stop_cleanly();
-    assert!(
-        log.contains("the Kerberos KDC or the identity provider did not respond"),
-        "{log}"
-    );
-    assert!(
-        log.contains("has not responded yet to a ticket request for kafka@localhost"),
-        "{log}"
-    );
+    log.assert_contains("the Kerberos KDC or the identity provider did not respond");
+    log.assert_contains("has not responded yet to a ticket request for kafka@localhost");
 }

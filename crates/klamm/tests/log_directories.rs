@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 
 use klamm_testkit::PipedNode;
 
+use crate::assertions::AssertText;
 use crate::process::{format_storage_for_cluster, klamm, reserve_port_pair, run_with_input, tool_command};
 
 /// A node that has two log directories and can also be started with only one of them.
@@ -121,11 +122,7 @@ fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
     std::fs::remove_dir_all(host.path("a/orders-0")).unwrap();
 
     let node = PipedNode::start(&mut host.server(&["a"]));
-    assert!(
-        node.startup_log.contains("orders-0 has lost records"),
-        "{}",
-        node.startup_log
-    );
+    node.startup_log.assert_contains("orders-0 has lost records");
     node.stop();
 }
 
@@ -146,10 +143,7 @@ fn the_last_step_of_decommissioning_a_disk_makes_the_settings_changeable_again()
     let mut node = PipedNode::start(&mut host.server(&["a"]));
     let change = "--add-config log.retention.ms=60000";
     let rejected = String::from_utf8(alter(change).stderr).unwrap();
-    assert!(
-        rejected.contains("All entries in cordoned.log.dirs must be present"),
-        "{rejected}"
-    );
+    rejected.assert_contains("All entries in cordoned.log.dirs must be present");
     let last_step = "--delete-config cordoned.log.dirs";
     assert!(include_str!("../../../docs/operating/log-directories.md").contains(last_step));
     check_success(&alter(last_step));
@@ -163,7 +157,7 @@ fn a_directory_listed_twice_is_rejected() {
     let output = host.server(&["a", "b", "b/"]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(text.starts_with("Duplicate log directory found: "), "{text}");
-    assert!(text.contains("lists the same directory twice"), "{text}");
+    text.assert_contains("lists the same directory twice");
 }
 
 #[test]
@@ -173,7 +167,7 @@ fn a_new_disk_can_be_formatted_with_the_command_from_the_error() {
         let output = host.server(&["a", "b"]).output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1), "{text}");
-        assert!(text.contains(expected), "{text}\nexpected: {expected}");
+        text.assert_contains(expected);
         text
     };
     std::fs::remove_dir_all(host.path("b")).unwrap();

@@ -1,6 +1,7 @@
 //! The integration tests of this crate, linked into one binary.
 
 mod administration;
+mod assertions;
 mod audit;
 mod backup;
 mod balancing;

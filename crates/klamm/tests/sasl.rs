@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::process::Output;
 
+use crate::assertions::AssertText;
 use crate::cluster::ProcessCluster;
 use crate::process::words;
 use rcgen::{CertificateParams, KeyPair};
@@ -83,10 +84,7 @@ fn clients_and_nodes_authenticate_and_no_secret_is_logged() {
     checked_output(&cluster.tool("topics", &by_plain, &create, ""), true);
 
     let unknown = checked_output(&cluster.tool("topics", &by_scram, &["--list"], ""), false);
-    assert!(
-        unknown.contains("invalid credentials with SASL mechanism SCRAM-SHA-512"),
-        "{unknown}"
-    );
+    unknown.assert_contains("invalid credentials with SASL mechanism SCRAM-SHA-512");
     let credential =
         format!("--alter --entity-type users --entity-name carol --add-config SCRAM-SHA-512=[password={carol}]");
     checked_output(&cluster.tool("configs", &by_plain, &words(&credential), ""), true);
@@ -107,10 +105,7 @@ fn clients_and_nodes_authenticate_and_no_secret_is_logged() {
 
     let wrong = client_properties(dir.path(), "PLAIN", PLAIN, "alice", "canary-wrong");
     let rejected = checked_output(&cluster.tool("topics", &wrong, &["--list"], ""), false);
-    assert!(
-        rejected.contains("Authentication failed: Invalid username or password"),
-        "{rejected}"
-    );
+    rejected.assert_contains("Authentication failed: Invalid username or password");
     stop_and_check_logs(cluster);
 }
 
@@ -125,6 +120,6 @@ fn stop_and_check_logs(cluster: ProcessCluster) {
         let is_failure =
             |line: &&str| line.contains("Failed re-authentication") || line.contains("with a quorum node failed");
         assert_eq!(rest.lines().find(is_failure), None);
-        assert!(!rest.contains("authentication with another broker failed"), "{rest}");
+        rest.assert_lacks("authentication with another broker failed");
     }
 }

@@ -9,6 +9,7 @@ use std::process::{Command, Output};
 
 use klamm_testkit::{PipedNode, Signal};
 
+use crate::assertions::AssertText;
 use crate::process::{
     format_storage, format_storage_for_cluster, klamm, remove_kafka_variables, reserve_port_pair, start_broker,
     start_dev, tool_command, write_properties,
@@ -93,12 +94,8 @@ fn startup_reports_how_many_logs_it_loads() {
     assert!(node.startup_log.contains(&format!(
         "Formatting dynamic metadata voter directory {data_path} (1/1)"
     )));
-    assert!(
-        node.startup_log
-            .contains(&format!("No logs found to be loaded in {data_path}")),
-        "{}",
-        node.startup_log
-    );
+    node.startup_log
+        .assert_contains(&format!("No logs found to be loaded in {data_path}"));
     let address = format!("127.0.0.1:{port}");
     let run_tool = |line: &str| tool_command(&address, line).output().unwrap();
     let created = run_tool("topics --create --topic orders --partitions 7");
@@ -121,16 +118,12 @@ fn startup_reports_how_many_logs_it_loads() {
         "INFO Loaded 7 logs in".to_owned(),
         format!("(unclean log dirs = {data_path})"),
     ] {
-        assert!(
-            node.startup_log.contains(&expected),
-            "{}\nexpected: {expected}",
-            node.startup_log
-        );
+        node.startup_log.assert_contains(&expected);
     }
     node.stop();
     let node = start_dev(&data, reserve_port_pair());
     let expected = format!("Skipping recovery of 7 logs from {data_path} since clean shutdown file was found");
-    assert!(node.startup_log.contains(&expected), "{}", node.startup_log);
+    node.startup_log.assert_contains(&expected);
     node.stop();
 }
 
@@ -210,7 +203,7 @@ fn a_node_configured_by_variables_defaults_to_the_cluster_id_of_kafkas_image() {
     let data = dir.path().join("data");
     let node = PipedNode::start(&mut from_environment(&data));
     let identity = std::fs::read_to_string(data.join("meta.properties")).unwrap();
-    assert!(identity.contains("cluster.id=5L6g3nShT-eMCtK--X86sw"), "{identity}");
+    identity.assert_contains("cluster.id=5L6g3nShT-eMCtK--X86sw");
     node.stop();
 }
 
@@ -307,7 +300,7 @@ fn a_node_that_cannot_start_can_be_stopped() {
     format_storage(&file, &[]);
     let node = PipedNode::start_until(klamm().arg("server").arg(&file), "This broker is not registered yet");
     let text = node.stop_cleanly();
-    assert!(text.contains("stopped during startup"), "{text}");
+    text.assert_contains("stopped during startup");
 }
 
 /// Asserts that a broker which cannot register logs the reason within seconds and exits with the same reason.

@@ -7,6 +7,7 @@ use klamm_io::time;
 use serde_json::{Value, json};
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::assertions::AssertText;
 use crate::clients::{broker_client, keyless_record};
 
 /// Imports `/backup.json` with `options`, checks the exit code and some lines, and returns the whole output.
@@ -103,10 +104,8 @@ fn an_import_produces_the_cluster_that_the_file_describes() {
             &["topics: 0 applied, 2 unchanged, 0 skipped, 0 failed"],
         )
         .await;
-        assert!(
-            !repeated.contains("applied  ") && !repeated.contains("skipped  "),
-            "{repeated}"
-        );
+        repeated.assert_lacks("applied  ");
+        repeated.assert_lacks("skipped  ");
     });
 }
 
@@ -272,18 +271,12 @@ fn an_export_fails_rather_than_omit_the_groups_of_an_offline_coordinator() {
         time::sleep(Duration::from_secs(30)).await;
         let output = cluster.run("export").await;
         assert_eq!((output.code, output.out.as_str()), (1, ""));
-        assert!(
-            output.err.contains("__consumer_offsets-1 has no leader"),
-            "{}",
-            output.err
-        );
+        output.err.assert_contains("__consumer_offsets-1 has no leader");
         let output = cluster.run("export --only topics,broker-configs").await;
         assert_eq!(output.code, 0);
-        assert!(
-            output.err.contains("the configs of broker 3, which was not running"),
-            "{}",
-            output.err
-        );
+        output
+            .err
+            .assert_contains("the configs of broker 3, which was not running");
     });
 }
 
@@ -307,7 +300,7 @@ fn a_topic_may_exceed_one_request_and_one_page() {
         import(&cluster, "", 0, &[step]).await;
         assert_eq!(export(&cluster).await["topics"], topics);
         let status = cluster.run("status").await.out;
-        assert!(status.contains("Partitions: 2102 in 3 topics"), "{status}");
+        status.assert_contains("Partitions: 2102 in 3 topics");
     });
 }
 
@@ -356,7 +349,7 @@ fn a_partition_without_a_leader_does_not_block_the_other_offsets() {
             let started_at = cluster.now();
             let change = format!("{label}  set the offsets of group g in 1 of its partitions");
             let text = import(&cluster, options, 1, &["one-1 has no leader", &change]).await;
-            assert!(!text.contains("imported"), "{text}");
+            text.assert_lacks("imported");
             assert!(cluster.now() - started_at < Duration::from_secs(15));
         }
     });

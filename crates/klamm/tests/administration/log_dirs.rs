@@ -1,6 +1,7 @@
 //! Tests `kafka-log-dirs --explain`.
 
 use super::cluster::with_cluster;
+use crate::assertions::AssertText;
 
 #[test]
 fn disk_usage_is_explained_with_a_working_command() {
@@ -21,10 +22,8 @@ fn disk_usage_is_explained_with_a_working_command() {
         let policy = "configs --alter --entity-type topics --entity-name compacted --add-config cleanup.policy=compact";
         cluster.output(policy).await;
         let output = cluster.output("log-dirs --explain --topic-list small").await;
-        assert!(
-            !output.contains("orders") && !output.contains("To free the most space"),
-            "{output}"
-        );
+        output.assert_lacks("orders");
+        output.assert_lacks("To free the most space");
         let output = cluster.output("log-dirs --explain --broker-list 1,2,3").await;
         assert_eq!(
             output.lines().filter(|line| line.starts_with("Broker ")).count(),

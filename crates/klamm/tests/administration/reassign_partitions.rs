@@ -7,6 +7,7 @@ use klamm_io::time;
 use klamm_tools::Terminal;
 
 use super::cluster::{ToolOutput, with_cluster, with_log_dirs, with_properties};
+use crate::assertions::AssertText;
 use crate::clients::reassignment_json;
 
 #[test]
@@ -85,16 +86,10 @@ fn throttles_are_set_for_a_reassignment_and_removed_after_it() {
         assert!(output.ends_with(expected), "{output}");
         let configs = async |entity: &str| cluster.output(&format!("configs --describe {entity}")).await;
         let topic = configs("--topic t").await;
-        assert!(
-            topic.contains("\n  leader.replication.throttled.replicas=0:1,0:2 "),
-            "{topic}"
-        );
+        topic.assert_contains("\n  leader.replication.throttled.replicas=0:1,0:2 ");
         for broker in ["--broker 1", "--broker 2"] {
             let limits = configs(broker).await;
-            assert!(
-                limits.contains("\n  follower.replication.throttled.rate=1000 "),
-                "{limits}"
-            );
+            limits.assert_contains("\n  follower.replication.throttled.rate=1000 ");
         }
         assert_eq!(
             cluster
@@ -126,10 +121,7 @@ fn a_replica_moves_to_another_log_directory() {
             let output = cluster
                 .output("reassign-partitions --verify --preserve-throttles --reassignment-json-file /moves")
                 .await;
-            assert!(
-                output.contains("Reassignment of replica t-0-2 completed successfully."),
-                "{output}"
-            );
+            output.assert_contains("Reassignment of replica t-0-2 completed successfully.");
         }
     });
 }
@@ -212,6 +204,6 @@ fn the_rollback_plan_is_printed_before_the_reassignment_starts() {
         let execute = klamm_tools::execute("reassign-partitions", &args, &mut terminal);
         assert!(time::timeout(Duration::from_secs(5), execute).await.is_err());
         let message = String::from_utf8_lossy(out.get_ref());
-        assert!(message.contains("option during rollback"), "{message}");
+        message.assert_contains("option during rollback");
     });
 }

@@ -10,6 +10,7 @@ use klamm_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbe
 use klamm_types::ErrorCode;
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::assertions::AssertText;
 use crate::clients::broker_client;
 
 const CHANGELOG: &str = "app-counts-changelog";
@@ -94,7 +95,7 @@ fn an_offset_reset_deletes_only_internal_topics() {
         heartbeat(&cluster, -1).await;
         let all = [CHANGELOG, "orders", "payments"];
         let described = check(&cluster, "streams-groups --group app --describe", 0, &all).await;
-        assert!(described.contains("klamm lag --group app"), "{described}");
+        described.assert_contains("klamm lag --group app");
         let reset = "streams-groups --group app --reset-offsets --to-earliest --execute";
         for foreign in ["orders", "payments"] {
             let line = format!("{reset} --input-topic orders --delete-internal-topic {foreign}");
@@ -112,10 +113,7 @@ fn an_offset_reset_deletes_only_internal_topics() {
         );
         let line = format!("{reset} --input-topic orders --delete-internal-topic {CHANGELOG}");
         let output = check(&cluster, &line, 0, &all[1..]).await;
-        assert!(
-            output.contains("Deleted internal topic app-counts-changelog."),
-            "{output}"
-        );
+        output.assert_contains("Deleted internal topic app-counts-changelog.");
     });
 }
 

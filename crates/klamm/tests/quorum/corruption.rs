@@ -4,6 +4,7 @@
 use std::io::Write;
 
 use super::cluster::{CombinedCluster, Voters};
+use crate::assertions::AssertText;
 use crate::process::klamm;
 
 #[test]
@@ -34,10 +35,8 @@ fn a_voter_with_a_corrupt_log_rejoins_only_after_reformatting() {
     let rejected = klamm().arg("server").arg(cluster.config(victim)).output().unwrap();
     let output = String::from_utf8_lossy(&rejected.stdout).into_owned() + &String::from_utf8_lossy(&rejected.stderr);
     assert!(!rejected.status.success(), "{output}");
-    assert!(
-        output.contains("is corrupt (") && output.contains("was durable below offset"),
-        "{output}"
-    );
+    output.assert_contains("is corrupt (");
+    output.assert_contains("was durable below offset");
     cluster.create_topic("c");
 
     // A corrupt `quorum-state` file is also fatal, because the node no longer knows which candidate it voted for.

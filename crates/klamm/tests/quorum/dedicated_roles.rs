@@ -8,6 +8,7 @@ use klamm_testkit::PipedNode;
 
 use super::cluster::{WAIT_TIMEOUT, failure_output};
 use super::{leader, output};
+use crate::assertions::AssertText;
 use crate::process::{
     format_storage, klamm, reserve_port_pair, run_with_input, start_broker, start_node, success_output, tool_command,
 };
@@ -189,10 +190,7 @@ fn brokers_serve_while_the_active_controller_is_killed() {
 
     cluster.controllers[active].start();
     let text = cluster.brokers[1].stop();
-    assert!(
-        text.contains("The controller has asked us to exit controlled shutdown"),
-        "{text}"
-    );
+    text.assert_contains("The controller has asked us to exit controlled shutdown");
 }
 
 #[test]
@@ -337,10 +335,7 @@ fn the_example_configurations_form_a_cluster() {
     let run_tool = |args: &[&str]| klamm().arg("cluster").args(args).args(&active).output().unwrap();
     let unregister = |id: &str| run_tool(&["unregister-controller", "--id", id]);
     let error = failure_output(&unregister("1"));
-    assert!(
-        error.contains("InvalidRequestException: Controller cannot unregister itself while it is active."),
-        "{error}"
-    );
+    error.assert_contains("InvalidRequestException: Controller cannot unregister itself while it is active.");
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !success_output(&run_tool(&["list-endpoints"]))
         .lines()
@@ -354,10 +349,7 @@ fn the_example_configurations_form_a_cluster() {
         "Controller 3 is no longer registered.\n"
     );
     let again = failure_output(&unregister("3"));
-    assert!(
-        again.contains("Controller ID 3 is not currently registered."),
-        "{again}"
-    );
+    again.assert_contains("Controller ID 3 is not currently registered.");
 }
 
 /// Settings that trigger a snapshot after a few records, so that a node that joins late starts from a snapshot.

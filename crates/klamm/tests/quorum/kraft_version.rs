@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use super::cluster::{CombinedCluster, Voters, WAIT_TIMEOUT, failure_output, output};
+use crate::assertions::AssertText;
 use crate::process::{klamm, success_output};
 
 #[test]
@@ -20,13 +21,10 @@ fn static_voters_become_dynamic() {
 
     // The upgrade fails until all voters have registered their support for the new version.
     let early = failure_output(&change(&cluster, "upgrade", "1"));
-    assert!(early.contains("controller 3 has not registered"), "{early}");
+    early.assert_contains("controller 3 has not registered");
     let rejected = failure_output(&cluster.remove_voter(2, &cluster.directory_id(2)));
-    assert!(
-        rejected.contains(
-            "UnsupportedVersionException: Cluster doesn't support removing voter because the kraft.version feature is 0"
-        ),
-        "{rejected}"
+    rejected.assert_contains(
+        "UnsupportedVersionException: Cluster doesn't support removing voter because the kraft.version feature is 0",
     );
     cluster.start(&[2]);
     cluster.create_topic("before");
@@ -35,11 +33,11 @@ fn static_voters_become_dynamic() {
     cluster.await_voters(&[0, 1, 2]);
     let listed = output(klamm().args(["features", "--bootstrap-controller", &cluster.controller(1), "describe"]));
     let line = listed.lines().find(|line| line.contains("kraft.version")).unwrap();
-    assert!(line.contains("FinalizedVersionLevel: 1"), "{line}");
+    line.assert_contains("FinalizedVersionLevel: 1");
     // A repeated upgrade is a no-op, and a downgrade is rejected.
     success_output(&change(&cluster, "upgrade", "1"));
     let back = failure_output(&change(&cluster, "downgrade", "0"));
-    assert!(back.contains("Can't downgrade the version of this feature."), "{back}");
+    back.assert_contains("Can't downgrade the version of this feature.");
 
     // After the upgrade, the set of voters can change regardless of the voters that the configuration file lists.
     let leader = cluster.status().leader;
@@ -93,20 +91,18 @@ fn a_release_version_leaves_a_static_quorum_static() {
     for operation in ["upgrade", "downgrade"] {
         let changed = features(&cluster, &[operation, "--release-version", release]);
         let printed = success_output(&changed);
-        assert!(
-            printed.contains("metadata.version") && !printed.contains("kraft.version"),
-            "{printed}"
-        );
+        printed.assert_contains("metadata.version");
+        printed.assert_lacks("kraft.version");
         let notice = String::from_utf8_lossy(&changed.stderr);
-        assert!(notice.contains("upgrade --feature kraft.version=1"), "{notice}");
+        notice.assert_contains("upgrade --feature kraft.version=1");
     }
     let listed = success_output(&features(&cluster, &["describe"]));
     let line = listed.lines().find(|line| line.contains("kraft.version")).unwrap();
-    assert!(line.contains("FinalizedVersionLevel: 0"), "{line}");
+    line.assert_contains("FinalizedVersionLevel: 0");
 
     upgrade_with_retries(&cluster, &|cluster, operation, level| {
         features(cluster, &[operation, "--feature", &format!("kraft.version={level}")])
     });
     let printed = success_output(&features(&cluster, &["upgrade", "--release-version", release]));
-    assert!(printed.contains("kraft.version was upgraded to 1."), "{printed}");
+    printed.assert_contains("kraft.version was upgraded to 1.");
 }

@@ -9,6 +9,7 @@ use std::time::Instant;
 use klamm_testkit::{NodeSet, PipedNode, Process};
 
 use super::cluster::{WAIT_TIMEOUT, failure_output, output};
+use crate::assertions::AssertText;
 use crate::process::{klamm, reserve_port_pairs, start_node};
 
 /// Three nodes, whose IDs are their indexes.
@@ -35,16 +36,13 @@ fn the_last_combined_node_recovers_all_records() {
             .output()
             .unwrap(),
     );
-    assert!(
-        rejected.contains("partitions of broker 2 have not been compared"),
-        "{rejected}"
-    );
+    rejected.assert_contains("partitions of broker 2 have not been compared");
     let mut outdated = deployment.quorum("recover", 2);
     outdated
         .args(["--lost", "0,1", "--reports"])
         .arg(deployment.dir.path().join("reports"));
     let rejected = failure_output(&outdated.output().unwrap());
-    assert!(rejected.contains("older than the last metadata record"), "{rejected}");
+    rejected.assert_contains("older than the last metadata record");
     deployment.recover(2, &["--lost", "0,1"]);
     PipedNode::start_until(klamm().arg("server").arg(deployment.config(2)), "role=Leader").kill();
     nodes.start(&[2], |index| deployment.start(index));
@@ -70,7 +68,7 @@ fn a_dedicated_controller_recovers_from_brokers_whose_recorded_leaders_lack_reco
     nodes.take(0).kill();
     deployment.lose_volumes(&[0], "node 2 has metadata");
     let rejected = failure_output(&deployment.save_report(1).output().unwrap());
-    assert!(rejected.contains("Stop the node"), "{rejected}");
+    rejected.assert_contains("Stop the node");
     for index in [1, 2] {
         nodes.take(index).kill();
     }
@@ -135,7 +133,7 @@ impl Deployment {
         assert_eq!(self.consume("shop", 1000), Vec::from_iter(0..1000));
         output(&mut self.tool("status --wait-healthy"));
         let rejected = failure_output(&self.quorum("recover", 0).args(["--lost", "1,2"]).output().unwrap());
-        assert!(rejected.contains("A controller accepts connections"), "{rejected}");
+        rejected.assert_contains("A controller accepts connections");
         nodes
     }
 
@@ -172,10 +170,8 @@ impl Deployment {
         assert!(output(&mut command()).contains("dry run") && !journal.exists());
         interrupt(command().arg("--execute"), || journal.exists());
         let text = output(command().arg("--execute"));
-        assert!(
-            text.contains("The metadata is recovered") && !text.contains("WARNING"),
-            "{text}"
-        );
+        text.assert_contains("The metadata is recovered");
+        text.assert_lacks("WARNING");
     }
 
     /// Checks that the cluster accepts changes, and has all records and the group's offsets.

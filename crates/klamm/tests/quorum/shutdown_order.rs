@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use klamm_testkit::{PipedNode, Signal};
 
 use super::output;
+use crate::assertions::AssertText;
 use crate::process::{format_storage, reserve_port_pair, start_broker, start_node};
 
 struct ControllerAndBroker {
@@ -65,10 +66,7 @@ fn a_broker_stops_quickly_when_its_only_controller_is_down() {
     controller.kill();
     let start_time = Instant::now();
     let log = broker.stop_cleanly();
-    assert!(
-        log.contains("Skipping controlled shutdown because no controller is available"),
-        "{log}"
-    );
+    log.assert_contains("Skipping controlled shutdown because no controller is available");
     assert!(start_time.elapsed() < Duration::from_secs(60), "{log}");
 }
 
@@ -80,7 +78,7 @@ fn a_second_signal_aborts_the_wait_for_a_controller() {
     broker.signal(Signal::TERM);
     broker.read_until("send Ctrl-C or SIGTERM again to stop immediately");
     let log = broker.stop_cleanly();
-    assert!(log.contains("stopping without a controlled shutdown"), "{log}");
+    log.assert_contains("stopping without a controlled shutdown");
     assert!(dir.path().join("broker/.kafka_cleanshutdown").exists(), "{log}");
 }
 

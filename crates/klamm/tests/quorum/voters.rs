@@ -6,6 +6,7 @@ use klamm_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use klamm_testkit::ConnectionOptions;
 
 use super::cluster::{CombinedCluster, Voters, failure_output, output};
+use crate::assertions::AssertText;
 use crate::process::{klamm, success_output, tool_command, words};
 
 #[test]
@@ -50,10 +51,7 @@ fn voters_are_added_removed_and_replaced() {
     );
     cluster.create_topic("b");
     let unknown = failure_output(&cluster.remove_voter(previous.leader, &ids[previous.leader]));
-    assert!(
-        unknown.contains("VoterNotFoundException: Cannot remove voter ReplicaKey("),
-        "{unknown}"
-    );
+    unknown.assert_contains("VoterNotFoundException: Cannot remove voter ReplicaKey(");
     success_output(&cluster.add_voter(previous.leader, next.leader));
     let status = cluster.await_voters(&[0, 1, 2]);
 
@@ -65,7 +63,7 @@ fn voters_are_added_removed_and_replaced() {
     cluster.start(&[lost]);
     assert_ne!(cluster.directory_id(lost), ids[lost]);
     let duplicate = failure_output(&cluster.add_voter(lost, status.leader));
-    assert!(duplicate.contains("DuplicateVoterException"), "{duplicate}");
+    duplicate.assert_contains("DuplicateVoterException");
     success_output(&cluster.remove_voter(lost, &ids[lost]));
     success_output(&cluster.add_voter(lost, status.leader));
     let status = cluster.await_voters(&[0, 1, 2]);
@@ -89,10 +87,7 @@ fn a_change_of_the_voter_set_is_logged() {
     success_output(&cluster.add_voter(1, 0));
     cluster.await_voters(&[0, 1]);
     let log = cluster.stop(1);
-    assert!(
-        log.contains("the voter set of the quorum has changed voters=\"1,2\""),
-        "{log}"
-    );
+    log.assert_contains("the voter set of the quorum has changed voters=\"1,2\"");
 }
 
 #[test]
@@ -135,7 +130,7 @@ fn an_unregistered_controller_does_not_block_feature_updates() {
     output(tool_command(&server, "cluster unregister-controller").args(["--id", &id]));
     let change = ["downgrade", "--feature", "share.version=0"];
     let changed = output(klamm().args(["features", "--bootstrap-server", &server]).args(change));
-    assert!(changed.contains("share.version"), "{changed}");
+    changed.assert_contains("share.version");
 }
 
 #[test]
@@ -173,10 +168,7 @@ fn a_removed_voter_is_unregistered_on_request() {
     cluster.await_voters(&[0, 1]);
     let unregister = format!("cluster unregister-controller --id 3 --bootstrap-controller {controller}");
     let absent = failure_output(&klamm().args(words(&unregister)).output().unwrap());
-    assert!(
-        absent.contains("Controller ID 3 is not currently registered."),
-        "{absent}"
-    );
+    absent.assert_contains("Controller ID 3 is not currently registered.");
     let again = failure_output(&remove(&[]));
     assert!(
         again.starts_with("Failed to remove KRaft voter 3: Cannot remove voter ")

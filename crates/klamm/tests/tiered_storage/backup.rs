@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds, until};
+use crate::assertions::AssertText;
 use crate::clients::keyless_record;
 
 /// Appends the first broker to a command line as its bootstrap server.
@@ -415,14 +416,12 @@ fn the_metadata_of_a_broker_with_a_full_disk_is_not_trusted() {
             "because of --unverified",
         )
         .await;
-        assert!(!stale.contains("newer"), "{stale}");
+        stale.assert_lacks("newer");
         check(&cluster, "export --only topics", 0, "newer").await;
         for path in ["/", "/unhealthy"] {
             let text = page(&cluster, path).await;
-            assert!(
-                text.contains("The health of the partitions is unknown") && !text.contains("are in sync"),
-                "{text}"
-            );
+            text.assert_contains("The health of the partitions is unknown");
+            text.assert_lacks("are in sync");
         }
         until("a warning", async || {
             page(&cluster, "/topics")

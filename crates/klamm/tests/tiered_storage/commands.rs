@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use klamm_testkit::{PipedNode, Runner};
 
+use crate::assertions::AssertText;
 use crate::console::eventually;
 use crate::process::{klamm, reserve_port_pair};
 
@@ -179,10 +180,7 @@ fn the_check_and_the_commands_report_a_bucket_that_cannot_be_accessed() {
         false,
         "Cannot access the remote storage file://",
     );
-    assert!(
-        output.contains("no effect in Klamm: rsm.config.fetch.chunk.cache.size"),
-        "{output}"
-    );
+    output.assert_contains("no effect in Klamm: rsm.config.fetch.chunk.cache.size");
     check(
         &format!("remote verify {} --bootstrap-server 127.0.0.1:1", file.display()),
         false,
