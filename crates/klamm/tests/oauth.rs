@@ -5,7 +5,7 @@ use std::process::Output;
 use klamm_testkit::{AUDIENCE, ISSUER, IdentityProvider};
 
 use crate::cluster::ProcessCluster;
-use crate::process::words;
+use crate::process::{klamm, traced, words};
 
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 

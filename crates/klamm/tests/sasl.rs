@@ -6,7 +6,7 @@ use std::process::Output;
 
 use crate::assertions::AssertText;
 use crate::cluster::ProcessCluster;
-use crate::process::words;
+use crate::process::{traced, words};
 use rcgen::{CertificateParams, KeyPair};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
