@@ -172,21 +172,19 @@ fn connections_per_address_are_limited() {
 
 #[test]
 fn an_address_can_have_its_own_connection_limit() {
-    with_node(
-        "max.connections.per.ip=0\nmax.connections.per.ip.overrides=node:3\n",
-        |node| async move {
-            let mut open_streams = Vec::new();
-            for _ in 0..3 {
-                let mut stream = open(&node.io(), CLIENT_PORT).await;
-                assert!(responds(&mut stream).await);
-                open_streams.push(stream);
-            }
-            for io in [node.io(), node.other_host.io()] {
-                let mut rejected = open(&io, CLIENT_PORT).await;
-                assert!(closed_after(&node, &mut rejected).await < PROMPTLY);
-            }
-        },
-    );
+    let properties = "max.connections.per.ip=0\nmax.connections.per.ip.overrides=node:3\n";
+    with_node(properties, |node| async move {
+        let mut open_streams = Vec::new();
+        for _ in 0..3 {
+            let mut stream = open(&node.io(), CLIENT_PORT).await;
+            assert!(responds(&mut stream).await);
+            open_streams.push(stream);
+        }
+        for io in [node.io(), node.other_host.io()] {
+            let mut rejected = open(&io, CLIENT_PORT).await;
+            assert!(closed_after(&node, &mut rejected).await < PROMPTLY);
+        }
+    });
 }
 
 #[test]
@@ -213,21 +211,18 @@ fn a_full_node_accepts_again_when_a_connection_ends() {
 #[test]
 fn the_inter_broker_listener_is_exempt_from_the_node_limit() {
     const CONFIG: &str = "max.connections=2\nlistener.name.plaintext.max.connections=3\n";
-    with_node(
-        Box::leak(format!("{TWO_LISTENERS}{CONFIG}").into_boxed_str()),
-        |node| async move {
-            let io = node.io();
-            let mut open_streams = Vec::new();
-            for port in [SIDE_PORT, CLIENT_PORT, CLIENT_PORT, CLIENT_PORT] {
-                let mut stream = open(&io, port).await;
-                assert!(responds(&mut stream).await, "{port}, {}", open_streams.len());
-                open_streams.push(stream);
-            }
-            for port in [SIDE_PORT, CLIENT_PORT] {
-                assert!(!responds(&mut open(&io, port).await).await, "{port}");
-            }
-        },
-    );
+    with_node(&format!("{TWO_LISTENERS}{CONFIG}"), |node| async move {
+        let io = node.io();
+        let mut open_streams = Vec::new();
+        for port in [SIDE_PORT, CLIENT_PORT, CLIENT_PORT, CLIENT_PORT] {
+            let mut stream = open(&io, port).await;
+            assert!(responds(&mut stream).await, "{port}, {}", open_streams.len());
+            open_streams.push(stream);
+        }
+        for port in [SIDE_PORT, CLIENT_PORT] {
+            assert!(!responds(&mut open(&io, port).await).await, "{port}");
+        }
+    });
 }
 
 #[test]
@@ -337,24 +332,22 @@ async fn set(node: &Node, key: &str, value: &str) {
 
 #[test]
 fn the_connection_creation_rate_is_limited() {
-    with_node(
-        "max.connection.creation.rate=5\nquota.window.num=2\n",
-        |node| async move {
-            let (io, clock) = (node.io(), node.io().clock);
-            let started_at = clock.monotonic();
-            for _ in 0..50 {
-                let mut stream = open(&io, CLIENT_PORT).await;
-                let mut response = BytesMut::with_capacity(4096);
-                send(&mut stream, &api_versions_frame()).await.unwrap();
-                assert!(stream.read_buf(&mut response).await.unwrap() > 0);
-            }
-            let elapsed = clock.monotonic().since(started_at);
-            assert!(
-                elapsed > Duration::from_secs(7) && elapsed < Duration::from_secs(20),
-                "{elapsed:?}"
-            );
-        },
-    );
+    let properties = "max.connection.creation.rate=5\nquota.window.num=2\n";
+    with_node(properties, |node| async move {
+        let (io, clock) = (node.io(), node.io().clock);
+        let started_at = clock.monotonic();
+        for _ in 0..50 {
+            let mut stream = open(&io, CLIENT_PORT).await;
+            let mut response = BytesMut::with_capacity(4096);
+            send(&mut stream, &api_versions_frame()).await.unwrap();
+            assert!(stream.read_buf(&mut response).await.unwrap() > 0);
+        }
+        let elapsed = clock.monotonic().since(started_at);
+        assert!(
+            elapsed > Duration::from_secs(7) && elapsed < Duration::from_secs(20),
+            "{elapsed:?}"
+        );
+    });
 }
 
 #[test]

@@ -282,9 +282,8 @@ fn a_session_expires_with_its_delegation_token() {
 /// If no ACL were needed, any user could authenticate as a super user by obtaining the super user's token.
 #[test]
 fn other_users_tokens_need_an_acl_even_if_everyone_is_allowed() {
-    let extra_properties: &'static str =
-        Box::leak(format!("{PROPERTIES}allow.everyone.if.no.acl.found=true\n").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    let extra_properties = format!("{PROPERTIES}allow.everyone.if.no.acl.found=true\n");
+    with_node(&extra_properties, |node| async move {
         let (alice, bob) = (user(&node, "alice").await, user(&node, "bob").await);
         // The request must be denied, because the bearer of a super user's token could perform every operation.
         let denied = ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED;
@@ -329,9 +328,8 @@ async fn authenticate(raw: &mut RawConnection, sasl: &ClientSasl) {
 
 #[test]
 fn reauthenticating_with_a_token_forbids_token_requests() {
-    let extra_properties: &'static str =
-        Box::leak(format!("{PROPERTIES}connections.max.reauth.ms=60000\n").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    let extra_properties = format!("{PROPERTIES}connections.max.reauth.ms=60000\n");
+    with_node(&extra_properties, |node| async move {
         let salted = ScramMechanism::Sha256.salt_password("wonder", b"salt", ITERATIONS_MIN);
         let credential = AlterUserScramCredentialsRequest {
             upsertions: vec![ScramCredentialUpsertion {

@@ -140,14 +140,7 @@ fn more_replicas_than_brokers_leave_groups_without_a_coordinator() {
             assert_eq!(code, ErrorCode::COORDINATOR_NOT_AVAILABLE);
             time::sleep(Duration::from_millis(500)).await;
         }
-        assert!(
-            node.metadata
-                .load()
-                .image
-                .topics
-                .get_by_name("__consumer_offsets")
-                .is_none()
-        );
+        assert!(!node.has_topic("__consumer_offsets"));
     });
 }
 
@@ -249,20 +242,18 @@ fn offsets_of_a_deleted_topic_do_not_apply_to_a_recreated_one() {
 
 #[test]
 fn another_server_assignor_raises_the_group_epoch() {
-    with_node(
-        "offsets.topic.replication.factor=1\ngroup.consumer.assignment.interval.ms=0",
-        |node| async move {
-            topic(&node, "t").await;
-            await_coordinator(&node, "g").await;
-            let mut epoch = heartbeat(&node, "a", 0).await.member_epoch;
-            for (assignor, increase) in [("uniform", 0), ("range", 1), ("range", 0)] {
-                let request = ConsumerGroupHeartbeatRequest {
-                    server_assignor: Some(assignor.to_owned()),
-                    ..requests::consumer_heartbeat("g", "a", epoch)
-                };
-                epoch += increase;
-                assert_eq!(node.send(&request).await.member_epoch, epoch, "{assignor}");
-            }
-        },
-    );
+    let properties = "offsets.topic.replication.factor=1\ngroup.consumer.assignment.interval.ms=0";
+    with_node(properties, |node| async move {
+        topic(&node, "t").await;
+        await_coordinator(&node, "g").await;
+        let mut epoch = heartbeat(&node, "a", 0).await.member_epoch;
+        for (assignor, increase) in [("uniform", 0), ("range", 1), ("range", 0)] {
+            let request = ConsumerGroupHeartbeatRequest {
+                server_assignor: Some(assignor.to_owned()),
+                ..requests::consumer_heartbeat("g", "a", epoch)
+            };
+            epoch += increase;
+            assert_eq!(node.send(&request).await.member_epoch, epoch, "{assignor}");
+        }
+    });
 }

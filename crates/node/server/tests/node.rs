@@ -73,7 +73,7 @@ impl LogLevels for Levels {
 }
 
 /// Runs `test` against a new node with `extra_properties` added to its properties file.
-pub(crate) fn with_node<F: Future<Output = ()>>(extra_properties: &'static str, test: impl FnOnce(Node) -> F) {
+pub(crate) fn with_node<F: Future<Output = ()>>(extra_properties: &str, test: impl FnOnce(Node) -> F) {
     sim::run(1, |simulation| async move {
         test(Node::start(&simulation, extra_properties).await).await
     });
@@ -255,6 +255,10 @@ impl Node {
             self.wait_until(|image| image.topics.id(name).is_some()).await;
         }
         code
+    }
+
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
+        self.metadata.load().image.topics.get_by_name(name).is_some()
     }
 
     /// Waits until the published metadata satisfies `reached`.

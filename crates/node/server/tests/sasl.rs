@@ -231,8 +231,7 @@ fn a_failed_authentication_gets_a_delayed_response_and_is_closed() {
 /// Valid tokens are covered by the tests against a real Kerberos KDC.
 #[test]
 fn invalid_kerberos_tokens_are_rejected_like_a_wrong_password() {
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{GSSAPI}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{GSSAPI}"), |node| async move {
         let only = Some((ErrorCode::NONE, vec!["GSSAPI".to_owned()]));
         let message =
             "Authentication failed during authentication due to invalid credentials with SASL mechanism GSSAPI";
@@ -254,8 +253,7 @@ fn invalid_kerberos_tokens_are_rejected_like_a_wrong_password() {
 #[test]
 fn an_authenticated_client_has_its_users_permissions() {
     const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS;User:alice";
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{AUTHORIZER}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{AUTHORIZER}"), |node| async move {
         for (user, password, expected) in [
             ("alice", "wonder", ErrorCode::NONE),
             ("bob", "builder", ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
@@ -288,8 +286,7 @@ fn an_authenticated_client_has_its_users_permissions() {
 fn a_client_cannot_authenticate_as_anonymous() {
     const USERS: &str = "listener.name.clients.plain.sasl.jaas.config=\
         org.apache.kafka.common.security.plain.PlainLoginModule required user_ANONYMOUS=\"wonder\" user_anonymous=\"wonder\";\n";
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{USERS}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{USERS}"), |node| async move {
         for (user, expected) in [
             ("ANONYMOUS", ErrorCode::SASL_AUTHENTICATION_FAILED),
             ("anonymous", ErrorCode::NONE),
@@ -304,8 +301,7 @@ fn a_client_cannot_authenticate_as_anonymous() {
 
 #[test]
 fn authentications_are_counted_by_listener_and_outcome() {
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{SESSIONS}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{SESSIONS}"), |node| async move {
         let check = async |listener: &str, expected: [f64; 3]| {
             time::sleep(Duration::from_secs(1)).await;
             let names = [
@@ -342,8 +338,7 @@ fn authentications_are_counted_by_listener_and_outcome() {
 
 #[test]
 fn a_client_that_reauthenticates_keeps_its_connection() {
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{SESSIONS}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{SESSIONS}"), |node| async move {
         let connection = Connection::open(&node.io(), "node", SASL_PORT, plain("alice", "wonder")).await;
         let connection = connection.unwrap();
         for wait_ms in [100, 3000, 3000, 4900, 60_000, 10] {
@@ -370,7 +365,7 @@ fn a_client_that_reauthenticates_keeps_its_connection() {
 fn a_client_keeps_its_connection_through_sessions_of_a_second_and_less() {
     for lifetime_ms in [1100, 1000, 200] {
         let extra_properties = format!("{LISTENERS}connections.max.reauth.ms={lifetime_ms}\n");
-        with_node(Box::leak(extra_properties.into_boxed_str()), move |node| async move {
+        with_node(&extra_properties, move |node| async move {
             let connection = Connection::open(&node.io(), "node", SASL_PORT, plain("alice", "wonder")).await;
             let connection = connection.unwrap();
             for _ in 0..500 {
@@ -384,8 +379,7 @@ fn a_client_keeps_its_connection_through_sessions_of_a_second_and_less() {
 
 #[test]
 fn a_session_expires_with_its_bearer_token() {
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{OAUTHBEARER}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{OAUTHBEARER}"), |node| async move {
         let text = "sasl.mechanism=OAUTHBEARER\nsasl.jaas.config=\
                     org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
                     unsecuredLoginStringClaim_sub=\"alice\" unsecuredLoginLifetimeSeconds=\"60\";";
@@ -431,8 +425,7 @@ fn a_session_expires_with_its_bearer_token() {
 
 #[test]
 fn unauthenticated_large_frames_do_not_block_authentication() {
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{OAUTHBEARER}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{OAUTHBEARER}"), |node| async move {
         let mut unauthenticated = Vec::new();
         for _ in 0..40 {
             let mut connection = RawConnection::open(&node).await;
@@ -462,8 +455,7 @@ fn unauthenticated_large_frames_do_not_block_authentication() {
 
 #[test]
 fn reauthentication_cannot_change_the_principal() {
-    let extra_properties: &'static str = Box::leak(format!("{LISTENERS}{SESSIONS}").into_boxed_str());
-    with_node(extra_properties, |node| async move {
+    with_node(&format!("{LISTENERS}{SESSIONS}"), |node| async move {
         let mut raw = RawConnection::open(&node).await;
         assert!(raw.handshake("PLAIN", 1).await.is_some());
         assert!(raw.authenticate("\0alice\0wonder", 1).await.is_some());

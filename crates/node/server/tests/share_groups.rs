@@ -455,23 +455,14 @@ fn archived_records_go_to_the_dead_letter_queue() {
 
 #[test]
 fn without_a_persister_a_share_group_needs_no_state_topic() {
-    with_node(
-        "offsets.topic.replication.factor=1\ngroup.share.persister.class.name=",
-        |node| async move {
-            with_topic(&node).await;
-            produce(&node, 10).await;
-            let mut member = Member::join(&node, "a").await;
-            assert_eq!(member.fetch(&[]).await, [(0, 9, 1)]);
-            time::sleep(Duration::from_secs(1)).await;
-            assert_eq!(member.fetch(&[(0, 4, ACCEPT), (5, 9, RELEASE)]).await, [(5, 9, 2)]);
-            assert!(
-                node.metadata
-                    .load()
-                    .image
-                    .topics
-                    .get_by_name("__share_group_state")
-                    .is_none()
-            );
-        },
-    );
+    let properties = "offsets.topic.replication.factor=1\ngroup.share.persister.class.name=";
+    with_node(properties, |node| async move {
+        with_topic(&node).await;
+        produce(&node, 10).await;
+        let mut member = Member::join(&node, "a").await;
+        assert_eq!(member.fetch(&[]).await, [(0, 9, 1)]);
+        time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(member.fetch(&[(0, 4, ACCEPT), (5, 9, RELEASE)]).await, [(5, 9, 2)]);
+        assert!(!node.has_topic("__share_group_state"));
+    });
 }

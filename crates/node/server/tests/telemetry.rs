@@ -381,37 +381,35 @@ fn a_malformed_push_is_rejected_and_changes_no_value() {
 
 #[test]
 fn values_beyond_the_limits_are_dropped_and_counted() {
-    with_node(
-        "klamm.client.telemetry.enable=true\nklamm.client.telemetry.max.series=5003\n",
-        |node| async move {
-            subscribe_to(&node, "*").await;
-            let numbered = |count: usize| (0..count).map(|number| attribute(&format!("a{number}"), &[0x18, 1]));
-            let deeply_nested = (0..2000).fold(Vec::new(), |inner, _| nested(5, &nested(1, &inner)));
-            let metrics = payload(&[
-                gauge("attributes.16", &point(1.0, &numbered(16).collect::<Vec<_>>())),
-                gauge("attributes.17", &point(1.0, &numbered(17).collect::<Vec<_>>())),
-                gauge(&"long".repeat(300), &point(1.0, &[])),
-                gauge("nested", &point(1.0, &[attribute("list", &deeply_nested)])),
-                counter("negative", &point(-1.0, &[])),
-                [nested(1, b"histogram"), nested(9, &nested(1, &[]))].concat(),
-            ]);
-            let first = Instance::start(&node, "first").await;
-            assert_eq!(first.push(metrics).await, ErrorCode::NONE);
-            assert_eq!(reported(&node, "first"), ["attributes.16=1", "nested=1"]);
-            assert_eq!(usage(&node, "dropped_total"), 4.0);
+    let properties = "klamm.client.telemetry.enable=true\nklamm.client.telemetry.max.series=5003\n";
+    with_node(properties, |node| async move {
+        subscribe_to(&node, "*").await;
+        let numbered = |count: usize| (0..count).map(|number| attribute(&format!("a{number}"), &[0x18, 1]));
+        let deeply_nested = (0..2000).fold(Vec::new(), |inner, _| nested(5, &nested(1, &inner)));
+        let metrics = payload(&[
+            gauge("attributes.16", &point(1.0, &numbered(16).collect::<Vec<_>>())),
+            gauge("attributes.17", &point(1.0, &numbered(17).collect::<Vec<_>>())),
+            gauge(&"long".repeat(300), &point(1.0, &[])),
+            gauge("nested", &point(1.0, &[attribute("list", &deeply_nested)])),
+            counter("negative", &point(-1.0, &[])),
+            [nested(1, b"histogram"), nested(9, &nested(1, &[]))].concat(),
+        ]);
+        let first = Instance::start(&node, "first").await;
+        assert_eq!(first.push(metrics).await, ErrorCode::NONE);
+        assert_eq!(reported(&node, "first"), ["attributes.16=1", "nested=1"]);
+        assert_eq!(usage(&node, "dropped_total"), 4.0);
 
-            let points: Vec<u8> = numbered(5010).flat_map(|attribute| point(1.0, &[attribute])).collect();
-            for (client_id, kept) in [("second", 5000), ("third", 1), ("fourth", 0)] {
-                let (client, before) = (Instance::start(&node, client_id).await, usage(&node, "dropped_total"));
-                assert_eq!(client.push(payload(&[gauge("many", &points)])).await, ErrorCode::NONE);
-                assert_eq!(reported(&node, client_id).len(), kept.min(GroupTelemetry::VALUES_MAX));
-                assert_eq!(
-                    query(&node, "g", client_id).is_truncated,
-                    kept > GroupTelemetry::VALUES_MAX
-                );
-                assert_eq!(usage(&node, "dropped_total") - before, (5010 - kept) as f64);
-            }
-            assert_eq!([usage(&node, "series"), usage(&node, "series_max")], [5003.0; 2]);
-        },
-    );
+        let points: Vec<u8> = numbered(5010).flat_map(|attribute| point(1.0, &[attribute])).collect();
+        for (client_id, kept) in [("second", 5000), ("third", 1), ("fourth", 0)] {
+            let (client, before) = (Instance::start(&node, client_id).await, usage(&node, "dropped_total"));
+            assert_eq!(client.push(payload(&[gauge("many", &points)])).await, ErrorCode::NONE);
+            assert_eq!(reported(&node, client_id).len(), kept.min(GroupTelemetry::VALUES_MAX));
+            assert_eq!(
+                query(&node, "g", client_id).is_truncated,
+                kept > GroupTelemetry::VALUES_MAX
+            );
+            assert_eq!(usage(&node, "dropped_total") - before, (5010 - kept) as f64);
+        }
+        assert_eq!([usage(&node, "series"), usage(&node, "series_max")], [5003.0; 2]);
+    });
 }
