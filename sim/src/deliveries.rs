@@ -275,11 +275,6 @@ impl Deliveries {
         state.is_closing && !state.is_busy
     }
 
-    pub fn done_count(&self) -> usize {
-        let state = self.0.lock();
-        state.records.values().filter(|record| record.is_done).count()
-    }
-
     /// Returns the records that the share group has lost. Call this function once the group's lag is zero. A record that no
     /// consumer received counts as lost, unless enough fetch responses were lost for the record to reach the delivery
     /// limit.

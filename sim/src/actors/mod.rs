@@ -61,18 +61,14 @@ pub fn start(simulation: &Simulation, world: &World) -> Vec<SimHost> {
         (Link::new(&world.swarm, io.clone(), &name), world.random.fork(&name), io)
     };
     let swarm = &world.swarm;
-    let (link, random, io) = host("admin".to_owned());
-    io.tasks
-        .spawn(TaskKind::Workload, admin::run(world.clone(), link, random));
+    spawn(world, host("admin".to_owned()), admin::run);
     for index in 0..swarm.idempotent_producers {
         let (link, random, io) = host(format!("idempotent-{index}"));
         let producer = idempotent_producer::IdempotentProducer::new(world.clone(), link, random);
         io.tasks.spawn(TaskKind::Workload, producer.run());
     }
     for index in 0..swarm.plain_producers {
-        let (link, random, io) = host(format!("plain-{index}"));
-        io.tasks
-            .spawn(TaskKind::Workload, plain_producer::run(world.clone(), link, random));
+        spawn(world, host(format!("plain-{index}")), plain_producer::run);
     }
     for index in 0..swarm.fetchers {
         let (link, random, io) = host(format!("fetcher-{index}"));
@@ -88,29 +84,29 @@ pub fn start(simulation: &Simulation, world: &World) -> Vec<SimHost> {
     start_transactional_producers(world, &mut host);
     start_share_groups(world, &mut host);
     start_operations(world, &mut host);
-    let (link, random, io) = host("lister".to_owned());
-    io.tasks
-        .spawn(TaskKind::Workload, list_offsets::run(world.clone(), link, random));
+    spawn(world, host("lister".to_owned()), list_offsets::run);
     if swarm.moves_replicas {
-        let (link, random, io) = host("mover".to_owned());
-        io.tasks
-            .spawn(TaskKind::Workload, mover::run(world.clone(), link, random));
+        spawn(world, host("mover".to_owned()), mover::run);
     }
     if swarm.deletes_records {
-        let (link, random, io) = host("deleter".to_owned());
-        io.tasks
-            .spawn(TaskKind::Workload, delete_records::run(world.clone(), link, random));
+        spawn(world, host("deleter".to_owned()), delete_records::run);
     }
     hosts
+}
+
+/// Runs an actor on its own host.
+fn spawn<F>(world: &World, (link, random, io): (Link, SimRandom, Io), actor: impl FnOnce(World, Link, SimRandom) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    io.tasks.spawn(TaskKind::Workload, actor(world.clone(), link, random));
 }
 
 /// Starts the clients for [`crate::operations::Operations`].
 fn start_operations(world: &World, host: &mut impl FnMut(String) -> (Link, SimRandom, Io)) {
     let operations = world.swarm.operations;
     if operations.reassignments {
-        let (link, random, io) = host("reassigner".to_owned());
-        io.tasks
-            .spawn(TaskKind::Workload, reassigner::run(world.clone(), link, random));
+        spawn(world, host("reassigner".to_owned()), reassigner::run);
     }
     if operations.balancer {
         let (_, random, io) = host("operator".to_owned());
@@ -118,19 +114,13 @@ fn start_operations(world: &World, host: &mut impl FnMut(String) -> (Link, SimRa
             .spawn(TaskKind::Workload, balancer::run(world.clone(), io.clone(), random));
     }
     if operations.throttles {
-        let (link, random, io) = host("throttler".to_owned());
-        io.tasks
-            .spawn(TaskKind::Workload, throttler::run(world.clone(), link, random));
+        spawn(world, host("throttler".to_owned()), throttler::run);
     }
     if operations.voter_changes {
-        let (link, random, io) = host("voter-changer".to_owned());
-        io.tasks
-            .spawn(TaskKind::Workload, voter_changer::run(world.clone(), link, random));
+        spawn(world, host("voter-changer".to_owned()), voter_changer::run);
     }
     if operations.follower_fetching {
-        let (link, random, io) = host("rack-consumer".to_owned());
-        io.tasks
-            .spawn(TaskKind::Workload, rack_consumer::run(world.clone(), link, random));
+        spawn(world, host("rack-consumer".to_owned()), rack_consumer::run);
     }
 }
 
@@ -171,9 +161,7 @@ fn start_share_groups(world: &World, host: &mut impl FnMut(String) -> (Link, Sim
         }
     }
     if world.swarm.shares.groups > 0 {
-        let (link, random, io) = host("queue".to_owned());
-        io.tasks
-            .spawn(TaskKind::Workload, queue_producer::run(world.clone(), link, random));
+        spawn(world, host("queue".to_owned()), queue_producer::run);
     }
 }
 
