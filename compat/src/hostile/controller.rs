@@ -26,6 +26,11 @@ pub(super) fn row(name: &str, api: &'static str, version: i16, request: &Value) 
     Ok(Row::request(name, api, version, request)?.sent_to_controller())
 }
 
+/// Returns a row whose name starts with its API.
+fn api_row(api: &'static str, name: &str, version: i16, request: &Value) -> Result<Row> {
+    row(&format!("{api}: {name}"), api, version, request)
+}
+
 fn brokers() -> Result<Vec<Row>> {
     let registration = |cluster: &str, id: i32| {
         json!({"brokerId": id, "clusterId": cluster, "incarnationId": SOME_ID, "listeners": [], "features": [],
@@ -36,30 +41,20 @@ fn brokers() -> Result<Vec<Row>> {
             "wantShutDown": false, "offlineLogDirs": []})
     };
     Ok(vec![
-        row(
-            "BrokerRegistration: another cluster",
+        api_row(
             "BrokerRegistration",
+            "another cluster",
             4,
             &registration(OTHER_CLUSTER, 9),
         )?,
-        row(
-            "BrokerRegistration: the id of a broker that lives",
+        api_row(
             "BrokerRegistration",
+            "the id of a broker that lives",
             4,
             &registration(CLUSTER, 1),
         )?,
-        row(
-            "BrokerHeartbeat: unknown broker",
-            "BrokerHeartbeat",
-            1,
-            &heartbeat(9, 1),
-        )?,
-        row(
-            "BrokerHeartbeat: another epoch",
-            "BrokerHeartbeat",
-            1,
-            &heartbeat(1, 1_000_000),
-        )?,
+        api_row("BrokerHeartbeat", "unknown broker", 1, &heartbeat(9, 1))?,
+        api_row("BrokerHeartbeat", "another epoch", 1, &heartbeat(1, 1_000_000))?,
     ])
 }
 
@@ -73,60 +68,20 @@ fn partitions_and_ids() -> Result<Vec<Row>> {
     };
     let ids = |id: i32, epoch: i64| json!({"brokerId": id, "brokerEpoch": epoch});
     Ok(vec![
-        row("AlterPartition: unknown broker", "AlterPartition", 3, &alter(9, 1))?,
-        row(
-            "AlterPartition: another epoch",
-            "AlterPartition",
-            3,
-            &alter(1, 1_000_000),
-        )?,
-        row(
-            "AssignReplicasToDirs: unknown broker",
-            "AssignReplicasToDirs",
-            0,
-            &assign(9, 1),
-        )?,
-        row(
-            "AssignReplicasToDirs: another epoch",
-            "AssignReplicasToDirs",
-            0,
-            &assign(1, 1_000_000),
-        )?,
-        row(
-            "AllocateProducerIds: unknown broker",
-            "AllocateProducerIds",
-            0,
-            &ids(9, 1),
-        )?,
-        row(
-            "AllocateProducerIds: another epoch",
-            "AllocateProducerIds",
-            0,
-            &ids(1, 1_000_000),
-        )?,
-        row(
-            "UnregisterBroker: unknown broker",
-            "UnregisterBroker",
-            0,
-            &json!({"brokerId": 9}),
-        )?,
-        row(
-            "UnregisterBroker: negative broker",
-            "UnregisterBroker",
-            0,
-            &json!({"brokerId": -1}),
-        )?,
+        api_row("AlterPartition", "unknown broker", 3, &alter(9, 1))?,
+        api_row("AlterPartition", "another epoch", 3, &alter(1, 1_000_000))?,
+        api_row("AssignReplicasToDirs", "unknown broker", 0, &assign(9, 1))?,
+        api_row("AssignReplicasToDirs", "another epoch", 0, &assign(1, 1_000_000))?,
+        api_row("AllocateProducerIds", "unknown broker", 0, &ids(9, 1))?,
+        api_row("AllocateProducerIds", "another epoch", 0, &ids(1, 1_000_000))?,
+        api_row("UnregisterBroker", "unknown broker", 0, &json!({"brokerId": 9}))?,
+        api_row("UnregisterBroker", "negative broker", 0, &json!({"brokerId": -1}))?,
     ])
 }
 
 fn quorum() -> Result<Vec<Row>> {
     let another = json!({"topics": [{"topicName": "t", "partitions": [{"partitionIndex": 0}]}]});
-    Ok(vec![row(
-        "DescribeQuorum: another topic",
-        "DescribeQuorum",
-        2,
-        &another,
-    )?])
+    Ok(vec![api_row("DescribeQuorum", "another topic", 2, &another)?])
 }
 
 /// Returns requests sent to a listener that does not support their API.

@@ -34,15 +34,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
 fn check_rate(node: &Node) -> Result<()> {
     topic::create(node, TOPIC, 1, &[])?;
     let quota = format!("producer_byte_rate={BYTES_PER_SECOND}");
-    let arguments = [
-        "--alter",
-        "--entity-type",
-        "clients",
-        "--entity-name",
-        "limited",
-        "--add-config",
-        &quota,
-    ];
+    let arguments = format!("--alter --entity-type clients --entity-name limited --add-config {quota}");
     run_tool(node, "configs", &arguments)?;
     let records = SECONDS * BYTES_PER_SECOND as usize / RECORD_BYTES;
 
@@ -64,34 +56,22 @@ fn check_rate(node: &Node) -> Result<()> {
 
 /// Produces records and returns the time taken, excluding the tool's startup.
 fn produce(node: &Node, client_id: &str, records: usize) -> Result<Duration> {
-    let (records, size) = (records.to_string(), RECORD_BYTES.to_string());
-    let client_id = format!("client.id={client_id}");
-    let arguments = [
-        "--topic",
-        TOPIC,
-        "--num-records",
-        &records,
-        "--record-size",
-        &size,
-        "--throughput",
-        "-1",
-        "--command-property",
-        &client_id,
-    ];
+    let load = format!("--topic {TOPIC} --num-records {records} --record-size {RECORD_BYTES} --throughput -1");
+    let arguments = format!("{load} --command-property client.id={client_id}");
     let started = Instant::now();
     let output = run_tool(node, "producer-perf-test", &arguments)?;
     let last = output.lines().last().unwrap_or_default();
     let rate = last.split(", ").find_map(|part| part.split_once(" records/sec"));
     let rate: f64 = rate.with_context(|| format!("no rate in: {last}"))?.0.parse()?;
-    let duration = Duration::from_secs_f64(records.parse::<f64>()? / rate);
+    let duration = Duration::from_secs_f64(records as f64 / rate);
     ensure!(duration <= started.elapsed(), "{last}");
     Ok(duration)
 }
 
-fn run_tool(node: &Node, name: &str, arguments: &[&str]) -> Result<String> {
+fn run_tool(node: &Node, name: &str, arguments: &str) -> Result<String> {
     let tool = apache_kafka::tool(name, &["--bootstrap-server", &node.bootstrap()])?;
     let output = tool
-        .arguments(arguments)
+        .arguments(&Vec::from_iter(arguments.split(' ')))
         .timeout(Duration::from_secs(180))
         .run_checked()?;
     Ok(output.stdout)
