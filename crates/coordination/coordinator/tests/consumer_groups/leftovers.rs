@@ -1,17 +1,12 @@
 //! Tests a coordinator whose replica became the leader after being offline for longer than the tombstone retention.
 
+use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, REGEX_RESOLVES_TO_BAR};
 use super::script::check;
 
 #[test]
 fn a_leftover_member_whose_partitions_were_reassigned_is_removed() {
-    check(
-        "> heartbeat g m1 topics=foo
-         member g m1 [foo]
-         epoch g 2
-         target g m1 foo:0/1/2/3/4/5
-         target-epoch g 2
-         current g m1 stable 2<-0 foo:0@2/1@2/2@2/3@2/4@2/5@2
-         = m1 2 foo:0/1/2/3/4/5
+    check(&format!(
+        "{CONSUMER_JOINS_FOO}
          > heartbeat g m1 epoch=-1
          current g m1 tombstone
          target g m1 tombstone
@@ -38,20 +33,14 @@ fn a_leftover_member_whose_partitions_were_reassigned_is_removed() {
          = m2 5
          > restart
          > describe g
-         = Stable 5/5 uniform m2(5 1 [foo:0/1/2/3/4/5] [foo:0/1/2/3/4/5])",
-    );
+         = Stable 5/5 uniform m2(5 1 [foo:0/1/2/3/4/5] [foo:0/1/2/3/4/5])"
+    ));
 }
 
 #[test]
 fn targets_and_regexes_without_a_member_are_deleted() {
-    check(
-        "> heartbeat g m1 regex=ba.
-         member g m1 [] regex=ba.
-         current g m1 stable 1<-0
-         = m1 1 nothing
-         > wait 0
-         regex g ba. [bar]
-         epoch g 2
+    check(&format!(
+        "{REGEX_RESOLVES_TO_BAR}
          > heartbeat g m1 epoch=1
          target g m1 bar:0/1/2
          target-epoch g 2
@@ -78,20 +67,14 @@ fn targets_and_regexes_without_a_member_are_deleted() {
          target g m1 tombstone
          regex g ba. tombstone
          epoch g 5
-         > restart",
-    );
+         > restart"
+    ));
 }
 
 #[test]
 fn a_member_without_a_metadata_record_must_rejoin() {
-    check(
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{CONSUMER_JOINS_BAR}
          > lose member g m1
          > restart
          current g m1 tombstone
@@ -100,6 +83,6 @@ fn a_member_without_a_metadata_record_must_rejoin() {
          epoch g 3
          target-epoch g 3
          > heartbeat g m1 epoch=2
-         = UNKNOWN_MEMBER_ID Member m1 is not a member of group g.",
-    );
+         = UNKNOWN_MEMBER_ID Member m1 is not a member of group g."
+    ));
 }

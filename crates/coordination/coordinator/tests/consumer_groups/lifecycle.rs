@@ -1,37 +1,26 @@
 //! Tests joining, heartbeats, partition movement, leaving and rejected requests in consumer groups. The expected records
 //! and responses match those of Kafka 4.3.1's GroupMetadataManager.
 
+use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO};
 use super::script::{check, check_with};
 
 #[test]
 fn the_first_member_gets_all_partitions() {
-    check(
-        "> heartbeat g m1 topics=foo
-         member g m1 [foo]
-         epoch g 2
-         target g m1 foo:0/1/2/3/4/5
-         target-epoch g 2
-         current g m1 stable 2<-0 foo:0@2/1@2/2@2/3@2/4@2/5@2
-         = m1 2 foo:0/1/2/3/4/5
+    check(&format!(
+        "{CONSUMER_JOINS_FOO}
          > heartbeat g m1 epoch=2
          = m1 2
          > heartbeat g m1 epoch=2 timeout=60000 topics=foo owned=foo:0/1/2/3/4/5
          = m1 2 foo:0/1/2/3/4/5
          > describe g
-         = Stable 2/2 uniform m1(2 1 [foo:0/1/2/3/4/5] [foo:0/1/2/3/4/5])",
-    );
+         = Stable 2/2 uniform m1(2 1 [foo:0/1/2/3/4/5] [foo:0/1/2/3/4/5])"
+    ));
 }
 
 #[test]
 fn a_partition_is_revoked_before_it_is_reassigned() {
-    check(
-        "> heartbeat g m1 topics=foo
-         member g m1 [foo]
-         epoch g 2
-         target g m1 foo:0/1/2/3/4/5
-         target-epoch g 2
-         current g m1 stable 2<-0 foo:0@2/1@2/2@2/3@2/4@2/5@2
-         = m1 2 foo:0/1/2/3/4/5
+    check(&format!(
+        "{CONSUMER_JOINS_FOO}
          > heartbeat g m2 topics=foo
          member g m2 [foo]
          epoch g 3
@@ -61,8 +50,8 @@ fn a_partition_is_revoked_before_it_is_reassigned() {
          current g m2 stable 3<-3 foo:3@3/4@3/5@3
          = m2 3 foo:3/4/5
          > describe g
-         = Stable 3/3 uniform m1(3 1 [foo:0/1/2] [foo:0/1/2]) m2(3 1 [foo:3/4/5] [foo:3/4/5])",
-    );
+         = Stable 3/3 uniform m1(3 1 [foo:0/1/2] [foo:0/1/2]) m2(3 1 [foo:3/4/5] [foo:3/4/5])"
+    ));
 }
 
 #[test]
@@ -115,13 +104,7 @@ fn the_partitions_of_a_member_that_leaves_are_reassigned() {
 #[test]
 fn member_epochs_are_validated() {
     check(
-        "> heartbeat g m1 topics=foo
-         member g m1 [foo]
-         epoch g 2
-         target g m1 foo:0/1/2/3/4/5
-         target-epoch g 2
-         current g m1 stable 2<-0 foo:0@2/1@2/2@2/3@2/4@2/5@2
-         = m1 2 foo:0/1/2/3/4/5
+        &format!("{CONSUMER_JOINS_FOO}
          > heartbeat g m1 epoch=3
          = FENCED_MEMBER_EPOCH The consumer group member has a greater member epoch (3) than the one known by the group coordinator (2). The member must abandon all its partitions and rejoin.
          > heartbeat g m1 epoch=1
@@ -144,7 +127,7 @@ fn member_epochs_are_validated() {
          > heartbeat other m1 epoch=1
          = GROUP_ID_NOT_FOUND Consumer group other not found.
          > heartbeat other m1 epoch=-1
-         = GROUP_ID_NOT_FOUND Group other not found.",
+         = GROUP_ID_NOT_FOUND Group other not found."),
     );
 }
 
@@ -179,17 +162,13 @@ fn invalid_heartbeats_are_rejected() {
     );
     check_with(
         "group.consumer.max.size=1",
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
-         > heartbeat g m2 topics=bar
-         = GROUP_MAX_SIZE_REACHED The consumer group has reached its maximum capacity of 1 members.
-         > heartbeat g m1 epoch=2
-         = m1 2",
+        &format!(
+            "{CONSUMER_JOINS_BAR}
+             > heartbeat g m2 topics=bar
+             = GROUP_MAX_SIZE_REACHED The consumer group has reached its maximum capacity of 1 members.
+             > heartbeat g m1 epoch=2
+             = m1 2"
+        ),
     );
 }
 
@@ -295,34 +274,30 @@ fn changed_topics_are_assigned_with_the_next_heartbeat() {
 fn target_assignments_respect_the_assignment_interval() {
     check_with(
         "group.consumer.assignment.interval.ms=1000",
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
-         > wait 400
-         > heartbeat g m2 topics=bar
-         member g m2 [bar]
-         epoch g 3
-         current g m2 stable 2<-0
-         = m2 2 nothing
-         > describe g
-         = Assigning 3/2 uniform m1(2 1 [bar:0/1/2] [bar:0/1/2]) m2(2 1 [] [])
-         > wait 599
-         > heartbeat g m1 epoch=2
-         = m1 2
-         > wait 1
-         > heartbeat g m1 epoch=2
-         target g m1 bar:0/1
-         target g m2 bar:2
-         target-epoch g 3
-         current g m1 unrevoked 2<-2 bar:0@2/1@2 revoking bar:2@2
-         = m1 2 bar:0/1
-         > heartbeat g m2 epoch=2
-         current g m2 unreleased 3<-2
-         = m2 3",
+        &format!(
+            "{CONSUMER_JOINS_BAR}
+             > wait 400
+             > heartbeat g m2 topics=bar
+             member g m2 [bar]
+             epoch g 3
+             current g m2 stable 2<-0
+             = m2 2 nothing
+             > describe g
+             = Assigning 3/2 uniform m1(2 1 [bar:0/1/2] [bar:0/1/2]) m2(2 1 [] [])
+             > wait 599
+             > heartbeat g m1 epoch=2
+             = m1 2
+             > wait 1
+             > heartbeat g m1 epoch=2
+             target g m1 bar:0/1
+             target g m2 bar:2
+             target-epoch g 3
+             current g m1 unrevoked 2<-2 bar:0@2/1@2 revoking bar:2@2
+             = m1 2 bar:0/1
+             > heartbeat g m2 epoch=2
+             current g m2 unreleased 3<-2
+             = m2 3"
+        ),
     );
 }
 
@@ -330,23 +305,19 @@ fn target_assignments_respect_the_assignment_interval() {
 fn a_backward_clock_step_does_not_delay_the_assignment() {
     check_with(
         "group.consumer.assignment.interval.ms=1000",
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
-         > restart
-         > wait -300000
-         > heartbeat g m2 topics=bar
-         member g m2 [bar]
-         epoch g 3
-         target g m1 bar:0/1
-         target g m2 bar:2
-         target-epoch g 3
-         current g m2 unreleased 3<-0
-         = m2 3 nothing",
+        &format!(
+            "{CONSUMER_JOINS_BAR}
+             > restart
+             > wait -300000
+             > heartbeat g m2 topics=bar
+             member g m2 [bar]
+             epoch g 3
+             target g m1 bar:0/1
+             target g m2 bar:2
+             target-epoch g 3
+             current g m2 unreleased 3<-0
+             = m2 3 nothing"
+        ),
     );
 }
 
@@ -354,41 +325,31 @@ fn a_backward_clock_step_does_not_delay_the_assignment() {
 fn configuration_changes_apply_to_existing_groups() {
     check_with(
         "group.consumer.assignment.interval.ms=1000",
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
-         > broker-config group.consumer.assignment.interval.ms=0
-         > heartbeat g m2 topics=bar
-         member g m2 [bar]
-         epoch g 3
-         target g m1 bar:0/1
-         target g m2 bar:2
-         target-epoch g 3
-         current g m2 unreleased 3<-0
-         = m2 3 nothing
-         > config g consumer.assignment.interval.ms=5000
-         > heartbeat g m3 topics=bar
-         member g m3 [bar]
-         epoch g 4
-         current g m3 stable 3<-0
-         = m3 3 nothing",
+        &format!(
+            "{CONSUMER_JOINS_BAR}
+             > broker-config group.consumer.assignment.interval.ms=0
+             > heartbeat g m2 topics=bar
+             member g m2 [bar]
+             epoch g 3
+             target g m1 bar:0/1
+             target g m2 bar:2
+             target-epoch g 3
+             current g m2 unreleased 3<-0
+             = m2 3 nothing
+             > config g consumer.assignment.interval.ms=5000
+             > heartbeat g m3 topics=bar
+             member g m3 [bar]
+             epoch g 4
+             current g m3 stable 3<-0
+             = m3 3 nothing"
+        ),
     );
 }
 
 #[test]
 fn a_failed_append_leaves_the_group_unchanged() {
-    check(
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{CONSUMER_JOINS_BAR}
          > fails heartbeat g m2 topics=bar
          > fails heartbeat g m1 epoch=-1
          > fails heartbeat other m1 topics=foo
@@ -402,20 +363,14 @@ fn a_failed_append_leaves_the_group_unchanged() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
-         target-epoch g 3",
-    );
+         target-epoch g 3"
+    ));
 }
 
 #[test]
 fn offsets_are_committed_in_the_epoch_of_the_assignment_or_later() {
-    check(
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{CONSUMER_JOINS_BAR}
          > heartbeat g m1 epoch=2 topics=foo,bar
          member g m1 [bar,foo]
          epoch g 3
@@ -438,6 +393,6 @@ fn offsets_are_committed_in_the_epoch_of_the_assignment_or_later() {
          > commit g at=foo:0
          = UNKNOWN_MEMBER_ID
          > commit g m1 epoch=3 at=foo:0 v=8
-         = UNSUPPORTED_VERSION",
-    );
+         = UNSUPPORTED_VERSION"
+    ));
 }

@@ -1,5 +1,6 @@
 //! Tests the migration from a classic group to a consumer group and back.
 
+use super::prefixes::{CONSUMER_JOINS_BAR, STATIC_CONSUMER_JOINS_BAR};
 use super::script::{check, check_with};
 
 #[test]
@@ -75,14 +76,8 @@ fn the_first_consumer_protocol_member_upgrades_the_group_and_the_last_one_downgr
 
 #[test]
 fn a_static_member_that_returns_to_the_classic_protocol_downgrades_the_group() {
-    check(
-        "> heartbeat g m1 i=i1 topics=bar
-         member g m1 [bar] i=i1
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{STATIC_CONSUMER_JOINS_BAR}
          > join g i=i1 topics=bar
          current g m1 tombstone
          target g m1 tombstone
@@ -104,16 +99,10 @@ fn a_static_member_that_returns_to_the_classic_protocol_downgrades_the_group() {
          > sync g AAAAAAAAQACAAAAAAAAAAg i=i1 gen=2
          = assigned bar:0/1/2
          > describe g
-         = GROUP_ID_NOT_FOUND Group g is not a consumer group.",
-    );
-    check(
-        "> heartbeat g m1 i=i1 topics=bar
-         member g m1 [bar] i=i1
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+         = GROUP_ID_NOT_FOUND Group g is not a consumer group."
+    ));
+    check(&format!(
+        "{STATIC_CONSUMER_JOINS_BAR}
          > join g i=i1 topics=bar,foo
          current g m1 tombstone
          target g m1 tombstone
@@ -133,20 +122,14 @@ fn a_static_member_that_returns_to_the_classic_protocol_downgrades_the_group() {
          = AAAAAAAAQACAAAAAAAAAAg 0 range
          > wait 0
          > sync g AAAAAAAAQACAAAAAAAAAAg i=i1 gen=2
-         = REBALANCE_IN_PROGRESS",
-    );
+         = REBALANCE_IN_PROGRESS"
+    ));
 }
 
 #[test]
 fn a_downgrade_preserves_the_supported_protocols_of_members() {
-    check(
-        "> heartbeat g m1 i=i1 topics=bar
-         member g m1 [bar] i=i1
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{STATIC_CONSUMER_JOINS_BAR}
          > join g i=i1 topics=bar p=range,roundrobin
          current g m1 tombstone
          target g m1 tombstone
@@ -168,8 +151,8 @@ fn a_downgrade_preserves_the_supported_protocols_of_members() {
          > join g i=i2 topics=bar p=sticky
          = INCONSISTENT_GROUP_PROTOCOL
          > join g i=i2 topics=bar p=roundrobin
-         = parked",
-    );
+         = parked"
+    ));
 }
 
 #[test]
@@ -267,36 +250,32 @@ fn a_group_that_cannot_be_downgraded_remains_a_consumer_group() {
     for properties in ["group.consumer.migration.policy=upgrade", "group.max.size=1"] {
         check_with(
             properties,
-            "> heartbeat g m1 topics=bar
-             member g m1 [bar]
-             epoch g 2
-             target g m1 bar:0/1/2
-             target-epoch g 2
-             current g m1 stable 2<-0 bar:0@2/1@2/2@2
-             = m1 2 bar:0/1/2
-             > join g c1 topics=foo
-             member g c1 [foo] classic=range
-             epoch g 3
-             target g c1 foo:0/1/2/3/4/5
-             target-epoch g 3
-             current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
-             = c1 3 range
-             > join g c2 topics=foo
-             member g c2 [foo] classic=range
-             epoch g 4
-             target g c1 foo:0/1/2
-             target g c2 foo:3/4/5
-             target-epoch g 4
-             current g c2 unreleased 4<-0
-             = c2 4 range
-             > heartbeat g m1 epoch=-1
-             current g m1 tombstone
-             target g m1 tombstone
-             member g m1 tombstone
-             epoch g 5
-             = m1 -1
-             > describe g
-             = Assigning 5/4 uniform c1(3 0 [foo:0/1/2/3/4/5] [foo:0/1/2]) c2(4 0 [] [foo:3/4/5])",
+            &format!(
+                "{CONSUMER_JOINS_BAR}
+                 > join g c1 topics=foo
+                 member g c1 [foo] classic=range
+                 epoch g 3
+                 target g c1 foo:0/1/2/3/4/5
+                 target-epoch g 3
+                 current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
+                 = c1 3 range
+                 > join g c2 topics=foo
+                 member g c2 [foo] classic=range
+                 epoch g 4
+                 target g c1 foo:0/1/2
+                 target g c2 foo:3/4/5
+                 target-epoch g 4
+                 current g c2 unreleased 4<-0
+                 = c2 4 range
+                 > heartbeat g m1 epoch=-1
+                 current g m1 tombstone
+                 target g m1 tombstone
+                 member g m1 tombstone
+                 epoch g 5
+                 = m1 -1
+                 > describe g
+                 = Assigning 5/4 uniform c1(3 0 [foo:0/1/2/3/4/5] [foo:0/1/2]) c2(4 0 [] [foo:3/4/5])"
+            ),
         );
     }
 }

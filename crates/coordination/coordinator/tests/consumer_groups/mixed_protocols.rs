@@ -1,17 +1,12 @@
 //! Tests consumer groups that have classic-protocol members.
 
+use super::prefixes::CONSUMER_JOINS_BAR;
 use super::script::{check, check_with};
 
 #[test]
 fn a_classic_member_joins_syncs_and_leaves() {
-    check(
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{CONSUMER_JOINS_BAR}
          > join g topics=bar
          = MEMBER_ID_REQUIRED
          > join g c1 topics=bar
@@ -61,20 +56,14 @@ fn a_classic_member_joins_syncs_and_leaves() {
          target g c1 tombstone
          member g c1 tombstone
          epoch g 4
-         = NONE",
-    );
+         = NONE"
+    ));
 }
 
 #[test]
 fn a_classic_member_revokes_partitions_by_rejoining() {
-    check(
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{CONSUMER_JOINS_BAR}
          > join g c1 topics=foo
          member g c1 [foo] classic=range
          epoch g 3
@@ -111,20 +100,14 @@ fn a_classic_member_revokes_partitions_by_rejoining() {
          = c1 4 range
          > heartbeat g m1 epoch=4
          current g m1 stable 4<-4 bar:0@2/1@2/2@2,foo:5@4
-         = m1 4 bar:0/1/2,foo:5",
-    );
+         = m1 4 bar:0/1/2,foo:5"
+    ));
 }
 
 #[test]
 fn a_classic_member_is_fenced_if_it_does_not_join_or_sync_in_time() {
-    check(
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{CONSUMER_JOINS_BAR}
          > join g c1 topics=foo timeout=5000 session=10000
          member g c1 [foo] classic=range
          epoch g 3
@@ -170,20 +153,14 @@ fn a_classic_member_is_fenced_if_it_does_not_join_or_sync_in_time() {
          current g c1 tombstone
          target g c1 tombstone
          member g c1 tombstone
-         epoch g 7",
-    );
+         epoch g 7"
+    ));
 }
 
 #[test]
 fn incompatible_classic_members_are_rejected() {
-    check(
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{CONSUMER_JOINS_BAR}
          > join g c1 topics=bar type=connect
          = INCONSISTENT_GROUP_PROTOCOL
          > join g c1 raw=x
@@ -196,19 +173,15 @@ fn incompatible_classic_members_are_rejected() {
          current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
          = c1 3 range
          > join g c2 topics=foo p=cooperative
-         = INCONSISTENT_GROUP_PROTOCOL",
-    );
+         = INCONSISTENT_GROUP_PROTOCOL"
+    ));
     check_with(
         "group.consumer.migration.policy=disabled",
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
-         > join g c1 topics=bar
-         = INCONSISTENT_GROUP_PROTOCOL",
+        &format!(
+            "{CONSUMER_JOINS_BAR}
+             > join g c1 topics=bar
+             = INCONSISTENT_GROUP_PROTOCOL"
+        ),
     );
 }
 
@@ -216,55 +189,51 @@ fn incompatible_classic_members_are_rejected() {
 fn a_group_of_only_classic_members_rebalances_when_an_assignment_is_due() {
     check_with(
         "group.consumer.assignment.interval.ms=1000 group.consumer.migration.policy=upgrade",
-        "> heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
-         > wait 1000
-         > join g c1 topics=foo
-         member g c1 [foo] classic=range
-         epoch g 3
-         target g c1 foo:0/1/2/3/4/5
-         target-epoch g 3
-         current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
-         = c1 3 range
-         > sync g c1 gen=3
-         = assigned foo:0/1/2/3/4/5
-         > join g c2 topics=foo
-         member g c2 [foo] classic=range
-         epoch g 4
-         current g c2 stable 3<-0
-         = c2 3 range
-         > sync g c2 gen=3
-         = assigned
-         > classic-heartbeat g c1 gen=3
-         = NONE
-         > heartbeat g m1 epoch=-1
-         current g m1 tombstone
-         target g m1 tombstone
-         member g m1 tombstone
-         epoch g 5
-         = m1 -1
-         > wait 999
-         > classic-heartbeat g c1 gen=3
-         = NONE
-         > wait 1
-         > classic-heartbeat g c1 gen=3
-         = REBALANCE_IN_PROGRESS
-         > classic-heartbeat g c2 gen=3
-         = REBALANCE_IN_PROGRESS
-         > join g c2 topics=foo
-         target g c1 foo:0/1/2
-         target g c2 foo:3/4/5
-         target-epoch g 5
-         current g c2 unreleased 5<-3
-         = c2 5 range
-         > sync g c2 gen=5
-         = assigned
-         > classic-heartbeat g c1 gen=3
-         = REBALANCE_IN_PROGRESS",
+        &format!(
+            "{CONSUMER_JOINS_BAR}
+             > wait 1000
+             > join g c1 topics=foo
+             member g c1 [foo] classic=range
+             epoch g 3
+             target g c1 foo:0/1/2/3/4/5
+             target-epoch g 3
+             current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
+             = c1 3 range
+             > sync g c1 gen=3
+             = assigned foo:0/1/2/3/4/5
+             > join g c2 topics=foo
+             member g c2 [foo] classic=range
+             epoch g 4
+             current g c2 stable 3<-0
+             = c2 3 range
+             > sync g c2 gen=3
+             = assigned
+             > classic-heartbeat g c1 gen=3
+             = NONE
+             > heartbeat g m1 epoch=-1
+             current g m1 tombstone
+             target g m1 tombstone
+             member g m1 tombstone
+             epoch g 5
+             = m1 -1
+             > wait 999
+             > classic-heartbeat g c1 gen=3
+             = NONE
+             > wait 1
+             > classic-heartbeat g c1 gen=3
+             = REBALANCE_IN_PROGRESS
+             > classic-heartbeat g c2 gen=3
+             = REBALANCE_IN_PROGRESS
+             > join g c2 topics=foo
+             target g c1 foo:0/1/2
+             target g c2 foo:3/4/5
+             target-epoch g 5
+             current g c2 unreleased 5<-3
+             = c2 5 range
+             > sync g c2 gen=5
+             = assigned
+             > classic-heartbeat g c1 gen=3
+             = REBALANCE_IN_PROGRESS"
+        ),
     );
 }

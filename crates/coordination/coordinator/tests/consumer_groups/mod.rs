@@ -7,6 +7,7 @@ mod migration;
 mod mixed_protocols;
 mod parse;
 mod parse_streams;
+mod prefixes;
 mod random;
 mod random_shares;
 mod random_streams;

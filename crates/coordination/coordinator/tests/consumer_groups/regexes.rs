@@ -1,17 +1,12 @@
 //! Tests consumer group subscriptions by regular expression.
 
+use super::prefixes::REGEX_RESOLVES_TO_BAR;
 use super::script::check;
 
 #[test]
 fn a_regex_is_resolved_after_the_heartbeat_that_subscribes_to_it() {
-    check(
-        "> heartbeat g m1 regex=ba.
-         member g m1 [] regex=ba.
-         current g m1 stable 1<-0
-         = m1 1 nothing
-         > wait 0
-         regex g ba. [bar]
-         epoch g 2
+    check(&format!(
+        "{REGEX_RESOLVES_TO_BAR}
          > heartbeat g m1 epoch=1
          target g m1 bar:0/1/2
          target-epoch g 2
@@ -40,8 +35,8 @@ fn a_regex_is_resolved_after_the_heartbeat_that_subscribes_to_it() {
          regex g ba. tombstone
          epoch g 5
          target-epoch g 5
-         = m1 -1",
-    );
+         = m1 -1"
+    ));
 }
 
 #[test]
@@ -60,14 +55,8 @@ fn a_regex_matches_only_topics_that_the_member_may_describe() {
 
 #[test]
 fn new_topics_are_matched_after_a_backward_clock_step() {
-    check(
-        "> heartbeat g m1 regex=ba.
-         member g m1 [] regex=ba.
-         current g m1 stable 1<-0
-         = m1 1 nothing
-         > wait 0
-         regex g ba. [bar]
-         epoch g 2
+    check(&format!(
+        "{REGEX_RESOLVES_TO_BAR}
          > restart
          > wait -300000
          > topics baz=1
@@ -78,20 +67,14 @@ fn new_topics_are_matched_after_a_backward_clock_step() {
          = m1 2 bar:0/1/2
          > wait 0
          regex g ba. [bar,baz]
-         epoch g 3",
-    );
+         epoch g 3"
+    ));
 }
 
 #[test]
 fn new_topics_are_matched_at_most_every_ten_seconds() {
-    check(
-        "> heartbeat g m1 regex=ba.
-         member g m1 [] regex=ba.
-         current g m1 stable 1<-0
-         = m1 1 nothing
-         > wait 0
-         regex g ba. [bar]
-         epoch g 2
+    check(&format!(
+        "{REGEX_RESOLVES_TO_BAR}
          > heartbeat g m1 epoch=1
          target g m1 bar:0/1/2
          target-epoch g 2
@@ -122,8 +105,8 @@ fn new_topics_are_matched_at_most_every_ten_seconds() {
          target g m1 baz:0
          target-epoch g 4
          current g m1 unrevoked 3<-3 baz:0@3 revoking bar:0@2/1@2/2@2
-         = m1 3 baz:0",
-    );
+         = m1 3 baz:0"
+    ));
 }
 
 #[test]

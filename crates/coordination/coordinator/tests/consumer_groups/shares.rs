@@ -2,6 +2,7 @@
 //! expected records and responses match those of Kafka 4.3.1's GroupMetadataManager, except that altering offsets bumps the
 //! group epoch.
 
+use super::prefixes::SHARE_MEMBER_JOINS_BAR;
 use super::script::{check, check_with};
 
 #[test]
@@ -185,16 +186,8 @@ fn invalid_heartbeats_are_rejected() {
 
 #[test]
 fn added_partitions_and_deleted_topics_update_the_share_state() {
-    check(
-        "> share g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         state g initializing bar:0/1/2
-         = m1 2 nothing
-         initialize g 2 bar:0/1/2
+    check(&format!(
+        "{SHARE_MEMBER_JOINS_BAR}
          > state-change-succeeds
          state g initialized bar:0/1/2
          > topics bar=4
@@ -222,22 +215,14 @@ fn added_partitions_and_deleted_topics_update_the_share_state() {
          target g m1
          target-epoch g 5
          current g m1 5<-4
-         = m1 5 nothing",
-    );
+         = m1 5 nothing"
+    ));
 }
 
 #[test]
 fn a_failed_or_interrupted_initialization_is_retried() {
-    check(
-        "> share g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         state g initializing bar:0/1/2
-         = m1 2 nothing
-         initialize g 2 bar:0/1/2
+    check(&format!(
+        "{SHARE_MEMBER_JOINS_BAR}
          > state-change-fails
          state g
          > share g m1 epoch=2
@@ -264,22 +249,14 @@ fn a_failed_or_interrupted_initialization_is_retried() {
          target g m1 bar:0/1/2
          target-epoch g 5
          current g m1 5<-4 bar:0/1/2
-         = m1 5 bar:0/1/2",
-    );
+         = m1 5 bar:0/1/2"
+    ));
 }
 
 #[test]
 fn a_state_change_without_a_response_is_resent_after_the_retry_interval() {
-    check(
-        "> share g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         state g initializing bar:0/1/2
-         = m1 2 nothing
-         initialize g 2 bar:0/1/2
+    check(&format!(
+        "{SHARE_MEMBER_JOINS_BAR}
          > wait 29999
          > share g m1 epoch=2
          = m1 2
@@ -289,22 +266,14 @@ fn a_state_change_without_a_response_is_resent_after_the_retry_interval() {
          target-epoch g 3
          current g m1 3<-2
          = m1 3
-         initialize g 3 bar:0/1/2",
-    );
+         initialize g 3 bar:0/1/2"
+    ));
 }
 
 #[test]
 fn a_group_is_deleted_after_its_share_state() {
-    check(
-        "> share g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         state g initializing bar:0/1/2
-         = m1 2 nothing
-         initialize g 2 bar:0/1/2
+    check(&format!(
+        "{SHARE_MEMBER_JOINS_BAR}
          > state-change-succeeds
          state g initialized bar:0/1/2
          > delete g
@@ -336,8 +305,8 @@ fn a_group_is_deleted_after_its_share_state() {
          epoch g tombstone
          #6 NONE
          > share-describe g
-         = GROUP_ID_NOT_FOUND Group g not found.",
-    );
+         = GROUP_ID_NOT_FOUND Group g not found."
+    ));
 }
 
 #[test]
@@ -422,16 +391,8 @@ fn offsets_of_an_empty_group_can_be_altered_and_deleted() {
 
 #[test]
 fn leftover_records_of_departed_members_are_deleted() {
-    check(
-        "> share g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         state g initializing bar:0/1/2
-         = m1 2 nothing
-         initialize g 2 bar:0/1/2
+    check(&format!(
+        "{SHARE_MEMBER_JOINS_BAR}
          > state-change-succeeds
          state g initialized bar:0/1/2
          > share g m1 epoch=2
@@ -450,6 +411,6 @@ fn leftover_records_of_departed_members_are_deleted() {
          > lose target g m1 tombstone
          > restart
          target g m1 tombstone
-         epoch g 5",
-    );
+         epoch g 5"
+    ));
 }

@@ -1,17 +1,12 @@
 //! Tests static members (KIP-345) in consumer groups.
 
+use super::prefixes::STATIC_CONSUMER_JOINS_BAR;
 use super::script::check;
 
 #[test]
 fn a_static_member_keeps_its_assignment_across_a_restart() {
     check(
-        "> heartbeat g m1 i=i1 topics=bar
-         member g m1 [bar] i=i1
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+        &format!("{STATIC_CONSUMER_JOINS_BAR}
          > heartbeat g m2 i=i1 topics=bar
          = UNRELEASED_INSTANCE_ID Static member m2 with instance id i1 cannot join the group because the instance id is owned by m1 member.
          > heartbeat g m1 i=i1 epoch=-2
@@ -42,20 +37,14 @@ fn a_static_member_keeps_its_assignment_across_a_restart() {
          > heartbeat g m2 i=i1 epoch=-1
          = UNKNOWN_MEMBER_ID Instance id i1 is unknown.
          > heartbeat g m2 i=i1 epoch=2
-         = UNKNOWN_MEMBER_ID Instance id i1 is unknown.",
+         = UNKNOWN_MEMBER_ID Instance id i1 is unknown."),
     );
 }
 
 #[test]
 fn a_static_member_that_does_not_rejoin_is_removed() {
-    check(
-        "> heartbeat g m1 i=i1 topics=bar
-         member g m1 [bar] i=i1
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{STATIC_CONSUMER_JOINS_BAR}
          > heartbeat g m1 i=i1 epoch=-2
          current g m1 stable -2<-0 bar:0@0/1@0/2@0
          = m1 -2
@@ -64,20 +53,14 @@ fn a_static_member_that_does_not_rejoin_is_removed() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
-         target-epoch g 3",
-    );
+         target-epoch g 3"
+    ));
 }
 
 #[test]
 fn a_static_member_that_rejoins_with_another_subscription_gets_a_new_assignment() {
-    check(
-        "> heartbeat g m1 i=i1 topics=bar
-         member g m1 [bar] i=i1
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+    check(&format!(
+        "{STATIC_CONSUMER_JOINS_BAR}
          > heartbeat g m1 i=i1 epoch=-2
          current g m1 stable -2<-0 bar:0@0/1@0/2@0
          = m1 -2
@@ -93,6 +76,6 @@ fn a_static_member_that_rejoins_with_another_subscription_gets_a_new_assignment(
          target g m2 bar:0/1/2,foo:0/1/2/3/4/5
          target-epoch g 3
          current g m2 stable 3<-0 bar:0@0/1@0/2@0,foo:0@3/1@3/2@3/3@3/4@3/5@3
-         = m2 3 bar:0/1/2,foo:0/1/2/3/4/5",
-    );
+         = m2 3 bar:0/1/2,foo:0/1/2/3/4/5"
+    ));
 }

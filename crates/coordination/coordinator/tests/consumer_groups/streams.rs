@@ -1,35 +1,22 @@
 //! Tests streams groups: task movement, standby tasks, static members and application shutdown. The expected records and
 //! responses match those of Kafka 4.4.0's GroupMetadataManager.
 
+use super::prefixes::STREAMS_MEMBER_JOINS_BAR;
 use super::script::{Script, check, check_with};
 
 #[test]
 fn a_member_gets_the_tasks_of_its_topology() {
-    check(
-        "> streams g m1 reads=bar
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
+    check(&format!(
+        "{STREAMS_MEMBER_JOINS_BAR}
          > streams g m1 epoch=2
-         = m1 2",
-    );
+         = m1 2"
+    ));
 }
 
 #[test]
 fn a_task_is_revoked_before_it_is_reassigned() {
-    check(
-        "> streams g m1 reads=bar
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
+    check(&format!(
+        "{STREAMS_MEMBER_JOINS_BAR}
          > streams g m2 reads=bar
          member g m2 p-m2
          epoch g 3 ready
@@ -60,26 +47,19 @@ fn a_task_is_revoked_before_it_is_reassigned() {
          target g m2 0:0/1/2
          target-epoch g 4
          current g m2 stable 4<-3 0:0@4/1@4/2@3
-         = m2 4 0:0/1/2",
-    );
+         = m2 4 0:0/1/2"
+    ));
 }
 
 #[test]
 fn tasks_are_resent_to_a_member_that_missed_a_response() {
-    check(
-        "> streams g m1 reads=bar
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
+    check(&format!(
+        "{STREAMS_MEMBER_JOINS_BAR}
          > streams g m1 epoch=2 owned=0:0/1/2
          = m1 2
          > streams g m1 epoch=2 owned=0:0
-         = m1 2 0:0/1/2",
-    );
+         = m1 2 0:0/1/2"
+    ));
 }
 
 #[test]
@@ -217,15 +197,8 @@ fn a_static_member_keeps_its_tasks_across_a_restart() {
 
 #[test]
 fn a_member_can_request_the_shutdown_of_the_application() {
-    check(
-        "> streams g m1 reads=bar
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
+    check(&format!(
+        "{STREAMS_MEMBER_JOINS_BAR}
          > streams g m2 reads=bar
          member g m2 p-m2
          epoch g 3 ready
@@ -263,8 +236,8 @@ fn a_member_can_request_the_shutdown_of_the_application() {
          target g m3 0:0/1/2
          target-epoch g 6
          current g m3 stable 6<-0 0:0@6/1@6/2@6
-         = m3 6 0:0/1/2",
-    );
+         = m3 6 0:0/1/2"
+    ));
 }
 
 #[test]
@@ -370,15 +343,8 @@ fn invalid_heartbeats_are_rejected() {
 
 #[test]
 fn offset_commits_are_validated_against_the_member_epoch() {
-    check(
-        "> streams g m1 reads=bar
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
+    check(&format!(
+        "{STREAMS_MEMBER_JOINS_BAR}
          > commit g m1 epoch=2 at=bar:0
          offset g bar-0
          = NONE
@@ -430,21 +396,14 @@ fn offset_commits_are_validated_against_the_member_epoch() {
          topology g tombstone
          = NONE
          > streams-describe g
-         = GROUP_ID_NOT_FOUND Group g not found.",
-    );
+         = GROUP_ID_NOT_FOUND Group g not found."
+    ));
 }
 
 #[test]
 fn a_new_coordinator_restores_the_group_and_deletes_leftovers() {
-    check(
-        "> streams g m1 reads=bar
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
+    check(&format!(
+        "{STREAMS_MEMBER_JOINS_BAR}
          > restart
          > streams g m1 epoch=2
          = m1 2
@@ -466,8 +425,8 @@ fn a_new_coordinator_restores_the_group_and_deletes_leftovers() {
          target g m2 0:0/1/2
          target-epoch g 5
          current g m2 stable 5<-0 0:0@5/1@5/2@5
-         = m2 5 0:0/1/2",
-    );
+         = m2 5 0:0/1/2"
+    ));
 }
 
 #[test]
