@@ -1,6 +1,6 @@
 //! Tests the controller of a single-voter node, from formatting to topic creation and restarts.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use klamm_controller::{ControllerRequest, RequestContext};
@@ -20,12 +20,20 @@ use klamm_types::{ErrorCode, NodeId, Uuid};
 
 use crate::node::{CLUSTER_ID, Node, format_standalone};
 
-#[test]
-fn topics_survive_a_restart() {
+/// Runs `test` with a temporary directory that is formatted for a single voter.
+fn with_formatted_dir<F: Future<Output = ()>>(test: impl FnOnce(PathBuf) -> F) {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("d");
     block_on(async {
         format_standalone(&Io::real(1).unwrap(), &dir);
+        test(dir).await;
+    })
+    .unwrap();
+}
+
+#[test]
+fn topics_survive_a_restart() {
+    with_formatted_dir(|dir| async move {
         let node = Node::start(Io::real(2).unwrap(), &dir, "").await;
         let epoch = node.bring_up_broker(1).await;
         assert_eq!(node.create_topic("t").await, ErrorCode::NONE);
@@ -34,17 +42,8 @@ fn topics_survive_a_restart() {
             .await;
         let image = node.metadata.load().image.clone();
         assert_eq!(image.features.metadata_version, Some(MetadataVersion::V4_3_IV0));
-        let leader = image
-            .topics
-            .iter()
-            .next()
-            .unwrap()
-            .partitions
-            .values()
-            .next()
-            .unwrap()
-            .leader;
-        assert_eq!(leader, NodeId(1));
+        let topic = image.topics.iter().next().unwrap();
+        assert_eq!(topic.partitions.values().next().unwrap().leader, NodeId(1));
         node.stop().await;
 
         let node = Node::start(Io::real(2).unwrap(), &dir, "").await;
@@ -53,16 +52,12 @@ fn topics_survive_a_restart() {
         assert!(later > epoch);
         assert_eq!(node.quorum.status().leader.epoch.0, 2);
         node.stop().await;
-    })
-    .unwrap();
+    });
 }
 
 #[test]
 fn many_requests_share_few_syncs() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("d");
-    block_on(async {
-        format_standalone(&Io::real(1).unwrap(), &dir);
+    with_formatted_dir(|dir| async move {
         let node = Arc::new(Node::start(Io::real(2).unwrap(), &dir, "").await);
         node.bring_up_broker(1).await;
         let mut tasks = tokio::task::JoinSet::new();
@@ -79,16 +74,12 @@ fn many_requests_share_few_syncs() {
         let batches = klamm_records::Batches::new(&log).count();
         assert!(batches < 100, "{batches} batches for 200 requests");
         Arc::into_inner(node).unwrap().stop().await;
-    })
-    .unwrap();
+    });
 }
 
 #[test]
 fn a_broker_without_heartbeats_is_fenced() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("d");
-    block_on(async {
-        format_standalone(&Io::real(1).unwrap(), &dir);
+    with_formatted_dir(|dir| async move {
         let node = Node::start(Io::real(2).unwrap(), &dir, "").await;
         node.bring_up_broker(1).await;
         let is_fenced = |node: &Node| {
@@ -98,8 +89,7 @@ fn a_broker_without_heartbeats_is_fenced() {
         node.wait_until(|node| is_fenced(node) == Some(false)).await;
         node.wait_until(|node| is_fenced(node) == Some(true)).await;
         node.stop().await;
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -173,10 +163,7 @@ fn delegation_tokens_use_the_adjusted_wall_clock() {
 /// the next controller too.
 #[test]
 fn a_request_whose_records_cannot_be_encoded_does_not_stop_the_node() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("d");
-    block_on(async {
-        format_standalone(&Io::real(1).unwrap(), &dir);
+    with_formatted_dir(|dir| async move {
         let node = Node::start(Io::real(2).unwrap(), &dir, "").await;
         node.bring_up_broker(1).await;
         let metrics = |name: String| AlterConfigsResource {
@@ -207,8 +194,7 @@ fn a_request_whose_records_cannot_be_encoded_does_not_stop_the_node() {
         let short = ConfigResource::new(ResourceType::ClientMetrics, "short");
         assert_eq!(node.metadata.load().image.configs.for_resource(&short).count(), 0);
         node.stop().await;
-    })
-    .unwrap();
+    });
 }
 
 /// The number of disk threads reserved for the metadata log.
@@ -217,10 +203,7 @@ const QUORUM_THREADS: usize = 2;
 /// Regression test: a busy controller with a large log never became active, because each request restarted the read.
 #[test]
 fn a_read_continues_when_its_future_is_dropped() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("d");
-    block_on(async {
-        format_standalone(&Io::real(1).unwrap(), &dir);
+    with_formatted_dir(|dir| async move {
         let io = Io::real(1).unwrap();
         let node = Node::start(io.clone(), &dir, "").await;
         node.bring_up_broker(1).await;
@@ -260,16 +243,12 @@ fn a_read_continues_when_its_future_is_dropped() {
         // Allow more than one job, because the node may have started disk jobs that are unrelated to this read.
         assert!(started_reads < 10, "{started_reads} reads were started instead of one");
         node.stop().await;
-    })
-    .unwrap();
+    });
 }
 
 #[test]
 fn voters_change_while_the_controller_processes_requests() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("d");
-    block_on(async {
-        format_standalone(&Io::real(1).unwrap(), &dir);
+    with_formatted_dir(|dir| async move {
         let node = Arc::new(Node::start(Io::real(2).unwrap(), &dir, "broker.session.timeout.ms=1000000").await);
         node.bring_up_broker(1).await;
         let mut creators = tokio::task::JoinSet::new();
@@ -301,8 +280,7 @@ fn voters_change_while_the_controller_processes_requests() {
         node.wait_until(|node| node.metadata.load().image.topics.iter().count() == 200)
             .await;
         Arc::into_inner(node).unwrap().stop().await;
-    })
-    .unwrap();
+    });
 }
 
 /// Updates the only voter's endpoint to another port.

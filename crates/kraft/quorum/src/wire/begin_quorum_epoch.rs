@@ -74,7 +74,7 @@ impl QuorumHandle {
             .await;
         let reply = result.map(|result| result.reply);
         let Some(Reply::BeginQuorumEpoch(common)) = &reply else {
-            return error_response(super::top_level_error(reply.as_ref()).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
+            return error_response(super::top_level_error(reply.as_ref()));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let partition = begin_quorum_epoch_response::PartitionData {
@@ -103,12 +103,8 @@ impl QuorumHandle {
 }
 
 fn from_wire(request: &BeginQuorumEpochRequest) -> Option<message::BeginQuorumEpochRequest> {
-    let [topic] = request.topics.as_slice() else {
-        return None;
-    };
-    let [partition] = topic.partitions.as_slice() else {
-        return None;
-    };
+    let topic = super::only_element(&request.topics)?;
+    let partition = super::only_element(&topic.partitions)?;
     let is_metadata = topic.topic_name == METADATA_TOPIC && partition.partition_index == METADATA_PARTITION;
     let endpoints = request.leader_endpoints.iter().map(|endpoint| Endpoint {
         listener: endpoint.name.clone(),

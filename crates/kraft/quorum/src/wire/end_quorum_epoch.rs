@@ -77,7 +77,7 @@ impl QuorumHandle {
         let result = self.request(request.cluster_id, Request::EndQuorumEpoch(decoded)).await;
         let reply = result.map(|result| result.reply);
         let Some(Reply::EndQuorumEpoch(common)) = &reply else {
-            return error_response(super::top_level_error(reply.as_ref()).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
+            return error_response(super::top_level_error(reply.as_ref()));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let partition = end_quorum_epoch_response::PartitionData {
@@ -106,12 +106,8 @@ impl QuorumHandle {
 }
 
 fn from_wire(request: &EndQuorumEpochRequest) -> Option<message::EndQuorumEpochRequest> {
-    let [topic] = request.topics.as_slice() else {
-        return None;
-    };
-    let [partition] = topic.partitions.as_slice() else {
-        return None;
-    };
+    let topic = super::only_element(&request.topics)?;
+    let partition = super::only_element(&topic.partitions)?;
     let is_metadata = topic.topic_name == METADATA_TOPIC && partition.partition_index == METADATA_PARTITION;
     let endpoints = request.leader_endpoints.iter().map(|endpoint| Endpoint {
         listener: endpoint.name.clone(),

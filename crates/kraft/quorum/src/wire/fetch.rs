@@ -160,9 +160,7 @@ impl QuorumHandle {
             content,
         } = &result.reply
         else {
-            return error_response(
-                super::top_level_error(Some(&result.reply)).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-            );
+            return error_response(super::top_level_error(Some(&result.reply)));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let mut partition = PartitionData {
@@ -216,12 +214,8 @@ impl QuorumHandle {
 
 /// Converts the wire request. The topic is identified by either name or id, depending on the version.
 fn from_wire(request: &FetchRequest) -> Option<message::FetchRequest> {
-    let [topic] = request.topics.as_slice() else {
-        return None;
-    };
-    let [partition] = topic.partitions.as_slice() else {
-        return None;
-    };
+    let topic = super::only_element(&request.topics)?;
+    let partition = super::only_element(&topic.partitions)?;
     let is_topic = topic.topic == METADATA_TOPIC || topic.topic_id == Uuid::METADATA_TOPIC;
     let id = request.replica_id.max(request.replica_state.replica_id);
     (is_topic && partition.partition == METADATA_PARTITION).then(|| message::FetchRequest {

@@ -87,9 +87,7 @@ impl QuorumHandle {
             return error_response(ErrorCode::BROKER_NOT_AVAILABLE);
         };
         let Reply::FetchSnapshot { common, chunk } = &result.reply else {
-            return error_response(
-                super::top_level_error(Some(&result.reply)).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-            );
+            return error_response(super::top_level_error(Some(&result.reply)));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let mut partition = fetch_snapshot_response::PartitionSnapshot {

@@ -53,14 +53,18 @@ fn missing_partition_error(api: ApiKey) -> ClientError {
     }
 }
 
-/// Returns the top-level error of a reply, or `None` if it is a partition-level reply.
-fn top_level_error(reply: Option<&Reply>) -> Option<ErrorCode> {
+/// Returns the top-level error for a request that did not get the reply of its API.
+fn top_level_error(reply: Option<&Reply>) -> ErrorCode {
     match reply {
         // The quorum task has exited: the node is stopping.
-        None => Some(ErrorCode::BROKER_NOT_AVAILABLE),
-        Some(Reply::Rejected(error)) => Some(*error),
-        Some(_) => None,
+        None => ErrorCode::BROKER_NOT_AVAILABLE,
+        Some(Reply::Rejected(error)) => *error,
+        Some(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
+}
+
+fn only_element<T>(list: &[T]) -> Option<&T> {
+    list.first().filter(|_| list.len() == 1)
 }
 
 fn common_fields(error: i16, leader: i32, epoch: i32, leader_endpoints: Vec<Endpoint>) -> CommonFields {

@@ -155,7 +155,7 @@ impl QuorumHandle {
 
     async fn change_voters(&self, cluster_id: Option<String>, request: Request) -> VoterChangeResult {
         let reply = self.request(cluster_id, request).await.map(|result| result.reply);
-        let error = super::top_level_error(reply.as_ref()).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+        let error = super::top_level_error(reply.as_ref());
         match reply {
             Some(Reply::AddVoter(change) | Reply::RemoveVoter(change)) => change,
             _ => VoterChangeResult { error, message: None },
@@ -190,9 +190,7 @@ impl QuorumHandle {
         match &reply {
             Some(Reply::UpdateVoter(common)) => update_voter_response(common, origin),
             _ => UpdateRaftVoterResponse {
-                error_code: super::top_level_error(reply.as_ref())
-                    .unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)
-                    .0,
+                error_code: super::top_level_error(reply.as_ref()).0,
                 ..Default::default()
             },
         }
