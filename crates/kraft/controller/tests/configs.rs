@@ -6,7 +6,6 @@ use klamm_protocol::messages::alter_configs_request::{
     self as legacy, AlterConfigsRequest, AlterConfigsResource as LegacyResource,
 };
 use klamm_protocol::messages::alter_configs_response::AlterConfigsResponse;
-use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -15,6 +14,7 @@ use klamm_protocol::messages::{ConfigRecord, CreateTopicsResponse};
 use klamm_types::ErrorCode;
 
 use crate::cluster::{Cluster, create_request};
+use crate::requests;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -337,17 +337,8 @@ fn an_internal_topic_is_created_without_retention_and_keeps_that_override() {
     let mut cluster = Cluster::with_brokers(1, "");
     let name = "__remote_log_metadata";
     for (retention_ms, expected) in [("1000", ErrorCode::INVALID_CONFIG), ("-1", ErrorCode::NONE)] {
-        let response: CreateTopicsResponse = cluster.request_response(create_request(vec![CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: vec![CreatableTopicConfig {
-                name: "retention.ms".to_owned(),
-                value: Some(retention_ms.to_owned()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }]));
+        let topic = requests::configured(name, "retention.ms", Some(retention_ms));
+        let response: CreateTopicsResponse = cluster.request_response(create_request(vec![topic]));
         assert_eq!(ErrorCode(response.topics[0].error_code), expected);
     }
     let response: AlterConfigsResponse = cluster.request_response(AlterConfigsRequest {

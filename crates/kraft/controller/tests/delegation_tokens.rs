@@ -32,6 +32,12 @@ fn create(cluster: &mut Cluster, request: CreateDelegationTokenRequest) -> Creat
     cluster.request_response(request)
 }
 
+/// Returns the error code with the time until `expiry_ms`, or with `expiry_ms` itself after an error.
+fn remaining_lifetime(cluster: &Cluster, error_code: i16, expiry_ms: i64) -> (ErrorCode, i64) {
+    let start_ms = if error_code == 0 { cluster.now.0 } else { 0 };
+    (ErrorCode(error_code), expiry_ms - start_ms)
+}
+
 /// Renews a token. Returns the error code and the token's remaining lifetime.
 fn renew(cluster: &mut Cluster, user: &str, hmac: &[u8], renew_period_ms: i64) -> (ErrorCode, i64) {
     cluster.principal = format!("User:{user}");
@@ -40,16 +46,7 @@ fn renew(cluster: &mut Cluster, user: &str, hmac: &[u8], renew_period_ms: i64) -
         renew_period_ms,
         ..Default::default()
     });
-    let code = ErrorCode(response.error_code);
-    let remaining_ms = response.expiry_timestamp_ms - cluster.now.0;
-    (
-        code,
-        if code == ErrorCode::NONE {
-            remaining_ms
-        } else {
-            response.expiry_timestamp_ms
-        },
-    )
+    remaining_lifetime(cluster, response.error_code, response.expiry_timestamp_ms)
 }
 
 fn expire(cluster: &mut Cluster, user: &str, hmac: &[u8], expiry_time_period_ms: i64) -> (ErrorCode, i64) {
@@ -59,16 +56,7 @@ fn expire(cluster: &mut Cluster, user: &str, hmac: &[u8], expiry_time_period_ms:
         expiry_time_period_ms,
         ..Default::default()
     });
-    let code = ErrorCode(response.error_code);
-    let remaining_ms = response.expiry_timestamp_ms - cluster.now.0;
-    (
-        code,
-        if code == ErrorCode::NONE {
-            remaining_ms
-        } else {
-            response.expiry_timestamp_ms
-        },
-    )
+    remaining_lifetime(cluster, response.error_code, response.expiry_timestamp_ms)
 }
 
 #[test]

@@ -4,13 +4,8 @@
 use klamm_controller::{Connectivity, ConnectivityChange, ControllerCall, ControllerRequest, RequestContext};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataVersion, PartitionRegistration};
-use klamm_protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use klamm_protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
+use klamm_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
-use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use klamm_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
@@ -19,6 +14,7 @@ use proptest::prelude::*;
 
 use crate::cluster;
 use crate::cluster::{Cluster, registration};
+use crate::requests;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -89,21 +85,7 @@ fn any_reassignment() -> impl Strategy<Value = Step> {
     let brokers = prop::sample::subsequence(vec![1, 2, 3, 4], 1..=3).prop_shuffle();
     let replicas = prop::option::weighted(0.8, brokers);
     (0..3u8, 0..4i32, replicas).prop_map(|(topic, partition_index, replicas)| {
-        let partition = ReassignablePartition {
-            partition_index,
-            replicas,
-            ..Default::default()
-        };
-        let topic = ReassignableTopic {
-            name: name(topic),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = AlterPartitionReassignmentsRequest {
-            topics: vec![topic],
-            ..Default::default()
-        };
-        Step::Call(request.into())
+        Step::Call(requests::reassign(&name(topic), partition_index, replicas).into())
     })
 }
 
@@ -159,23 +141,8 @@ fn call(cluster: &mut Cluster, step: &Step) -> Option<ControllerCall> {
             topic,
             partitions,
             factor,
-        } => cluster::create_request(vec![CreatableTopic {
-            name: name(topic),
-            num_partitions: partitions,
-            replication_factor: factor,
-            ..Default::default()
-        }])
-        .into(),
-        Step::CreatePartitions { topic, count } => CreatePartitionsRequest {
-            topics: vec![CreatePartitionsTopic {
-                name: name(topic),
-                count,
-                assignments: None,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }
-        .into(),
+        } => cluster::create_request(vec![requests::topic(&name(topic), partitions, factor)]).into(),
+        Step::CreatePartitions { topic, count } => requests::create_partitions(&[(name(topic).as_str(), count)]).into(),
         Step::Delete { topic } => DeleteTopicsRequest {
             topic_names: vec![name(topic)],
             ..Default::default()
@@ -213,7 +180,7 @@ fn isr_change(cluster: &Cluster, name: &str, id: i32, members: u8) -> Option<Con
         broker_epoch: -1,
         ..Default::default()
     });
-    let partition = PartitionData {
+    let data = PartitionData {
         partition_index: id,
         leader_epoch: partition.leader_epoch.0,
         partition_epoch: partition.partition_epoch.0,
@@ -221,19 +188,7 @@ fn isr_change(cluster: &Cluster, name: &str, id: i32, members: u8) -> Option<Con
         leader_recovery_state: 0,
         ..Default::default()
     };
-    Some(
-        AlterPartitionRequest {
-            broker_id: topic.partition(PartitionId(id))?.leader.0,
-            broker_epoch,
-            topics: vec![TopicData {
-                topic_id: topic.id,
-                partitions: vec![partition],
-                ..Default::default()
-            }],
-            ..Default::default()
-        }
-        .into(),
-    )
+    Some(requests::alter_isr(partition.leader.0, broker_epoch, topic.id, data).into())
 }
 
 fn check_partition(image: &MetadataImage, before: Option<&PartitionRegistration>, after: &PartitionRegistration) {

@@ -13,6 +13,7 @@ mod invariants;
 mod leaderless;
 mod partitions;
 mod reassignments;
+mod requests;
 mod scram;
 mod self_healing;
 mod topic_policy;

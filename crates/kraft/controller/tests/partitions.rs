@@ -3,11 +3,10 @@
 use klamm_controller::ControllerCall;
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
+use klamm_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
 use klamm_protocol::messages::alter_partition_response::AlterPartitionResponse;
 use klamm_protocol::messages::assign_replicas_to_dirs_request as dirs;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use klamm_protocol::messages::elect_leaders_response::ElectLeadersResponse;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -15,22 +14,12 @@ use klamm_types::ErrorCode;
 
 use crate::cluster;
 use crate::cluster::{Cluster, directory, registration};
+use crate::requests;
 
 /// Returns a cluster with three brokers and a partition whose replicas are [1, 2, 3] and whose leader is broker 1.
 fn led_by_broker_1() -> Cluster {
     let mut cluster = Cluster::with_brokers(3, "");
-    let assignment = CreatableReplicaAssignment {
-        partition_index: 0,
-        broker_ids: vec![1, 2, 3],
-        ..Default::default()
-    };
-    let topic = CreatableTopic {
-        name: "t".to_owned(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![assignment],
-        ..Default::default()
-    };
+    let topic = requests::assigned("t", &[(0, &[1, 2, 3])]);
     cluster.request(cluster::create_request(vec![topic]));
     assert_eq!(
         cluster.partitions("t"),
@@ -57,17 +46,9 @@ fn new_isr(cluster: &Cluster, isr: &[(i32, i64)]) -> PartitionData {
 }
 
 fn alter(cluster: &mut Cluster, broker_id: i32, partition: PartitionData) -> AlterPartitionResponse {
-    let topic = TopicData {
-        topic_id: cluster.image().topics.id("t").unwrap(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    cluster.request_response(AlterPartitionRequest {
-        broker_id,
-        broker_epoch: cluster.epoch(broker_id).0,
-        topics: vec![topic],
-        ..Default::default()
-    })
+    let topic_id = cluster.image().topics.id("t").unwrap();
+    let request = requests::alter_isr(broker_id, cluster.epoch(broker_id).0, topic_id, partition);
+    cluster.request_response(request)
 }
 
 #[test]

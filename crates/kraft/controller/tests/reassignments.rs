@@ -1,19 +1,17 @@
 //! Tests partition reassignment.
 
 use klamm_metadata::MetadataVersion;
-use klamm_protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
+use klamm_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use klamm_protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
-use klamm_protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
+use klamm_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
 use klamm_protocol::messages::alter_partition_response::AlterPartitionResponse;
-use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use klamm_protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
 use klamm_types::ErrorCode;
 
 use crate::cluster;
 use crate::cluster::Cluster;
+use crate::requests;
 
 /// Returns a cluster with four brokers and a partition whose replicas are on brokers 1 and 2.
 fn on_brokers_1_and_2() -> Cluster {
@@ -21,43 +19,18 @@ fn on_brokers_1_and_2() -> Cluster {
 }
 
 fn with_partition(mut cluster: Cluster) -> Cluster {
-    let assignment = CreatableReplicaAssignment {
-        partition_index: 0,
-        broker_ids: vec![1, 2],
-        ..Default::default()
-    };
-    let topic = CreatableTopic {
-        name: "t".to_owned(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![assignment],
-        ..Default::default()
-    };
+    let topic = requests::assigned("t", &[(0, &[1, 2])]);
     cluster.request(cluster::create_request(vec![topic]));
     cluster
 }
 
 fn reassign(cluster: &mut Cluster, replicas: Option<&[i32]>, may_change_factor: bool) -> String {
-    let partition = ReassignablePartition {
-        partition_index: 0,
-        replicas: replicas.map(<[i32]>::to_vec),
-        ..Default::default()
-    };
     let response: AlterPartitionReassignmentsResponse = cluster.request_response(AlterPartitionReassignmentsRequest {
         allow_replication_factor_change: may_change_factor,
-        topics: vec![ReassignableTopic {
-            name: "t".to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::reassign("t", 0, replicas.map(<[i32]>::to_vec))
     });
     let result = &response.responses[0].partitions[0];
-    let code = ErrorCode(result.error_code).name().unwrap_or_default();
-    match &result.error_message {
-        Some(message) => format!("{code}: {message}"),
-        None => code.to_owned(),
-    }
+    requests::format_result(result.error_code, &result.error_message)
 }
 
 /// Sends AlterPartition from the leader and returns the error code.
@@ -74,16 +47,7 @@ fn report_isr(cluster: &mut Cluster, isr: &[i32]) -> ErrorCode {
         new_isr_with_epochs: states.collect(),
         ..Default::default()
     };
-    let request = AlterPartitionRequest {
-        broker_id: partition.leader.0,
-        broker_epoch: cluster.epoch(partition.leader.0).0,
-        topics: vec![TopicData {
-            topic_id: topic.id,
-            partitions: vec![data],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::alter_isr(partition.leader.0, cluster.epoch(partition.leader.0).0, topic.id, data);
     let response: AlterPartitionResponse = cluster.request_response(request);
     ErrorCode(response.topics[0].partitions[0].error_code)
 }

@@ -1,7 +1,5 @@
 //! Tests the built-in topic policy on every request that creates or changes a topic.
 
-use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
-use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use klamm_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
@@ -10,6 +8,7 @@ use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
 use crate::cluster::{Cluster, create_request};
+use crate::requests;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -47,11 +46,8 @@ fn topic(name: &str, partitions: i32, factor: i16, configs: &str) -> CreatableTo
         ..Default::default()
     });
     CreatableTopic {
-        name: name.to_owned(),
-        num_partitions: partitions,
-        replication_factor: factor,
         configs: configs.collect(),
-        ..Default::default()
+        ..requests::topic(name, partitions, factor)
     }
 }
 
@@ -263,15 +259,8 @@ fn a_topic_cannot_be_expanded_beyond_the_maximum() {
         (5, "the partition count is 5, but the maximum is 4"),
         (4, ALLOWED),
     ] {
-        let mut response: CreatePartitionsResponse = cluster.request_response(CreatePartitionsRequest {
-            topics: vec![CreatePartitionsTopic {
-                name: "t".to_owned(),
-                count,
-                assignments: None,
-                ..Default::default()
-            }],
-            ..Default::default()
-        });
+        let request = requests::create_partitions(&[("t", count)]);
+        let mut response: CreatePartitionsResponse = cluster.request_response(request);
         let result = response.results.remove(0);
         assert_eq!(reasons("t", result.error_code, result.error_message), expected);
     }
@@ -284,17 +273,7 @@ fn a_reassignment_is_checked_only_if_it_changes_the_replication_factor() {
         let mut cluster = Cluster::with_brokers(4, "");
         cluster.create("t", 1, 2);
         cluster.restart_with(&properties("replication.factor.min=3"));
-        let request = AlterPartitionReassignmentsRequest {
-            topics: vec![ReassignableTopic {
-                name: "t".to_owned(),
-                partitions: vec![ReassignablePartition {
-                    replicas: Some(replicas),
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::reassign("t", 0, Some(replicas));
         let mut response: AlterPartitionReassignmentsResponse = cluster.request_response(request);
         let result = response.responses.remove(0).partitions.remove(0);
         assert_eq!(reasons("t", result.error_code, result.error_message), expected);

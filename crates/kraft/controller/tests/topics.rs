@@ -5,9 +5,7 @@ use klamm_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
 use klamm_protocol::messages::create_partitions_response::CreatePartitionsResponse;
-use klamm_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
+use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::create_topics_response::CreateTopicsResponse;
 use klamm_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use klamm_protocol::messages::delete_topics_response::DeleteTopicsResponse;
@@ -15,41 +13,7 @@ use klamm_types::{ErrorCode, Uuid};
 
 use crate::cluster;
 use crate::cluster::{Cluster, create_request, registration};
-
-fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
-    CreatableTopic {
-        name: name.to_owned(),
-        num_partitions,
-        replication_factor,
-        ..Default::default()
-    }
-}
-
-fn assigned(name: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
-    let assignments = assignments
-        .iter()
-        .map(|(partition_index, brokers)| CreatableReplicaAssignment {
-            partition_index: *partition_index,
-            broker_ids: brokers.to_vec(),
-            ..Default::default()
-        });
-    CreatableTopic {
-        assignments: assignments.collect(),
-        ..topic(name, -1, -1)
-    }
-}
-
-fn configured(name: &str, config: &str, value: Option<&str>) -> CreatableTopic {
-    let config = CreatableTopicConfig {
-        name: config.to_owned(),
-        value: value.map(str::to_owned),
-        ..Default::default()
-    };
-    CreatableTopic {
-        configs: vec![config],
-        ..topic(name, 1, 1)
-    }
-}
+use crate::requests::{assigned, configured, create_partitions, format_result, topic};
 
 /// Returns `CODE: message` for each topic in the response.
 fn results(response: &CreateTopicsResponse) -> Vec<String> {
@@ -57,14 +21,6 @@ fn results(response: &CreateTopicsResponse) -> Vec<String> {
     topics
         .map(|topic| format_result(topic.error_code, &topic.error_message))
         .collect()
-}
-
-fn format_result(code: i16, message: &Option<String>) -> String {
-    let name = ErrorCode(code).name().unwrap_or_default();
-    match message {
-        Some(message) => format!("{name}: {message}"),
-        None => name.to_owned(),
-    }
 }
 
 #[test]
@@ -427,16 +383,9 @@ fn the_limit_on_additional_partitions_applies_to_the_whole_request() {
     cluster.create("a", 1, 1);
     cluster.create("b", 1, 1);
     let mut validate = |topics: &[(&str, i32)]| {
-        let topics = topics.iter().map(|(name, count)| CreatePartitionsTopic {
-            name: (*name).to_owned(),
-            count: *count,
-            assignments: None,
-            ..Default::default()
-        });
         let response: CreatePartitionsResponse = cluster.request_response(CreatePartitionsRequest {
-            topics: topics.collect(),
             validate_only: true,
-            ..Default::default()
+            ..create_partitions(topics)
         });
         let results = response.results.iter();
         results

@@ -195,12 +195,7 @@ impl Cluster {
     }
 
     pub(crate) fn create(&mut self, name: &str, partitions: i32, factor: i16) -> CreateTopicsResponse {
-        let topic = CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: partitions,
-            replication_factor: factor,
-            ..Default::default()
-        };
+        let topic = crate::requests::topic(name, partitions, factor);
         self.request_response(create_request(vec![topic]))
     }
 
