@@ -11,6 +11,7 @@ mod config;
 mod coordinator;
 mod decision;
 mod event;
+mod event_macro;
 mod gauges;
 mod group;
 mod offsets;

@@ -3,12 +3,20 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// An event of a consumer, share or streams group. Streams groups have their own texts for epoch bumps and fenced members.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ModernEvent {
-    EpochBumped { epoch: i32, metadata_hash: i64 },
-    TargetComputed { epoch: i32, assignor: &'static str },
-    Fenced { member: Arc<str>, reason: FenceReason },
+use crate::event_macro::log_events;
+
+log_events! {
+    group_id = group;
+
+    /// An event of a consumer, share or streams group. Streams groups have their own texts for epoch bumps and fenced members.
+    pub enum ModernEvent {
+        EpochBumped { epoch: i32, metadata_hash: i64 } =>
+            "[GroupId {group}] Bumped group epoch to {epoch} with metadata hash {metadata_hash}.";
+        TargetComputed { epoch: i32, assignor: &'static str } =>
+            "[GroupId {group}] Computed a new target assignment for epoch {epoch} with '{assignor}' assignor.";
+        Fenced { member: Arc<str>, reason: FenceReason } =>
+            "[GroupId {group}] Member {member} fenced from the group because {reason}.";
+    }
 }
 
 /// The reason that a member is fenced.
@@ -25,25 +33,6 @@ pub enum FenceReason {
         epoch: i32,
         timeout_ms: i32,
     },
-}
-
-impl ModernEvent {
-    pub(crate) fn write_message(&self, group: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::EpochBumped { epoch, metadata_hash } => write!(
-                f,
-                "[GroupId {group}] Bumped group epoch to {epoch} with metadata hash {metadata_hash}."
-            ),
-            Self::TargetComputed { epoch, assignor } => write!(
-                f,
-                "[GroupId {group}] Computed a new target assignment for epoch {epoch} with '{assignor}' assignor."
-            ),
-            Self::Fenced { member, reason } => write!(
-                f,
-                "[GroupId {group}] Member {member} fenced from the group because {reason}."
-            ),
-        }
-    }
 }
 
 impl fmt::Display for FenceReason {
