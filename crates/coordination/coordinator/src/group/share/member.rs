@@ -13,7 +13,7 @@ use crate::group::modern::{self, Subscriber, sorted_names};
 pub(crate) type Member = modern::Member<MemberMetadata, CurrentAssignment>;
 
 /// The metadata that a member reported in its requests.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct MemberMetadata {
     pub(super) rack_id: Option<Arc<str>>,
     pub(super) client_id: Arc<str>,
@@ -63,17 +63,6 @@ impl CurrentAssignment {
             state: STABLE,
             assigned_partitions: topics.collect(),
             ..Default::default()
-        }
-    }
-}
-
-impl Default for MemberMetadata {
-    fn default() -> Self {
-        Self {
-            rack_id: None,
-            client_id: "".into(),
-            client_host: "".into(),
-            subscribed_topic_names: Arc::default(),
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) struct Endpoint {
 }
 
 /// A member's current assignment and its progress towards its target assignment.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct CurrentAssignment {
     pub(super) state: MemberState,
     pub(super) epoch: i32,
@@ -48,9 +48,10 @@ pub(crate) struct CurrentAssignment {
     pub(super) pending_revocation: AssignedTasks,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum MemberState {
     /// The member has all tasks of its epoch's target assignment.
+    #[default]
     Stable,
     /// The member must still revoke tasks.
     UnrevokedTasks,
@@ -123,18 +124,6 @@ impl MemberMetadata {
             }),
             client_tags: tags.collect(),
             ..Default::default()
-        }
-    }
-}
-
-impl Default for CurrentAssignment {
-    fn default() -> Self {
-        Self {
-            state: MemberState::Stable,
-            epoch: 0,
-            previous_epoch: 0,
-            assigned: AssignedTasks::default(),
-            pending_revocation: AssignedTasks::default(),
         }
     }
 }
