@@ -48,11 +48,7 @@ impl QuorumConfig {
                 bootstrap_servers: node
                     .bootstrap_servers()
                     .iter()
-                    .map(|address| Endpoint {
-                        listener: listener.to_owned(),
-                        host: address.host.clone(),
-                        port: address.port,
-                    })
+                    .map(|address| Endpoint::new(listener, &address.host, address.port))
                     .collect(),
                 can_become_voter: node.is_controller(),
                 auto_join: node.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),

@@ -31,11 +31,7 @@ fn options(root: &Path, dirs: &[&str]) -> FormatOptions {
 fn standalone(mut options: FormatOptions, directory_id: Uuid) -> FormatOptions {
     options.initial_voters = Some(VoterSet::new([Voter {
         key: ReplicaKey::new(NodeId(1), directory_id),
-        endpoints: vec![Endpoint {
-            listener: "CONTROLLER".to_owned(),
-            host: "localhost".to_owned(),
-            port: 21101,
-        }],
+        endpoints: vec![Endpoint::new("CONTROLLER", "localhost", 21101)],
         kraft_versions: KRaftVersion::SUPPORTED,
     }]));
     options.has_dynamic_quorum = true;

@@ -13,6 +13,12 @@ pub struct OffsetAndEpoch {
     pub epoch: LeaderEpoch,
 }
 
+impl OffsetAndEpoch {
+    pub const fn new(offset: Offset, epoch: LeaderEpoch) -> Self {
+        Self { offset, epoch }
+    }
+}
+
 /// A high watermark that a node has seen, in a form that remains valid after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct CommitPoint {
@@ -110,10 +116,7 @@ impl LogView {
     pub fn end(&self) -> OffsetAndEpoch {
         let in_log = self.epochs.last_key_value().map(|(epoch, _)| *epoch);
         let in_snapshot = || self.latest_snapshot().map(|id| id.epoch);
-        OffsetAndEpoch {
-            offset: self.end,
-            epoch: in_log.or_else(in_snapshot).unwrap_or_default(),
-        }
+        OffsetAndEpoch::new(self.end, in_log.or_else(in_snapshot).unwrap_or_default())
     }
 
     pub fn latest_snapshot(&self) -> Option<OffsetAndEpoch> {
@@ -132,10 +135,7 @@ impl LogView {
         };
         if *last <= epoch {
             let epoch = if *last == epoch { epoch } else { self.end().epoch };
-            return OffsetAndEpoch {
-                offset: self.end,
-                epoch,
-            };
+            return OffsetAndEpoch::new(self.end, epoch);
         }
         let above = (std::ops::Bound::Excluded(epoch), std::ops::Bound::Unbounded);
         let offset = self.epochs.range(above).next().map_or(self.end, |(_, start)| *start);
@@ -143,10 +143,7 @@ impl LogView {
         // If the epoch is below all epochs in the log, only the earliest snapshot can identify the preceding epoch.
         match (floor, self.snapshots.first_key_value()) {
             (None, Some((id, _))) if id.offset == offset => *id,
-            (floor, _) => OffsetAndEpoch {
-                offset,
-                epoch: floor.unwrap_or(epoch),
-            },
+            (floor, _) => OffsetAndEpoch::new(offset, floor.unwrap_or(epoch)),
         }
     }
 
@@ -268,10 +265,7 @@ mod tests {
     use super::*;
 
     fn at(offset: i64, epoch: i32) -> OffsetAndEpoch {
-        OffsetAndEpoch {
-            offset: Offset(offset),
-            epoch: LeaderEpoch(epoch),
-        }
+        OffsetAndEpoch::new(Offset(offset), LeaderEpoch(epoch))
     }
 
     fn view(start: i64, end: i64, epochs: &[(i32, i64)], snapshots: &[(i64, i32)]) -> LogView {

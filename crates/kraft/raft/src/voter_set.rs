@@ -41,6 +41,16 @@ pub struct Endpoint {
     pub port: u16,
 }
 
+impl Endpoint {
+    pub fn new(listener: impl Into<String>, host: impl Into<String>, port: u16) -> Self {
+        Self {
+            listener: listener.into(),
+            host: host.into(),
+            port,
+        }
+    }
+}
+
 /// An inclusive range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
@@ -91,11 +101,7 @@ impl VoterSet {
     pub fn from_static_voters(listener: &str, voters: impl IntoIterator<Item = (NodeId, String, u16)>) -> Self {
         Self::new(voters.into_iter().map(|(id, host, port)| Voter {
             key: ReplicaKey { id, directory_id: None },
-            endpoints: vec![Endpoint {
-                listener: listener.to_owned(),
-                host,
-                port,
-            }],
+            endpoints: vec![Endpoint::new(listener, host, port)],
             kraft_versions: VersionRange { min: 0, max: 0 },
         }))
     }
@@ -218,11 +224,7 @@ mod tests {
         let voter = |listeners: [&str; 2]| Voter {
             key: ReplicaKey::new(NodeId(1), Uuid::from_u64_pair(9, 7)),
             endpoints: listeners
-                .map(|listener| Endpoint {
-                    listener: listener.to_owned(),
-                    host: "localhost".to_owned(),
-                    port: 9093,
-                })
+                .map(|listener| Endpoint::new(listener, "localhost", 9093))
                 .to_vec(),
             kraft_versions: KRaftVersion::SUPPORTED,
         };

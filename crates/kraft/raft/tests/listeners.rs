@@ -8,11 +8,7 @@ use klamm_raft::{
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 fn endpoint(listener: &str) -> Endpoint {
-    Endpoint {
-        listener: listener.to_owned(),
-        host: "localhost".to_owned(),
-        port: 9093,
-    }
+    Endpoint::new(listener, "localhost", 9093)
 }
 
 fn voter(id: i32) -> Voter {

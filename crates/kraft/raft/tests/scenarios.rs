@@ -51,10 +51,7 @@ impl Words<'_> {
     /// Parses an offset and epoch such as `7@2`.
     fn offset_and_epoch(&self, index: usize) -> OffsetAndEpoch {
         let (offset, epoch) = self.0[index].split_once('@').unwrap();
-        OffsetAndEpoch {
-            offset: Offset(offset.parse().unwrap()),
-            epoch: LeaderEpoch(epoch.parse().unwrap()),
-        }
+        OffsetAndEpoch::new(Offset(offset.parse().unwrap()), LeaderEpoch(epoch.parse().unwrap()))
     }
 
     fn has(&self, word: &str) -> bool {
@@ -68,11 +65,7 @@ impl Words<'_> {
 }
 
 fn endpoint(id: i32) -> Endpoint {
-    Endpoint {
-        listener: "CONTROLLER".into(),
-        host: "localhost".into(),
-        port: 9090 + id as u16,
-    }
+    Endpoint::new("CONTROLLER", "localhost", 9090 + id as u16)
 }
 
 /// Returns the replica key for node `id` with the directory numbered `directory`.

@@ -118,10 +118,7 @@ impl Slot {
         let (mut value, inverted) = bytes.get(..2 * VALUE_BYTES)?.split_at(VALUE_BYTES);
         (invert(value) == inverted).then(|| Self {
             point: CommitPoint {
-                end: OffsetAndEpoch {
-                    offset: Offset(value.get_i64()),
-                    epoch: LeaderEpoch(value.get_i32()),
-                },
+                end: OffsetAndEpoch::new(Offset(value.get_i64()), LeaderEpoch(value.get_i32())),
                 observed_in: LeaderEpoch(value.get_i32()),
             },
             is_log_synced: value.get_u8() == 1,

@@ -47,10 +47,7 @@ fn open(io: &Io) -> Result<MetadataLog, QuorumError> {
 }
 
 fn at(offset: i64, epoch: i32) -> OffsetAndEpoch {
-    OffsetAndEpoch {
-        offset: Offset(offset),
-        epoch: LeaderEpoch(epoch),
-    }
+    OffsetAndEpoch::new(Offset(offset), LeaderEpoch(epoch))
 }
 
 fn write_snapshot(io: &Io, path: &Path, epoch: LeaderEpoch) {

@@ -146,11 +146,7 @@ fn voter_set(record: voters_record::VotersRecord) -> VoterSet {
             endpoints: voter
                 .endpoints
                 .into_iter()
-                .map(|endpoint| Endpoint {
-                    listener: endpoint.name,
-                    host: endpoint.host,
-                    port: endpoint.port,
-                })
+                .map(|endpoint| Endpoint::new(endpoint.name, endpoint.host, endpoint.port))
                 .collect(),
             kraft_versions: VersionRange {
                 min: voter.kraft_version_feature.min_supported_version,

@@ -146,10 +146,7 @@ impl MetadataCopy {
             }
         }
         self.timestamp = decoded.timestamp;
-        self.position.end = OffsetAndEpoch {
-            offset: decoded.next_offset,
-            epoch: decoded.epoch,
-        };
+        self.position.end = OffsetAndEpoch::new(decoded.next_offset, decoded.epoch);
         if self.loader.transaction_start().is_some() {
             self.tail.push((batch.bytes().to_vec(), decoded.epoch));
         } else {
@@ -182,10 +179,7 @@ impl FromStr for CopyPosition {
             let [id, directory, epoch, offset] = <[&str; 4]>::try_from(Vec::from_iter(text.split(':'))).ok()?;
             Some(Self {
                 node: ReplicaKey::new(NodeId(id.parse().ok()?), directory.parse().ok()?),
-                end: OffsetAndEpoch {
-                    offset: Offset(offset.parse().ok()?),
-                    epoch: LeaderEpoch(epoch.parse().ok()?),
-                },
+                end: OffsetAndEpoch::new(Offset(offset.parse().ok()?), LeaderEpoch(epoch.parse().ok()?)),
             })
         };
         parse().ok_or("expected NODE:DIRECTORY:EPOCH:OFFSET")

@@ -90,10 +90,7 @@ impl SnapshotGenerator {
 }
 
 async fn write_snapshot(io: &Io, quorum: &QuorumHandle, published: &PublishedImage) -> Result<(), QuorumError> {
-    let id = OffsetAndEpoch {
-        offset: published.last_offset + 1,
-        epoch: published.last_epoch,
-    };
+    let id = OffsetAndEpoch::new(published.last_offset + 1, published.last_epoch);
     let Some((kraft_version, voters)) = quorum.voters_before(id.offset).await else {
         return Ok(());
     };

@@ -35,10 +35,7 @@ impl SnapshotName {
         if !is_digits(offset, OFFSET_DIGITS) || !is_digits(epoch, EPOCH_DIGITS) {
             return None;
         }
-        let id = OffsetAndEpoch {
-            offset: Offset(offset.parse().ok()?),
-            epoch: LeaderEpoch(epoch.parse().ok()?),
-        };
+        let id = OffsetAndEpoch::new(Offset(offset.parse().ok()?), LeaderEpoch(epoch.parse().ok()?));
         Some(Self { id, stage })
     }
 }
@@ -98,10 +95,7 @@ mod tests {
 
     #[test]
     fn file_names_match_kafka() {
-        let id = OffsetAndEpoch {
-            offset: Offset(369),
-            epoch: LeaderEpoch(1),
-        };
+        let id = OffsetAndEpoch::new(Offset(369), LeaderEpoch(1));
         assert_eq!(
             snapshot_file_name(id, SnapshotStage::Complete),
             "00000000000000000369-0000000001.checkpoint"

@@ -31,11 +31,7 @@ fn config(dir: &Path) -> QuorumConfig {
         raft: RaftConfig {
             local: Voter {
                 key: ReplicaKey::new(NodeId(1), DIRECTORY_ID.parse::<Uuid>().unwrap()),
-                endpoints: vec![Endpoint {
-                    listener: "CONTROLLER".to_owned(),
-                    host: "localhost".to_owned(),
-                    port: 21101,
-                }],
+                endpoints: vec![Endpoint::new("CONTROLLER", "localhost", 21101)],
                 kraft_versions: KRaftVersion::SUPPORTED,
             },
             cluster_id: "cluster".to_owned(),

@@ -106,11 +106,10 @@ fn from_wire(request: &BeginQuorumEpochRequest) -> Option<message::BeginQuorumEp
     let topic = super::only_element(&request.topics)?;
     let partition = super::only_element(&topic.partitions)?;
     let is_metadata = topic.topic_name == METADATA_TOPIC && partition.partition_index == METADATA_PARTITION;
-    let endpoints = request.leader_endpoints.iter().map(|endpoint| Endpoint {
-        listener: endpoint.name.clone(),
-        host: endpoint.host.clone(),
-        port: endpoint.port,
-    });
+    let endpoints = request
+        .leader_endpoints
+        .iter()
+        .map(|endpoint| Endpoint::new(&endpoint.name, &endpoint.host, endpoint.port));
     is_metadata.then(|| message::BeginQuorumEpochRequest {
         leader: NodeId(partition.leader_id),
         epoch: LeaderEpoch(partition.leader_epoch),

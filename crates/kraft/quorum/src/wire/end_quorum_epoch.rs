@@ -109,11 +109,10 @@ fn from_wire(request: &EndQuorumEpochRequest) -> Option<message::EndQuorumEpochR
     let topic = super::only_element(&request.topics)?;
     let partition = super::only_element(&topic.partitions)?;
     let is_metadata = topic.topic_name == METADATA_TOPIC && partition.partition_index == METADATA_PARTITION;
-    let endpoints = request.leader_endpoints.iter().map(|endpoint| Endpoint {
-        listener: endpoint.name.clone(),
-        host: endpoint.host.clone(),
-        port: endpoint.port,
-    });
+    let endpoints = request
+        .leader_endpoints
+        .iter()
+        .map(|endpoint| Endpoint::new(&endpoint.name, &endpoint.host, endpoint.port));
     // The request lists successors either by node ID or by replica key, depending on its version. The other list is empty.
     let ids = partition.preferred_successors.iter().map(|id| ReplicaKey {
         id: NodeId(*id),

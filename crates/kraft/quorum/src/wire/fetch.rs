@@ -230,10 +230,7 @@ fn from_wire(request: &FetchRequest) -> Option<message::FetchRequest> {
 }
 
 fn offset_and_epoch(offset: i64, epoch: i32) -> OffsetAndEpoch {
-    OffsetAndEpoch {
-        offset: Offset(offset),
-        epoch: LeaderEpoch(epoch),
-    }
+    OffsetAndEpoch::new(Offset(offset), LeaderEpoch(epoch))
 }
 
 fn error_response(error: ErrorCode) -> FetchResponse {

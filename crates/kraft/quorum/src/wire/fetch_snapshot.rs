@@ -38,10 +38,10 @@ pub(super) async fn send(
         Records::External { .. } => Bytes::new(),
     };
     let chunk = FetchedChunk {
-        id: OffsetAndEpoch {
-            offset: Offset(partition.snapshot_id.end_offset),
-            epoch: LeaderEpoch(partition.snapshot_id.epoch),
-        },
+        id: OffsetAndEpoch::new(
+            Offset(partition.snapshot_id.end_offset),
+            LeaderEpoch(partition.snapshot_id.epoch),
+        ),
         size_bytes: partition.size,
         position: partition.position,
         len: bytes.len() as u64,
@@ -160,10 +160,10 @@ fn from_wire(request: &FetchSnapshotRequest) -> Result<message::FetchSnapshotReq
     Ok(message::FetchSnapshotRequest {
         replica: ReplicaKey::new(NodeId(request.replica_id), partition.replica_directory_id),
         epoch: LeaderEpoch(partition.current_leader_epoch),
-        id: OffsetAndEpoch {
-            offset: Offset(partition.snapshot_id.end_offset),
-            epoch: LeaderEpoch(partition.snapshot_id.epoch),
-        },
+        id: OffsetAndEpoch::new(
+            Offset(partition.snapshot_id.end_offset),
+            LeaderEpoch(partition.snapshot_id.epoch),
+        ),
         position: partition.position,
         max_bytes: request.max_bytes,
     })

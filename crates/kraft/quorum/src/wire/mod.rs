@@ -106,11 +106,7 @@ fn find_leader_endpoint(
     mut endpoints: impl Iterator<Item = (i32, String, u16)>,
 ) -> Vec<Endpoint> {
     let found = endpoints.find(|(id, ..)| *id == leader);
-    let endpoint = found.map(|(_, host, port)| Endpoint {
-        listener: listener.to_owned(),
-        host,
-        port,
-    });
+    let endpoint = found.map(|(_, host, port)| Endpoint::new(listener, host, port));
     endpoint.into_iter().collect()
 }
 

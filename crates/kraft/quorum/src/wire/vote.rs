@@ -112,10 +112,7 @@ fn from_wire(request: &VoteRequest) -> Option<message::VoteRequest> {
         epoch: LeaderEpoch(partition.replica_epoch),
         candidate: ReplicaKey::new(NodeId(partition.replica_id), partition.replica_directory_id),
         voter: super::replica_key(request.voter_id, partition.voter_directory_id),
-        end: OffsetAndEpoch {
-            offset: Offset(partition.last_offset),
-            epoch: LeaderEpoch(partition.last_offset_epoch),
-        },
+        end: OffsetAndEpoch::new(Offset(partition.last_offset), LeaderEpoch(partition.last_offset_epoch)),
         is_pre_vote: partition.pre_vote,
     })
 }

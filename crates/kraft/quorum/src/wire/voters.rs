@@ -87,11 +87,7 @@ pub(super) async fn send_update_voter(
     let response = connection.send(&wire).await?;
     let leader = &response.current_leader;
     let port = u16::try_from(leader.port).ok().filter(|_| !leader.host.is_empty());
-    let endpoint = port.map(|port| Endpoint {
-        listener: sender.listener.clone(),
-        host: leader.host.clone(),
-        port,
-    });
+    let endpoint = port.map(|port| Endpoint::new(&sender.listener, &leader.host, port));
     let endpoints = endpoint.into_iter().collect();
     Ok(Response::UpdateVoter(super::common_fields(
         response.error_code,
@@ -123,11 +119,10 @@ pub(super) async fn send_api_versions(connection: &Connection) -> Result<Respons
 
 impl QuorumHandle {
     pub async fn add_raft_voter(&self, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
-        let endpoints = request.listeners.into_iter().map(|listener| Endpoint {
-            listener: listener.name,
-            host: listener.host,
-            port: listener.port,
-        });
+        let endpoints = request
+            .listeners
+            .into_iter()
+            .map(|listener| Endpoint::new(listener.name, listener.host, listener.port));
         let decoded = Request::AddVoter(message::AddVoterRequest {
             voter: ReplicaKey::new(NodeId(request.voter_id), request.voter_directory_id),
             endpoints: endpoints.collect(),
@@ -168,11 +163,10 @@ impl QuorumHandle {
         origin: &RequestOrigin,
         request: UpdateRaftVoterRequest,
     ) -> UpdateRaftVoterResponse {
-        let endpoints = request.listeners.into_iter().map(|endpoint| Endpoint {
-            listener: endpoint.name,
-            host: endpoint.host,
-            port: endpoint.port,
-        });
+        let endpoints = request
+            .listeners
+            .into_iter()
+            .map(|endpoint| Endpoint::new(endpoint.name, endpoint.host, endpoint.port));
         let versions = &request.kraft_version_feature;
         let decoded = Request::UpdateVoter(message::UpdateVoterRequest {
             epoch: LeaderEpoch(request.current_leader_epoch),

@@ -69,10 +69,10 @@ pub(crate) fn latest_snapshot(host: &SimHost) -> OffsetAndEpoch {
     let entries = host.io().disk.list(Path::new("/data/__cluster_metadata-0")).unwrap();
     let ids = entries.iter().filter_map(|entry| {
         let (offset, epoch) = entry.name.strip_suffix(".checkpoint")?.split_once('-')?;
-        Some(OffsetAndEpoch {
-            offset: Offset(offset.parse().ok()?),
-            epoch: LeaderEpoch(epoch.parse().ok()?),
-        })
+        Some(OffsetAndEpoch::new(
+            Offset(offset.parse().ok()?),
+            LeaderEpoch(epoch.parse().ok()?),
+        ))
     });
     ids.max().unwrap_or_default()
 }

@@ -33,11 +33,7 @@ pub(crate) struct Node {
 }
 
 fn controller_endpoint() -> Endpoint {
-    Endpoint {
-        listener: "CONTROLLER".to_owned(),
-        host: "localhost".to_owned(),
-        port: 9093,
-    }
+    Endpoint::new("CONTROLLER", "localhost", 9093)
 }
 
 fn directory_id() -> Uuid {

@@ -80,11 +80,7 @@ impl Node {
     }
 
     pub(crate) async fn start_with(io: &Io, config: Arc<NodeConfig>, directory_id: Uuid) -> Result<Self, String> {
-        let endpoint = Endpoint {
-            listener: "CONTROLLER".to_owned(),
-            host: host_name(config.node_id().0),
-            port: PORT,
-        };
+        let endpoint = Endpoint::new("CONTROLLER", host_name(config.node_id().0), PORT);
         let quorum = QuorumConfig::new(&config, CLUSTER_ID, directory_id, vec![endpoint]);
         let quorum = Quorum::start(io, quorum).await.map_err(|error| error.to_string())?;
         let activation = Activation {

@@ -92,16 +92,7 @@ impl World {
             request,
         };
         let incarnation = None;
-        let payload = Vec::new();
-        self.queue_at(
-            deliver_at,
-            Delivery {
-                to,
-                incarnation,
-                event,
-                payload,
-            },
-        );
+        self.queue_event(deliver_at, to, incarnation, event);
     }
 
     /// Sends a request from outside the quorum, as an admin tool would.
@@ -179,16 +170,18 @@ impl World {
         let incarnation = self.nodes[index].incarnation;
         let deliver_at = self.now + self.random.below(5);
         let incarnation = Some(incarnation);
-        let payload = Vec::new();
-        self.queue_at(
-            deliver_at,
-            Delivery {
-                to,
-                incarnation,
-                event,
-                payload,
-            },
-        );
+        self.queue_event(deliver_at, to, incarnation, event);
+    }
+
+    /// Queues an event without a payload.
+    pub(crate) fn queue_event(&mut self, deliver_at: u64, to: NodeId, incarnation: Option<u64>, event: Event) {
+        let delivery = Delivery {
+            to,
+            incarnation,
+            event,
+            payload: Vec::new(),
+        };
+        self.queue_at(deliver_at, delivery);
     }
 
     pub(crate) fn queue_at(&mut self, deliver_at: u64, delivery: Delivery) {

@@ -111,11 +111,7 @@ pub(crate) fn voter(id: NodeId, directory: Uuid) -> Voter {
 
 /// Returns a node's endpoint, whose port is the node ID.
 pub(crate) fn endpoint(id: NodeId) -> Endpoint {
-    Endpoint {
-        listener: LISTENER.to_owned(),
-        host: "sim".to_owned(),
-        port: id.0 as u16,
-    }
+    Endpoint::new(LISTENER, "sim", id.0 as u16)
 }
 
 pub(crate) const CLUSTER: &str = "simulated";

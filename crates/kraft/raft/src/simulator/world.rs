@@ -293,15 +293,7 @@ impl World {
         let to = self.nodes[index].id;
         let incarnation = Some(self.nodes[index].incarnation);
         let event = Event::Flushed { end };
-        self.queue_at(
-            deliver_at,
-            Delivery {
-                to,
-                incarnation,
-                event,
-                payload: Vec::new(),
-            },
-        );
+        self.queue_event(deliver_at, to, incarnation, event);
     }
 
     /// Completes a scheduled sync, unless the log has been truncated below `end` in the meantime.
