@@ -1,5 +1,7 @@
 //! Formats records and responses as text.
 
+use std::fmt::Display;
+
 use klamm_coordinator::{GroupRecord, GroupResponse};
 use klamm_protocol::messages::ConsumerGroupCurrentMemberAssignmentValue;
 use klamm_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup};
@@ -111,14 +113,9 @@ fn current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> String {
     };
     let list =
         |topics: &[klamm_protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions]| {
-            let topics = topics.iter().map(|topic| {
-                let epochs = topic.assignment_epochs.iter().flatten();
-                let partitions = topic.partitions.iter().zip(epochs);
-                let partitions: Vec<String> = partitions
-                    .map(|(partition, epoch)| format!("{partition}@{epoch}"))
-                    .collect();
-                format!("{}:{}", topic_name(topic.topic_id), partitions.join("/"))
-            });
+            let topics = topics
+                .iter()
+                .map(|topic| with_epochs(&topic_name(topic.topic_id), &topic.partitions, &topic.assignment_epochs));
             topics.collect::<Vec<_>>().join(",")
         };
     let mut text = format!(
@@ -138,11 +135,7 @@ fn current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> String {
 }
 
 pub(crate) fn partitions<'a>(topics: impl Iterator<Item = (Uuid, &'a [i32])>) -> String {
-    let topics = topics.map(|(id, partitions)| {
-        let partitions: Vec<String> = partitions.iter().map(i32::to_string).collect();
-        format!("{}:{}", topic_name(id), partitions.join("/"))
-    });
-    topics.collect::<Vec<_>>().join(",")
+    named_lists(topics.map(|(id, partitions)| (topic_name(id), partitions)))
 }
 
 /// Formats a response as one line.
@@ -153,8 +146,7 @@ pub(crate) fn response(response: &GroupResponse) -> String {
 fn render_response(response: &GroupResponse) -> String {
     let text = match response {
         GroupResponse::ConsumerGroupHeartbeat(response) if response.error_code != 0 => {
-            let message = response.error_message.as_deref().unwrap_or_default();
-            format!("{} {message}", error(response.error_code))
+            failure(response.error_code, &response.error_message)
         }
         GroupResponse::ConsumerGroupHeartbeat(response) => {
             let assignment = response.assignment.as_ref().map(|assignment| {
@@ -180,24 +172,12 @@ fn render_response(response: &GroupResponse) -> String {
         GroupResponse::SyncGroup(response) if response.error_code != 0 => error(response.error_code),
         GroupResponse::SyncGroup(response) => format!("assigned {}", embedded_assignment(&response.assignment)),
         GroupResponse::Heartbeat(response) => error(response.error_code),
-        GroupResponse::LeaveGroup(response) => response
-            .members
-            .iter()
-            .map(|member| error(member.error_code))
-            .collect::<Vec<_>>()
-            .join(" "),
+        GroupResponse::LeaveGroup(response) => errors(response.members.iter().map(|member| member.error_code)),
         GroupResponse::OffsetCommit(response) => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions
-                .map(|partition| error(partition.error_code))
-                .collect::<Vec<_>>()
-                .join(" ")
+            errors(partitions.map(|partition| partition.error_code))
         }
-        GroupResponse::DeleteGroups(results) => results
-            .iter()
-            .map(|result| error(result.error_code))
-            .collect::<Vec<_>>()
-            .join(" "),
+        GroupResponse::DeleteGroups(results) => errors(results.iter().map(|result| result.error_code)),
         GroupResponse::Parked => "parked".to_owned(),
         other => {
             let text = render_shares::response(other).or_else(|| render_streams::response(other));
@@ -209,11 +189,7 @@ fn render_response(response: &GroupResponse) -> String {
 
 fn render_described_group(group: &DescribedGroup) -> String {
     if group.error_code != 0 {
-        return format!(
-            "{} {}",
-            error(group.error_code),
-            group.error_message.as_deref().unwrap_or_default()
-        );
+        return failure(group.error_code, &group.error_message);
     }
     let list = |assignment: &Assignment| {
         let topics = assignment.topic_partitions.iter();
@@ -242,15 +218,36 @@ fn embedded_assignment(bytes: &[u8]) -> String {
     let mut decoder = Decoder::new(bytes);
     let version = decoder.i16().unwrap();
     let assignment = ConsumerProtocolAssignment::decode(&mut decoder, version).unwrap();
-    let topics = assignment.assigned_partitions.iter().map(|topic| {
-        let partitions: Vec<String> = topic.partitions.iter().map(i32::to_string).collect();
-        format!("{}:{}", topic.topic, partitions.join("/"))
-    });
-    topics.collect::<Vec<_>>().join(",")
+    let topics = assignment.assigned_partitions.iter();
+    named_lists(topics.map(|topic| (&topic.topic, &topic.partitions)))
 }
 
 pub(crate) fn error(code: i16) -> String {
     ErrorCode(code).name().unwrap_or("no such error").to_owned()
+}
+
+fn errors(codes: impl Iterator<Item = i16>) -> String {
+    codes.map(error).collect::<Vec<_>>().join(" ")
+}
+
+pub(crate) fn failure(code: i16, message: &Option<String>) -> String {
+    format!("{} {}", error(code), message.as_deref().unwrap_or_default())
+}
+
+/// Formats the partitions of topics or subtopologies as `foo:0/1,bar:2`.
+pub(crate) fn named_lists<N: Display, P: AsRef<[i32]>>(lists: impl Iterator<Item = (N, P)>) -> String {
+    let lists = lists.map(|(name, partitions)| {
+        let partitions: Vec<String> = partitions.as_ref().iter().map(i32::to_string).collect();
+        format!("{name}:{}", partitions.join("/"))
+    });
+    lists.collect::<Vec<_>>().join(",")
+}
+
+/// Formats partitions with their assignment epochs as `foo:0@2/1@3`.
+pub(crate) fn with_epochs(name: &str, partitions: &[i32], epochs: &Option<Vec<i32>>) -> String {
+    let pairs = partitions.iter().zip(epochs.iter().flatten());
+    let pairs: Vec<String> = pairs.map(|(partition, epoch)| format!("{partition}@{epoch}")).collect();
+    format!("{name}:{}", pairs.join("/"))
 }
 
 /// Abbreviates the member IDs that the coordinator generated.

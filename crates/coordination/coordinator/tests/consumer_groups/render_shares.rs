@@ -10,7 +10,7 @@ use klamm_protocol::messages::share_group_state_partition_metadata_value::{
 };
 use klamm_types::Uuid;
 
-use super::render::{error, partitions};
+use super::render::{error, failure, partitions};
 
 /// Formats a share group record. Returns `None` for any other record.
 pub(crate) fn record(record: &GroupRecord) -> Option<String> {
@@ -135,8 +135,7 @@ pub(crate) fn state_change(change: &ShareStateChange) -> String {
 
 fn render_described_group(group: &DescribedGroup) -> String {
     if group.error_code != 0 {
-        let message = group.error_message.as_deref().unwrap_or_default();
-        return format!("{} {message}", error(group.error_code));
+        return failure(group.error_code, &group.error_message);
     }
     let members = group.members.iter().map(|member| {
         let topics = member.assignment.topic_partitions.iter();
@@ -158,8 +157,7 @@ fn render_described_group(group: &DescribedGroup) -> String {
 
 fn heartbeat(response: &ShareGroupHeartbeatResponse) -> String {
     if response.error_code != 0 {
-        let message = response.error_message.as_deref().unwrap_or_default();
-        return format!("{} {message}", error(response.error_code));
+        return failure(response.error_code, &response.error_message);
     }
     let assignment = response.assignment.as_ref().map(|assignment| {
         let topics = assignment.topic_partitions.iter();

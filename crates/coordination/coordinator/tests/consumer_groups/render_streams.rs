@@ -24,7 +24,7 @@ use klamm_protocol::messages::streams_group_heartbeat_response::{TaskIds as Resp
 use klamm_protocol::messages::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue;
 use klamm_protocol::messages::streams_group_target_assignment_member_value::TaskIds as TargetTasks;
 
-use super::render::error;
+use super::render::{failure, named_lists, with_epochs};
 
 const STATUSES: [&str; 7] = [
     "STALE_TOPOLOGY",
@@ -64,7 +64,7 @@ pub(crate) fn record(record: &GroupRecord) -> Option<String> {
         }
         R::StreamsGroupTargetAssignmentMember { key, value } => {
             let list = |tasks: &[TargetTasks]| {
-                render_tasks(tasks.iter().map(|tasks| (&tasks.subtopology_id, &tasks.partitions)))
+                named_lists(tasks.iter().map(|tasks| (&tasks.subtopology_id, &tasks.partitions)))
             };
             let value = value.as_ref().map_or_else(tombstone, |value| {
                 by_role(
@@ -128,16 +128,11 @@ fn current(value: &StreamsGroupCurrentMemberAssignmentValue) -> String {
         _ => "unknown",
     };
     let replicas =
-        |tasks: &[CurrentTasks]| render_tasks(tasks.iter().map(|tasks| (&tasks.subtopology_id, &tasks.partitions)));
+        |tasks: &[CurrentTasks]| named_lists(tasks.iter().map(|tasks| (&tasks.subtopology_id, &tasks.partitions)));
     let active = |tasks: &[CurrentTasks]| {
-        let tasks = tasks.iter().map(|tasks| {
-            let epochs = tasks.assignment_epochs.iter().flatten();
-            let partitions = tasks.partitions.iter().zip(epochs);
-            let partitions: Vec<String> = partitions
-                .map(|(partition, epoch)| format!("{partition}@{epoch}"))
-                .collect();
-            format!("{}:{}", tasks.subtopology_id, partitions.join("/"))
-        });
+        let tasks = tasks
+            .iter()
+            .map(|tasks| with_epochs(&tasks.subtopology_id, &tasks.partitions, &tasks.assignment_epochs));
         tasks.collect::<Vec<_>>().join(",")
     };
     let assigned = by_role(
@@ -163,12 +158,11 @@ fn current(value: &StreamsGroupCurrentMemberAssignmentValue) -> String {
 fn render_heartbeat(heartbeat: &StreamsHeartbeatResult) -> String {
     let response = &heartbeat.response;
     if response.error_code != 0 {
-        let message = response.error_message.as_deref().unwrap_or_default();
-        return format!("{} {message}", error(response.error_code));
+        return failure(response.error_code, &response.error_message);
     }
     let list = |tasks: &Option<Vec<ResponseTasks>>| {
         let tasks = tasks.iter().flatten();
-        render_tasks(tasks.map(|tasks| (&tasks.subtopology_id, &tasks.partitions)))
+        named_lists(tasks.map(|tasks| (&tasks.subtopology_id, &tasks.partitions)))
     };
     let assigned = response.active_tasks.as_ref().map(|_| {
         let text = by_role(
@@ -198,7 +192,7 @@ fn render_heartbeat(heartbeat: &StreamsHeartbeatResult) -> String {
         lines.push(format!("+ create {}", topics.join(" ")));
     }
     let partitions =
-        |topics: &[TopicPartition]| render_tasks(topics.iter().map(|topic| (&topic.topic, &topic.partitions)));
+        |topics: &[TopicPartition]| named_lists(topics.iter().map(|topic| (&topic.topic, &topic.partitions)));
     for endpoint in response.partitions_by_user_endpoint.iter().flatten() {
         let at = &endpoint.user_endpoint;
         let partitions = by_role(
@@ -214,11 +208,10 @@ fn render_heartbeat(heartbeat: &StreamsHeartbeatResult) -> String {
 
 fn render_described_group(group: &DescribedGroup) -> String {
     if group.error_code != 0 {
-        let message = group.error_message.as_deref().unwrap_or_default();
-        return format!("{} {message}", error(group.error_code));
+        return failure(group.error_code, &group.error_message);
     }
     let list =
-        |tasks: &[DescribedTasks]| render_tasks(tasks.iter().map(|tasks| (&tasks.subtopology_id, &tasks.partitions)));
+        |tasks: &[DescribedTasks]| named_lists(tasks.iter().map(|tasks| (&tasks.subtopology_id, &tasks.partitions)));
     let tasks = |assignment: &Assignment| {
         by_role(
             &list(&assignment.active_tasks),
@@ -269,12 +262,4 @@ fn by_role(active: &str, standby: &str, warmup: &str) -> String {
     }
     parts.retain(|part| !part.is_empty());
     parts.join(" ")
-}
-
-fn render_tasks<'a>(lists: impl Iterator<Item = (&'a String, &'a Vec<i32>)>) -> String {
-    let lists = lists.map(|(name, partitions)| {
-        let partitions: Vec<String> = partitions.iter().map(i32::to_string).collect();
-        format!("{name}:{}", partitions.join("/"))
-    });
-    lists.collect::<Vec<_>>().join(",")
 }

@@ -3,7 +3,6 @@
 //! clients become members and no request stays parked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use klamm_coordinator::{
     Completion, GroupCall, GroupCoordinator, GroupRecord, GroupRequest, GroupResponse, RequestContext, Token,
@@ -17,7 +16,7 @@ use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRe
 use klamm_types::{ErrorCode, Offset, Timestamp};
 use proptest::prelude::*;
 
-use super::script::{completions, config};
+use super::script::{activation, completions, config};
 
 const CLIENTS: usize = 5;
 const GROUP: &str = "g";
@@ -99,15 +98,7 @@ impl Simulation {
     }
 
     fn activate(&mut self) {
-        let image = Arc::default();
-        self.submit(
-            None,
-            GroupCall::Activate {
-                image,
-                version: 0,
-                config: None,
-            },
-        );
+        self.submit(None, activation());
     }
 
     fn step(&mut self, step: &Step) {

@@ -1,9 +1,7 @@
 //! Tests that the coordinator's state depends only on the records in the log, regardless of any earlier rollbacks.
 
-use std::sync::Arc;
-
 use klamm_coordinator::{
-    GroupCall, GroupCoordinator, GroupGauges, GroupRecord, GroupRequest, GroupResponse, MetadataChange, RequestContext,
+    GroupCall, GroupCoordinator, GroupGauges, GroupRecord, GroupRequest, GroupResponse, RequestContext,
 };
 use klamm_machine::Machine;
 use klamm_protocol::messages::group_metadata_value::MemberMetadata;
@@ -19,7 +17,7 @@ use klamm_protocol::messages::{
 use klamm_types::{Offset, ProducerId, Timestamp, Uuid};
 use proptest::prelude::*;
 
-use super::script::{LogEntry, config};
+use super::script::{LogEntry, activation, config, replay, topic_deletion};
 
 const GROUPS: usize = 4;
 
@@ -111,16 +109,6 @@ fn member(index: usize) -> MemberMetadata {
 
 fn group_id(index: usize) -> String {
     format!("g{index}")
-}
-
-fn replay(coordinator: &mut GroupCoordinator, offset: Offset, entry: &LogEntry) {
-    match entry {
-        LogEntry::Record(None, record) => coordinator.replay(offset, record),
-        LogEntry::Record(Some(producer), record) => coordinator.replay_transactional(offset, *producer, record),
-        LogEntry::Marker(producer, is_committed) => {
-            coordinator.replay_end_transaction(offset, *producer, *is_committed)
-        }
-    }
 }
 
 /// Returns the observable state of an inactive coordinator: its groups, its offsets, and which offsets are unstable.
@@ -223,12 +211,7 @@ fn many_expired_offsets_are_deleted_incrementally() {
         }
     }
     let context = RequestContext::default();
-    let image = Arc::default();
-    let call = GroupCall::Activate {
-        image,
-        version: 0,
-        config: None,
-    };
+    let call = activation();
     coordinator.decide(Timestamp(0), GroupRequest { context, call });
     // A week later, all offsets have expired. Each group's tombstone is written together with the tombstones of its
     // offsets.
@@ -251,12 +234,7 @@ fn the_removal_of_the_offsets_of_a_deleted_topic_is_retried_after_a_rollback() {
         let context = RequestContext::default();
         coordinator.decide(now, GroupRequest { context, call }).records
     };
-    let activate = GroupCall::Activate {
-        image: Arc::default(),
-        version: 0,
-        config: None,
-    };
-    submit(&mut coordinator, activate);
+    submit(&mut coordinator, activation());
     let committed = GroupRecord::OffsetCommit {
         key: OffsetCommitKey {
             group: "g".to_owned(),
@@ -267,14 +245,7 @@ fn the_removal_of_the_offsets_of_a_deleted_topic_is_retried_after_a_rollback() {
     };
     coordinator.replay(Offset(0), &committed);
     coordinator.commit(Offset(1));
-    let change = MetadataChange {
-        image: Arc::default(),
-        version: 1,
-        changed_topics: vec![],
-        deleted_topics: vec![("t".to_owned(), Uuid::ZERO)],
-        config: None,
-    };
-    submit(&mut coordinator, GroupCall::MetadataChanged(change.into()));
+    submit(&mut coordinator, topic_deletion("t"));
     // In the meantime the topic is recreated, and a transaction commits an offset for the new topic.
     let partition = TxnOffsetCommitRequestPartition {
         partition_index: 1,

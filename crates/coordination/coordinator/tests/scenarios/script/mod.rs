@@ -126,16 +126,7 @@ impl Script {
     }
 
     fn activate(&mut self) {
-        let image = Arc::default();
-        self.submit(
-            0,
-            "",
-            GroupCall::Activate {
-                image,
-                version: 0,
-                config: None,
-            },
-        );
+        self.submit(0, "", activation());
     }
 
     fn run(&mut self, command: &str) -> Vec<String> {
@@ -145,14 +136,7 @@ impl Script {
             "restart" => self.restart(),
             "fails" => self.fail(rest),
             "topic-deleted" => {
-                let change = MetadataChange {
-                    image: Arc::default(),
-                    version: 1,
-                    changed_topics: vec![],
-                    deleted_topics: vec![(rest.to_owned(), klamm_types::Uuid::ZERO)],
-                    config: None,
-                };
-                let mut output = self.submit(0, "", GroupCall::MetadataChanged(change.into()));
+                let mut output = self.submit(0, "", topic_deletion(rest));
                 output.retain(|line| line != "= done");
                 output.extend(self.wait(0));
                 output
@@ -160,11 +144,7 @@ impl Script {
             "end-transaction" => {
                 let (producer, result) = rest.split_once(' ').unwrap();
                 let producer = ProducerId(producer.parse().unwrap());
-                let offset = self.next_offset;
-                let is_committed = result == "commit";
-                self.coordinator.replay_end_transaction(offset, producer, is_committed);
-                self.log.push(LogEntry::Marker(producer, is_committed));
-                self.next_offset += 1;
+                self.append(LogEntry::Marker(producer, result == "commit"));
                 self.coordinator.commit(self.next_offset);
                 vec![]
             }
@@ -173,6 +153,12 @@ impl Script {
                 self.submit(request.api_version, &request.client, request.call)
             }
         }
+    }
+
+    fn append(&mut self, entry: LogEntry) {
+        replay(&mut self.coordinator, self.next_offset, &entry);
+        self.log.push(entry);
+        self.next_offset += 1;
     }
 
     /// Processes a call, and replays and commits its records.
@@ -208,14 +194,7 @@ impl Script {
             let decoded = GroupRecord::decode(&key, value.as_deref()).unwrap();
             assert_eq!(decoded.as_ref(), Some(&record), "every record can be read back");
             output.push(format!("record {}", render::record(&record)));
-            match producer {
-                Some(producer) => self
-                    .coordinator
-                    .replay_transactional(self.next_offset, producer, &record),
-                None => self.coordinator.replay(self.next_offset, &record),
-            }
-            self.next_offset += 1;
-            self.log.push(LogEntry::Record(producer, Box::new(record)));
+            self.append(LogEntry::Record(producer, Box::new(record)));
         }
         match outcome.response {
             GroupResponse::Parked => {
@@ -254,16 +233,7 @@ impl Script {
         self.coordinator = GroupCoordinator::new(config(&self.properties));
         self.parked.clear();
         for (offset, entry) in (0..).map(Offset).zip(&self.log) {
-            match entry {
-                LogEntry::Record(Some(producer), record) => {
-                    self.coordinator.replay_transactional(offset, *producer, record);
-                }
-                LogEntry::Record(None, record) => self.coordinator.replay(offset, record),
-                LogEntry::Marker(producer, is_committed) => {
-                    self.coordinator
-                        .replay_end_transaction(offset, *producer, *is_committed);
-                }
-            }
+            replay(&mut self.coordinator, offset, entry);
         }
         self.coordinator.commit(self.next_offset);
         self.activate();
@@ -301,4 +271,33 @@ pub(crate) fn config(properties: &str) -> GroupCoordinatorConfig {
     let properties = Properties::parse(text.as_bytes()).unwrap();
     let node = NodeConfig::from_properties(&properties, &[]).unwrap();
     GroupCoordinatorConfig::new(Arc::new(node))
+}
+
+pub(crate) fn replay(coordinator: &mut GroupCoordinator, offset: Offset, entry: &LogEntry) {
+    match entry {
+        LogEntry::Record(None, record) => coordinator.replay(offset, record),
+        LogEntry::Record(Some(producer), record) => coordinator.replay_transactional(offset, *producer, record),
+        LogEntry::Marker(producer, is_committed) => {
+            coordinator.replay_end_transaction(offset, *producer, *is_committed)
+        }
+    }
+}
+
+pub(crate) fn activation() -> GroupCall {
+    GroupCall::Activate {
+        image: Arc::default(),
+        version: 0,
+        config: None,
+    }
+}
+
+pub(crate) fn topic_deletion(name: &str) -> GroupCall {
+    let change = MetadataChange {
+        image: Arc::default(),
+        version: 1,
+        changed_topics: vec![],
+        deleted_topics: vec![(name.to_owned(), klamm_types::Uuid::ZERO)],
+        config: None,
+    };
+    GroupCall::MetadataChanged(change.into())
 }
