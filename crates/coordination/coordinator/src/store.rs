@@ -86,80 +86,39 @@ pub(crate) trait MultiRecordGroup: Default {
     fn into_group(self) -> Group;
 }
 
-impl MultiRecordGroup for ConsumerGroup {
-    type Change = consumer::Change;
+/// Connects a group type and its change type to their variants of [`Group`] and [`Change`].
+macro_rules! multi_record_group {
+    ($variant:ident, $group:ty, $change:ty) => {
+        impl MultiRecordGroup for $group {
+            type Change = $change;
 
-    fn apply(&mut self, change: Self::Change) -> Self::Change {
-        Self::apply(self, change)
-    }
+            fn apply(&mut self, change: Self::Change) -> Self::Change {
+                Self::apply(self, change)
+            }
 
-    fn downcast(group: &mut Group) -> Option<&mut Self> {
-        match group {
-            Group::Consumer(group) => Some(group),
-            _ => None,
+            fn downcast(group: &mut Group) -> Option<&mut Self> {
+                match group {
+                    Group::$variant(group) => Some(group),
+                    _ => None,
+                }
+            }
+
+            fn into_group(self) -> Group {
+                Group::$variant(self.into())
+            }
         }
-    }
 
-    fn into_group(self) -> Group {
-        Group::Consumer(self.into())
-    }
-}
-
-impl MultiRecordGroup for ShareGroup {
-    type Change = share::Change;
-
-    fn apply(&mut self, change: Self::Change) -> Self::Change {
-        Self::apply(self, change)
-    }
-
-    fn downcast(group: &mut Group) -> Option<&mut Self> {
-        match group {
-            Group::Share(group) => Some(group),
-            _ => None,
+        impl From<$change> for Change {
+            fn from(change: $change) -> Self {
+                Self::$variant(change)
+            }
         }
-    }
-
-    fn into_group(self) -> Group {
-        Group::Share(self.into())
-    }
+    };
 }
 
-impl MultiRecordGroup for StreamsGroup {
-    type Change = streams::Change;
-
-    fn apply(&mut self, change: Self::Change) -> Self::Change {
-        Self::apply(self, change)
-    }
-
-    fn downcast(group: &mut Group) -> Option<&mut Self> {
-        match group {
-            Group::Streams(group) => Some(group),
-            _ => None,
-        }
-    }
-
-    fn into_group(self) -> Group {
-        Group::Streams(self.into())
-    }
-}
-
-impl From<consumer::Change> for Change {
-    fn from(change: consumer::Change) -> Self {
-        Self::Consumer(change)
-    }
-}
-
-impl From<share::Change> for Change {
-    fn from(change: share::Change) -> Self {
-        Self::Share(change)
-    }
-}
-
-impl From<streams::Change> for Change {
-    fn from(change: streams::Change) -> Self {
-        Self::Streams(change)
-    }
-}
+multi_record_group!(Consumer, ConsumerGroup, consumer::Change);
+multi_record_group!(Share, ShareGroup, share::Change);
+multi_record_group!(Streams, StreamsGroup, streams::Change);
 
 impl GroupStore {
     pub(crate) fn get(&self, id: &str) -> Option<&Group> {

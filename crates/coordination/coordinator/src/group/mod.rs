@@ -7,6 +7,7 @@ pub(crate) mod consumer;
 mod delete;
 mod list;
 pub(crate) mod modern;
+mod record_macro;
 pub(crate) mod regex;
 pub(crate) mod share;
 pub(crate) mod streams;

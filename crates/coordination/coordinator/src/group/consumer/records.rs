@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use klamm_protocol::messages;
 use klamm_protocol::messages::consumer_group_target_assignment_member_value::{
     ConsumerGroupTargetAssignmentMemberValue, TopicPartition,
 };
 use klamm_protocol::messages::{
-    ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupMemberMetadataKey, ConsumerGroupMetadataKey,
     ConsumerGroupMetadataValue, ConsumerGroupPartitionMetadataKey, ConsumerGroupRegularExpressionKey,
-    ConsumerGroupRegularExpressionValue, ConsumerGroupTargetAssignmentMemberKey,
-    ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
+    ConsumerGroupRegularExpressionValue,
 };
 use klamm_types::Timestamp;
 
@@ -18,6 +17,7 @@ use super::state::{ConsumerGroup, ResolvedRegularExpression};
 use crate::GroupRecord;
 use crate::group::assignor::Assignment;
 use crate::group::modern::{ModernGroup, RecordBuilder};
+use crate::group::record_macro::record_builder;
 
 /// Builds the records of one group. Passing `None` as a record's value builds a tombstone.
 #[derive(Clone, Copy, Debug)]
@@ -25,49 +25,16 @@ pub(crate) struct Records<'a> {
     pub(crate) group_id: &'a str,
 }
 
-impl<'a> RecordBuilder<'a, ConsumerGroup> for Records<'a> {
-    fn new(group_id: &'a str) -> Self {
-        Self { group_id }
-    }
-
-    fn member(self, member_id: &str, metadata: Option<&MemberMetadata>) -> GroupRecord {
-        GroupRecord::ConsumerGroupMemberMetadata {
-            key: ConsumerGroupMemberMetadataKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: metadata.map(|metadata| Box::new(metadata.to_record())),
-        }
-    }
-
-    fn target(self, member_id: &str, target: Option<&Assignment>) -> GroupRecord {
-        GroupRecord::ConsumerGroupTargetAssignmentMember {
-            key: ConsumerGroupTargetAssignmentMemberKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: target.map(target_value),
-        }
-    }
-
-    fn current(self, member_id: &str, current: Option<&CurrentAssignment>) -> GroupRecord {
-        GroupRecord::ConsumerGroupCurrentMemberAssignment {
-            key: ConsumerGroupCurrentMemberAssignmentKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: current.map(CurrentAssignment::to_record),
-        }
-    }
-
-    fn assignment_epoch(self, assignment_epoch: i32, timestamp: Timestamp) -> GroupRecord {
-        let value = ConsumerGroupTargetAssignmentMetadataValue {
-            assignment_epoch,
-            assignment_timestamp: timestamp.0,
-            ..Default::default()
-        };
-        self.target_metadata(Some(value))
-    }
+record_builder! {
+    group: ConsumerGroup,
+    target_type: Assignment,
+    member: ConsumerGroupMemberMetadata(ConsumerGroupMemberMetadataKey),
+    target: ConsumerGroupTargetAssignmentMember(ConsumerGroupTargetAssignmentMemberKey),
+    current: ConsumerGroupCurrentMemberAssignment(ConsumerGroupCurrentMemberAssignmentKey),
+    assignment: ConsumerGroupTargetAssignmentMetadata(
+        ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue
+    ),
+    metadata: ConsumerGroupMetadata(ConsumerGroupMetadataKey, ConsumerGroupMetadataValue),
 }
 
 impl Records<'_> {
@@ -121,20 +88,6 @@ impl Records<'_> {
         records.push(self.partition_metadata_tombstone());
         records.push(self.group_metadata(None));
         records
-    }
-
-    fn group_metadata(self, value: Option<ConsumerGroupMetadataValue>) -> GroupRecord {
-        let key = ConsumerGroupMetadataKey {
-            group_id: self.group_id.to_owned(),
-        };
-        GroupRecord::ConsumerGroupMetadata { key, value }
-    }
-
-    fn target_metadata(self, value: Option<ConsumerGroupTargetAssignmentMetadataValue>) -> GroupRecord {
-        let key = ConsumerGroupTargetAssignmentMetadataKey {
-            group_id: self.group_id.to_owned(),
-        };
-        GroupRecord::ConsumerGroupTargetAssignmentMetadata { key, value }
     }
 }
 

@@ -1,13 +1,10 @@
 //! Builds the records of share groups, like Kafka's `GroupCoordinatorRecordHelpers`.
 
+use klamm_protocol::messages;
+use klamm_protocol::messages::ShareGroupStatePartitionMetadataKey;
 use klamm_protocol::messages::share_group_metadata_value::ShareGroupMetadataValue;
 use klamm_protocol::messages::share_group_target_assignment_member_value::{
     ShareGroupTargetAssignmentMemberValue, TopicPartition,
-};
-use klamm_protocol::messages::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue;
-use klamm_protocol::messages::{
-    ShareGroupCurrentMemberAssignmentKey, ShareGroupMemberMetadataKey, ShareGroupMetadataKey,
-    ShareGroupStatePartitionMetadataKey, ShareGroupTargetAssignmentMemberKey, ShareGroupTargetAssignmentMetadataKey,
 };
 use klamm_types::Timestamp;
 
@@ -17,6 +14,7 @@ use super::state_partitions::StatePartitions;
 use crate::GroupRecord;
 use crate::group::assignor::Assignment;
 use crate::group::modern::{ModernGroup, RecordBuilder};
+use crate::group::record_macro::record_builder;
 
 /// Builds the records of one group. Passing `None` as a record's value builds a tombstone.
 #[derive(Clone, Copy, Debug)]
@@ -24,49 +22,16 @@ pub(crate) struct Records<'a> {
     pub(super) group_id: &'a str,
 }
 
-impl<'a> RecordBuilder<'a, ShareGroup> for Records<'a> {
-    fn new(group_id: &'a str) -> Self {
-        Self { group_id }
-    }
-
-    fn member(self, member_id: &str, metadata: Option<&MemberMetadata>) -> GroupRecord {
-        GroupRecord::ShareGroupMemberMetadata {
-            key: ShareGroupMemberMetadataKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: metadata.map(|metadata| Box::new(metadata.to_record())),
-        }
-    }
-
-    fn target(self, member_id: &str, target: Option<&Assignment>) -> GroupRecord {
-        GroupRecord::ShareGroupTargetAssignmentMember {
-            key: ShareGroupTargetAssignmentMemberKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: target.map(target_value),
-        }
-    }
-
-    fn current(self, member_id: &str, current: Option<&CurrentAssignment>) -> GroupRecord {
-        GroupRecord::ShareGroupCurrentMemberAssignment {
-            key: ShareGroupCurrentMemberAssignmentKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: current.map(CurrentAssignment::to_record),
-        }
-    }
-
-    fn assignment_epoch(self, assignment_epoch: i32, timestamp: Timestamp) -> GroupRecord {
-        let value = ShareGroupTargetAssignmentMetadataValue {
-            assignment_epoch,
-            assignment_timestamp: timestamp.0,
-            ..Default::default()
-        };
-        self.target_metadata(Some(value))
-    }
+record_builder! {
+    group: ShareGroup,
+    target_type: Assignment,
+    member: ShareGroupMemberMetadata(ShareGroupMemberMetadataKey),
+    target: ShareGroupTargetAssignmentMember(ShareGroupTargetAssignmentMemberKey),
+    current: ShareGroupCurrentMemberAssignment(ShareGroupCurrentMemberAssignmentKey),
+    assignment: ShareGroupTargetAssignmentMetadata(
+        ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue
+    ),
+    metadata: ShareGroupMetadata(ShareGroupMetadataKey, ShareGroupMetadataValue),
 }
 
 impl Records<'_> {
@@ -96,20 +61,6 @@ impl Records<'_> {
             self.partitions(None),
             self.group_metadata(None),
         ]);
-    }
-
-    fn group_metadata(self, value: Option<ShareGroupMetadataValue>) -> GroupRecord {
-        let key = ShareGroupMetadataKey {
-            group_id: self.group_id.to_owned(),
-        };
-        GroupRecord::ShareGroupMetadata { key, value }
-    }
-
-    fn target_metadata(self, value: Option<ShareGroupTargetAssignmentMetadataValue>) -> GroupRecord {
-        let key = ShareGroupTargetAssignmentMetadataKey {
-            group_id: self.group_id.to_owned(),
-        };
-        GroupRecord::ShareGroupTargetAssignmentMetadata { key, value }
     }
 }
 

@@ -1,15 +1,12 @@
 //! Builds the records of streams groups, like Kafka's `StreamsCoordinatorRecordHelpers`.
 
+use klamm_protocol::messages;
+use klamm_protocol::messages::StreamsGroupTopologyKey;
 use klamm_protocol::messages::streams_group_metadata_value::{LastAssignmentConfig, StreamsGroupMetadataValue};
 use klamm_protocol::messages::streams_group_target_assignment_member_value::{
     StreamsGroupTargetAssignmentMemberValue, TaskIds,
 };
-use klamm_protocol::messages::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue;
 use klamm_protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
-use klamm_protocol::messages::{
-    StreamsGroupCurrentMemberAssignmentKey, StreamsGroupMemberMetadataKey, StreamsGroupMetadataKey,
-    StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTopologyKey,
-};
 use klamm_types::Timestamp;
 
 use super::member::{CurrentAssignment, MemberMetadata};
@@ -17,6 +14,7 @@ use super::state::{GroupMetadata, StreamsGroup};
 use super::tasks::{TaskId, Tasks, by_subtopology};
 use crate::GroupRecord;
 use crate::group::modern::{ModernGroup, RecordBuilder};
+use crate::group::record_macro::record_builder;
 
 /// Builds the records of one group. Passing `None` as a record's value builds a tombstone.
 #[derive(Clone, Copy, Debug)]
@@ -24,53 +22,16 @@ pub(crate) struct Records<'a> {
     pub(super) group_id: &'a str,
 }
 
-impl<'a> RecordBuilder<'a, StreamsGroup> for Records<'a> {
-    fn new(group_id: &'a str) -> Self {
-        Self { group_id }
-    }
-
-    fn member(self, member_id: &str, metadata: Option<&MemberMetadata>) -> GroupRecord {
-        GroupRecord::StreamsGroupMemberMetadata {
-            key: StreamsGroupMemberMetadataKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: metadata.map(|metadata| Box::new(metadata.to_record())),
-        }
-    }
-
-    fn target(self, member_id: &str, target: Option<&Tasks>) -> GroupRecord {
-        GroupRecord::StreamsGroupTargetAssignmentMember {
-            key: StreamsGroupTargetAssignmentMemberKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: target.map(|target| StreamsGroupTargetAssignmentMemberValue {
-                active_tasks: task_ids(&target.active),
-                standby_tasks: task_ids(&target.standby),
-                warmup_tasks: task_ids(&target.warmup),
-                ..Default::default()
-            }),
-        }
-    }
-
-    fn current(self, member_id: &str, current: Option<&CurrentAssignment>) -> GroupRecord {
-        GroupRecord::StreamsGroupCurrentMemberAssignment {
-            key: StreamsGroupCurrentMemberAssignmentKey {
-                group_id: self.group_id.to_owned(),
-                member_id: member_id.to_owned(),
-            },
-            value: current.map(|current| Box::new(current.to_record())),
-        }
-    }
-
-    fn assignment_epoch(self, assignment_epoch: i32, timestamp: Timestamp) -> GroupRecord {
-        self.target_metadata(Some(StreamsGroupTargetAssignmentMetadataValue {
-            assignment_epoch,
-            assignment_timestamp: timestamp.0,
-            ..Default::default()
-        }))
-    }
+record_builder! {
+    group: StreamsGroup,
+    target_type: Tasks,
+    member: StreamsGroupMemberMetadata(StreamsGroupMemberMetadataKey),
+    target: StreamsGroupTargetAssignmentMember(StreamsGroupTargetAssignmentMemberKey),
+    current: StreamsGroupCurrentMemberAssignment(StreamsGroupCurrentMemberAssignmentKey),
+    assignment: StreamsGroupTargetAssignmentMetadata(
+        StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTargetAssignmentMetadataValue
+    ),
+    metadata: StreamsGroupMetadata(StreamsGroupMetadataKey, StreamsGroupMetadataValue),
 }
 
 impl Records<'_> {
@@ -108,19 +69,14 @@ impl Records<'_> {
             self.topology(None),
         ]);
     }
+}
 
-    fn group_metadata(self, value: Option<StreamsGroupMetadataValue>) -> GroupRecord {
-        let key = StreamsGroupMetadataKey {
-            group_id: self.group_id.to_owned(),
-        };
-        GroupRecord::StreamsGroupMetadata { key, value }
-    }
-
-    fn target_metadata(self, value: Option<StreamsGroupTargetAssignmentMetadataValue>) -> GroupRecord {
-        let key = StreamsGroupTargetAssignmentMetadataKey {
-            group_id: self.group_id.to_owned(),
-        };
-        GroupRecord::StreamsGroupTargetAssignmentMetadata { key, value }
+fn target_value(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
+    StreamsGroupTargetAssignmentMemberValue {
+        active_tasks: task_ids(&target.active),
+        standby_tasks: task_ids(&target.standby),
+        warmup_tasks: task_ids(&target.warmup),
+        ..Default::default()
     }
 }
 
