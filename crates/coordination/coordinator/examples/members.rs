@@ -15,8 +15,7 @@ use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
-use klamm_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
-use klamm_protocol::messages::{PartitionRecord, TopicRecord};
+use klamm_protocol::messages::{ConsumerGroupHeartbeatResponse, PartitionRecord, TopicRecord};
 use klamm_types::{Offset, Timestamp, Uuid};
 
 const TOPIC: Uuid = Uuid::from_u64_pair(7, 7);

@@ -5,18 +5,14 @@ use klamm_protocol::ErrorResponder;
 use klamm_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use klamm_protocol::messages::delete_groups_response::DeletableGroupResult;
 use klamm_protocol::messages::describe_groups_response::DescribedGroup;
-use klamm_protocol::messages::heartbeat_response::HeartbeatResponse;
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
-use klamm_protocol::messages::leave_group_request::LeaveGroupRequest;
 use klamm_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
-use klamm_protocol::messages::offset_commit_request::OffsetCommitRequest;
-use klamm_protocol::messages::offset_commit_response::OffsetCommitResponse;
 use klamm_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use klamm_protocol::messages::share_group_describe_response::DescribedGroup as DescribedShareGroup;
 use klamm_protocol::messages::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
-use klamm_protocol::messages::sync_group_response::SyncGroupResponse;
-use klamm_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
-use klamm_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
+use klamm_protocol::messages::{
+    HeartbeatResponse, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, OffsetCommitResponse,
+    SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
 use klamm_types::ErrorCode;
 
 use crate::{GroupCall, GroupCoordinatorConfig, GroupResponse, StreamsHeartbeatResult};

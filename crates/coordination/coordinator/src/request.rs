@@ -5,40 +5,21 @@ use std::sync::Arc;
 
 use klamm_config::NodeConfig;
 use klamm_metadata::MetadataImage;
-use klamm_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
-use klamm_protocol::messages::alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
 use klamm_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
-use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
-use klamm_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use klamm_protocol::messages::delete_groups_response::DeletableGroupResult;
-use klamm_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
-use klamm_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse;
 use klamm_protocol::messages::describe_groups_response::DescribedGroup;
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
-use klamm_protocol::messages::heartbeat_response::HeartbeatResponse;
-use klamm_protocol::messages::join_group_request::JoinGroupRequest;
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
-use klamm_protocol::messages::leave_group_request::LeaveGroupRequest;
-use klamm_protocol::messages::leave_group_response::LeaveGroupResponse;
-use klamm_protocol::messages::list_groups_request::ListGroupsRequest;
-use klamm_protocol::messages::list_groups_response::ListGroupsResponse;
-use klamm_protocol::messages::offset_commit_request::OffsetCommitRequest;
-use klamm_protocol::messages::offset_commit_response::OffsetCommitResponse;
-use klamm_protocol::messages::offset_delete_request::OffsetDeleteRequest;
-use klamm_protocol::messages::offset_delete_response::OffsetDeleteResponse;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use klamm_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use klamm_protocol::messages::share_group_describe_response::DescribedGroup as DescribedShareGroup;
-use klamm_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
-use klamm_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use klamm_protocol::messages::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
-use klamm_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
-use klamm_protocol::messages::sync_group_response::SyncGroupResponse;
-use klamm_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
-use klamm_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
 use klamm_protocol::messages::{
-    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
+    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse, SyncGroupRequest,
+    SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use klamm_types::{ErrorCode, Uuid};
 

@@ -7,10 +7,7 @@
 use klamm_machine::Outcome;
 use klamm_metadata::{ELIGIBLE_LEADER_REPLICAS_VERSION, METADATA_VERSION, MetadataVersion};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::abort_transaction_record::AbortTransactionRecord;
-use klamm_protocol::messages::begin_transaction_record::BeginTransactionRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
-use klamm_protocol::messages::end_transaction_record::EndTransactionRecord;
+use klamm_protocol::messages::{AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord};
 use klamm_types::Offset;
 
 use crate::controller::Decision;

@@ -2,9 +2,7 @@
 
 use klamm_machine::Outcome;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
-use klamm_protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
-use klamm_protocol::messages::producer_ids_record::ProducerIdsRecord;
+use klamm_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerIdsRecord};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId};
 
 use crate::controller::Decision;

@@ -11,14 +11,12 @@ use klamm_config::Overrides;
 use klamm_machine::Outcome;
 use klamm_metadata::{ConfigResource, MetadataImage, ResourceType};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use klamm_protocol::messages::alter_configs_response::{self as legacy, AlterConfigsResponse};
-use klamm_protocol::messages::clear_elr_record::ClearElrRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
 use klamm_protocol::messages::incremental_alter_configs_request::{AlterableConfig, IncrementalAlterConfigsRequest};
 use klamm_protocol::messages::incremental_alter_configs_response::{
     self as incremental, IncrementalAlterConfigsResponse,
 };
+use klamm_protocol::messages::{AlterConfigsRequest, ClearElrRecord, ConfigRecord};
 use klamm_types::{ErrorCode, NodeId, validate_topic_name};
 
 use crate::controller::Decision;

@@ -2,11 +2,10 @@
 
 use klamm_machine::Outcome;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
-use klamm_protocol::messages::controller_registration_response::ControllerRegistrationResponse;
 use klamm_protocol::messages::register_controller_record::{
     ControllerEndpoint, ControllerFeature, RegisterControllerRecord,
 };
+use klamm_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 use klamm_types::{ErrorCode, NodeId};
 
 use crate::controller::Decision;

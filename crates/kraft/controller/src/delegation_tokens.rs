@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use klamm_machine::Outcome;
 use klamm_metadata::{DelegationToken, MetadataImage, split_principal};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::remove_delegation_token_record::RemoveDelegationTokenRecord;
 use klamm_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
-    ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+    ExpireDelegationTokenResponse, RemoveDelegationTokenRecord, RenewDelegationTokenRequest,
+    RenewDelegationTokenResponse,
 };
 use klamm_sasl::TokenKey;
 use klamm_types::{ErrorCode, Timestamp};

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 
 use klamm_machine::Outcome;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use klamm_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
-use klamm_protocol::messages::remove_topic_record::RemoveTopicRecord;
+use klamm_protocol::messages::{DeleteTopicsRequest, RemoveTopicRecord};
 use klamm_types::{ErrorCode, Uuid};
 
 use crate::controller::Decision;

@@ -4,54 +4,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
-use klamm_protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
-use klamm_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
-use klamm_protocol::messages::alter_client_quotas_response::AlterClientQuotasResponse;
-use klamm_protocol::messages::alter_configs_request::AlterConfigsRequest;
-use klamm_protocol::messages::alter_configs_response::AlterConfigsResponse;
-use klamm_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
-use klamm_protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
-use klamm_protocol::messages::alter_partition_request::AlterPartitionRequest;
-use klamm_protocol::messages::alter_partition_response::AlterPartitionResponse;
-use klamm_protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
-use klamm_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResponse;
-use klamm_protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
-use klamm_protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
-use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
-use klamm_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
-use klamm_protocol::messages::broker_registration_response::BrokerRegistrationResponse;
-use klamm_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
-use klamm_protocol::messages::controller_registration_response::ControllerRegistrationResponse;
-use klamm_protocol::messages::create_acls_request::CreateAclsRequest;
-use klamm_protocol::messages::create_acls_response::CreateAclsResponse;
-use klamm_protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
-use klamm_protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
-use klamm_protocol::messages::create_partitions_request::CreatePartitionsRequest;
-use klamm_protocol::messages::create_partitions_response::CreatePartitionsResponse;
-use klamm_protocol::messages::create_topics_request::CreateTopicsRequest;
-use klamm_protocol::messages::create_topics_response::CreateTopicsResponse;
-use klamm_protocol::messages::delete_acls_request::DeleteAclsRequest;
-use klamm_protocol::messages::delete_acls_response::DeleteAclsResponse;
-use klamm_protocol::messages::delete_topics_request::DeleteTopicsRequest;
-use klamm_protocol::messages::delete_topics_response::DeleteTopicsResponse;
-use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
-use klamm_protocol::messages::elect_leaders_response::ElectLeadersResponse;
-use klamm_protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
-use klamm_protocol::messages::expire_delegation_token_response::ExpireDelegationTokenResponse;
-use klamm_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
-use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
-use klamm_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
-use klamm_protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
-use klamm_protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
-use klamm_protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
-use klamm_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
-use klamm_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
-use klamm_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
-use klamm_protocol::messages::unregister_controller_response::UnregisterControllerResponse;
-use klamm_protocol::messages::update_features_request::UpdateFeaturesRequest;
-use klamm_protocol::messages::update_features_response::UpdateFeaturesResponse;
+use klamm_protocol::messages::{
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
+    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
+    ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest,
+    CreateDelegationTokenResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
 use klamm_types::{NodeId, Offset, Timestamp};
 
 /// A request with its context.

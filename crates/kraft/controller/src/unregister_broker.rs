@@ -1,8 +1,7 @@
 //! UnregisterBroker, version 0: removes the registration of a decommissioned broker.
 
 use klamm_machine::Outcome;
-use klamm_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
-use klamm_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
+use klamm_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use klamm_types::{ErrorCode, NodeId};
 
 use crate::controller::Decision;

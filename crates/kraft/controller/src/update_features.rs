@@ -13,11 +13,9 @@ use klamm_metadata::{
     PartitionRegistration, ResourceType, VersionRange,
 };
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
-use klamm_protocol::messages::no_op_record::NoOpRecord;
 use klamm_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
+use klamm_protocol::messages::{ConfigRecord, FeatureLevelRecord, NoOpRecord};
 use klamm_types::{ErrorCode, NodeId};
 
 use crate::alter_configs::clear_elr_record;

@@ -2,9 +2,8 @@
 
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
-use klamm_protocol::messages::create_acls_response::CreateAclsResponse;
 use klamm_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
-use klamm_protocol::messages::delete_acls_response::DeleteAclsResponse;
+use klamm_protocol::messages::{CreateAclsResponse, DeleteAclsResponse};
 use klamm_types::ErrorCode;
 
 use crate::cluster::Cluster;

@@ -5,10 +5,9 @@ use klamm_controller::{Connectivity, ConnectivityChange, ControllerCall, Control
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataVersion, PartitionRegistration};
 use klamm_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
-use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::messages::delete_topics_request::DeleteTopicsRequest;
-use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
-use klamm_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
+use klamm_protocol::messages::{
+    BrokerHeartbeatRequest, DeleteTopicsRequest, ElectLeadersRequest, UnregisterBrokerRequest,
+};
 use klamm_types::{NodeId, PartitionId};
 use proptest::prelude::*;
 

@@ -4,12 +4,11 @@ use klamm_controller::ControllerCall;
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
-use klamm_protocol::messages::alter_partition_response::AlterPartitionResponse;
 use klamm_protocol::messages::assign_replicas_to_dirs_request as dirs;
-use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
-use klamm_protocol::messages::elect_leaders_response::ElectLeadersResponse;
-use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
+use klamm_protocol::messages::{
+    AlterPartitionResponse, BrokerHeartbeatRequest, ElectLeadersResponse, PartitionChangeRecord,
+};
 use klamm_types::ErrorCode;
 
 use crate::cluster;

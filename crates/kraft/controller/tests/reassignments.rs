@@ -1,12 +1,11 @@
 //! Tests partition reassignment.
 
 use klamm_metadata::MetadataVersion;
-use klamm_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
-use klamm_protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
 use klamm_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
-use klamm_protocol::messages::alter_partition_response::AlterPartitionResponse;
-use klamm_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
-use klamm_protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
+use klamm_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterPartitionResponse,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+};
 use klamm_types::ErrorCode;
 
 use crate::cluster;

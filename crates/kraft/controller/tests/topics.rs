@@ -4,11 +4,9 @@ use klamm_metadata::MetadataVersion;
 use klamm_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
-use klamm_protocol::messages::create_partitions_response::CreatePartitionsResponse;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use klamm_protocol::messages::create_topics_response::CreateTopicsResponse;
 use klamm_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
-use klamm_protocol::messages::delete_topics_response::DeleteTopicsResponse;
+use klamm_protocol::messages::{CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse};
 use klamm_types::{ErrorCode, Uuid};
 
 use crate::cluster;

@@ -10,13 +10,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use klamm_authorizer::{Acl, Operation, PatternType, PermissionType};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
-use klamm_protocol::messages::client_quota_record::ClientQuotaRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
-use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
-use klamm_protocol::messages::partition_record::PartitionRecord;
-use klamm_protocol::messages::topic_record::TopicRecord;
+use klamm_protocol::messages::{
+    BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, PartitionChangeRecord,
+    PartitionRecord, TopicRecord,
+};
 use klamm_sasl::ScramCredential;
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, ProducerId, Timestamp, TopicName, Uuid, validate_topic_name};
 

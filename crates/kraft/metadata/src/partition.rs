@@ -3,8 +3,7 @@
 //! Millions of these may be in memory. With three replicas a registration takes 160 bytes in two allocations: one for
 //! the struct and one for the directories.
 
-use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
-use klamm_protocol::messages::partition_record::PartitionRecord;
+use klamm_protocol::messages::{PartitionChangeRecord, PartitionRecord};
 use klamm_types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionId, Uuid};
 
 use crate::{MetadataVersion, NodeList, ReplayError, UsuallyEmptyNodeList};

@@ -6,13 +6,11 @@
 
 use klamm_authorizer::Acl;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use klamm_protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
-use klamm_protocol::messages::config_record::ConfigRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
-use klamm_protocol::messages::producer_ids_record::ProducerIdsRecord;
-use klamm_protocol::messages::topic_record::TopicRecord;
-use klamm_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
+use klamm_protocol::messages::{
+    AccessControlEntryRecord, ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, TopicRecord,
+    UserScramCredentialRecord,
+};
 use klamm_sasl::ScramCredential;
 use klamm_types::Uuid;
 

@@ -4,15 +4,10 @@ use std::collections::BTreeSet;
 
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataLoader};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::abort_transaction_record::AbortTransactionRecord;
-use klamm_protocol::messages::begin_transaction_record::BeginTransactionRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
-use klamm_protocol::messages::end_transaction_record::EndTransactionRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
-use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
-use klamm_protocol::messages::partition_record::PartitionRecord;
-use klamm_protocol::messages::remove_topic_record::RemoveTopicRecord;
-use klamm_protocol::messages::topic_record::TopicRecord;
+use klamm_protocol::messages::{
+    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord,
+    PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+};
 use klamm_types::{Offset, PartitionId, Uuid};
 use proptest::prelude::*;
 

@@ -7,12 +7,9 @@
 //! ```
 //! A control batch is never compressed. Markers are transactional and carry a producer ID; quorum records have none.
 
-use klamm_protocol::messages::end_txn_marker::EndTxnMarker;
-use klamm_protocol::messages::kraft_version_record::KRaftVersionRecord;
-use klamm_protocol::messages::leader_change_message::LeaderChangeMessage;
-use klamm_protocol::messages::snapshot_footer_record::SnapshotFooterRecord;
-use klamm_protocol::messages::snapshot_header_record::SnapshotHeaderRecord;
-use klamm_protocol::messages::voters_record::VotersRecord;
+use klamm_protocol::messages::{
+    EndTxnMarker, KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
+};
 use klamm_protocol::{DecodeError, Decoder, EncodeError, Message};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 

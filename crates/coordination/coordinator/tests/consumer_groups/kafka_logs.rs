@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use klamm_coordinator::{GroupCall, GroupRecord, ShareStateOutcome};
-use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
-use klamm_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use klamm_protocol::messages::streams_group_heartbeat_request::{
     KeyValue, StreamsGroupHeartbeatRequest, Subtopology, TopicInfo, Topology,
 };
+use klamm_protocol::messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
 use klamm_records::{Batches, DecompressionLimits};
 use klamm_types::{Timestamp, Uuid};
 

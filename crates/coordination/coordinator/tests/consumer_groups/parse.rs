@@ -13,14 +13,13 @@ use klamm_protocol::messages::consumer_protocol_subscription::{ConsumerProtocolS
 use klamm_protocol::messages::delete_share_group_offsets_request::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
 };
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use klamm_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use klamm_protocol::messages::{HeartbeatRequest, ShareGroupHeartbeatRequest};
 use klamm_protocol::{Encoder, Message};
 
 use super::parse_streams;

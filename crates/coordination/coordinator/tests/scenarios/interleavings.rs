@@ -8,11 +8,10 @@ use klamm_coordinator::{
     Completion, GroupCall, GroupCoordinator, GroupRecord, GroupRequest, GroupResponse, RequestContext, Token,
 };
 use klamm_machine::Machine;
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use klamm_protocol::messages::{HeartbeatRequest, JoinGroupResponse};
 use klamm_types::{ErrorCode, Offset, Timestamp};
 use proptest::prelude::*;
 

@@ -5,14 +5,13 @@ use klamm_coordinator::{
 };
 use klamm_machine::Machine;
 use klamm_protocol::messages::group_metadata_value::MemberMetadata;
-use klamm_protocol::messages::list_groups_request::ListGroupsRequest;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use klamm_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use klamm_protocol::messages::{
-    GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, ShareGroupMemberMetadataKey,
-    ShareGroupMetadataKey, StreamsGroupMetadataKey, StreamsGroupMetadataValue,
+    GroupMetadataKey, GroupMetadataValue, ListGroupsRequest, OffsetCommitKey, OffsetCommitValue,
+    ShareGroupMemberMetadataKey, ShareGroupMetadataKey, StreamsGroupMetadataKey, StreamsGroupMetadataValue,
 };
 use klamm_types::{Offset, ProducerId, Timestamp, Uuid};
 use proptest::prelude::*;

@@ -9,15 +9,13 @@ use klamm_controller::{
 use klamm_machine::Machine;
 use klamm_metadata::{FEATURES, KRAFT_VERSION, METADATA_VERSION, MetadataImage, MetadataVersion, record_version};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
-use klamm_protocol::messages::broker_registration_response::BrokerRegistrationResponse;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use klamm_protocol::messages::create_topics_response::CreateTopicsResponse;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
 use klamm_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
-use klamm_protocol::messages::update_features_response::UpdateFeaturesResponse;
+use klamm_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse, CreateTopicsResponse,
+    FeatureLevelRecord, UpdateFeaturesResponse,
+};
 use klamm_types::{BrokerEpoch, NodeId, Offset, Timestamp, Uuid};
 
 pub(crate) const CLUSTER_ID: &str = "zTyAKBRDTUeCAo3s8l7wMw";

@@ -5,11 +5,9 @@
 //! value  the message of that type, which begins with its own version (i16)
 //! ```
 
-use klamm_protocol::messages::kraft_version_record::KRaftVersionRecord;
 use klamm_protocol::messages::leader_change_message::{LeaderChangeMessage, Voter as LeaderChangeVoter};
-use klamm_protocol::messages::snapshot_footer_record::SnapshotFooterRecord;
-use klamm_protocol::messages::snapshot_header_record::SnapshotHeaderRecord;
 use klamm_protocol::messages::voters_record;
+use klamm_protocol::messages::{KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord};
 use klamm_protocol::{Decoder, EncodeError, Message};
 use klamm_raft::{ControlRecord, Endpoint, KRaftVersion, ReplicaKey, VersionRange, Voter, VoterSet};
 use klamm_types::NodeId;

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_log::LogEnd;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::abort_transaction_record::AbortTransactionRecord;
-use klamm_protocol::messages::producer_ids_record::ProducerIdsRecord;
+use klamm_protocol::messages::{AbortTransactionRecord, ProducerIdsRecord};
 use klamm_types::{NodeId, Offset};
 
 use super::election::elect_most_recent;

@@ -3,12 +3,11 @@
 
 use klamm_client::{ClientError, Connection};
 use klamm_protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
-use klamm_protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
-use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
-use klamm_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
-use klamm_protocol::messages::remove_raft_voter_response::RemoveRaftVoterResponse;
 use klamm_protocol::messages::update_raft_voter_request::{self, UpdateRaftVoterRequest};
 use klamm_protocol::messages::update_raft_voter_response::{CurrentLeader, UpdateRaftVoterResponse};
+use klamm_protocol::messages::{
+    AddRaftVoterResponse, ApiVersionsRequest, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+};
 use klamm_raft::message::{self, CommonFields, Reply, Request, Response, VoterChangeResult};
 use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, VersionRange};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId};

@@ -10,12 +10,11 @@ use klamm_controller::{
 };
 use klamm_io::Io;
 use klamm_metadata::{FEATURES, METADATA_VERSION, MetadataVersion, VersionRange};
-use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
-use klamm_protocol::messages::broker_registration_response::BrokerRegistrationResponse;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use klamm_protocol::messages::create_topics_response::CreateTopicsResponse;
+use klamm_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse, CreateTopicsResponse,
+};
 use klamm_quorum::{
     BootstrapMetadata, ControllerError, ControllerHandle, FormatOptions, MetadataCache, MetadataPublisher, Quorum,
     QuorumConfig, QuorumHandle, SnapshotConfig, format,

@@ -7,8 +7,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use klamm_protocol::messages::join_group_request::JoinGroupRequest;
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
+use klamm_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use klamm_types::ErrorCode;
 
 use crate::decision::DecisionContext;

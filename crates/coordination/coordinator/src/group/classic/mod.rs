@@ -23,9 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use klamm_protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use klamm_protocol::messages::{GroupMetadataKey, GroupMetadataValue};
+use klamm_protocol::messages::{ConsumerProtocolSubscription, GroupMetadataKey, GroupMetadataValue};
 use klamm_protocol::{Decoder, Message};
 use klamm_types::{ErrorCode, Timestamp};
 

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
-use klamm_protocol::messages::sync_group_response::SyncGroupResponse;
+use klamm_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use klamm_types::ErrorCode;
 
 use crate::decision::DecisionContext;

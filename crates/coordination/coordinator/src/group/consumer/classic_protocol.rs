@@ -8,13 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
-use klamm_protocol::messages::join_group_request::JoinGroupRequest;
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
-use klamm_protocol::messages::leave_group_request::LeaveGroupRequest;
 use klamm_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
-use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
-use klamm_protocol::messages::sync_group_response::SyncGroupResponse;
+use klamm_protocol::messages::{
+    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest, SyncGroupResponse,
+};
 use klamm_types::ErrorCode;
 
 use super::decider::{Decider, MemberUpdate, new_member_id};

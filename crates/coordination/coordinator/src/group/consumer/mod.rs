@@ -28,12 +28,10 @@ mod target;
 use std::sync::Arc;
 
 use klamm_protocol::messages::consumer_group_describe_response::DescribedGroup;
-use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
-use klamm_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
-use klamm_protocol::messages::join_group_request::JoinGroupRequest;
-use klamm_protocol::messages::leave_group_request::LeaveGroupRequest;
-use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
+use klamm_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest, JoinGroupRequest,
+    LeaveGroupRequest, SyncGroupRequest,
+};
 use klamm_types::ErrorCode;
 
 use crate::decision::DecisionContext;

@@ -24,8 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use klamm_protocol::messages::delete_groups_response::DeletableGroupResult;
-use klamm_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
-use klamm_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
+use klamm_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 
 use crate::decision::DecisionContext;

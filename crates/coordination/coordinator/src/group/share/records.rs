@@ -1,11 +1,10 @@
 //! Builds the records of share groups, like Kafka's `GroupCoordinatorRecordHelpers`.
 
 use klamm_protocol::messages;
-use klamm_protocol::messages::ShareGroupStatePartitionMetadataKey;
-use klamm_protocol::messages::share_group_metadata_value::ShareGroupMetadataValue;
 use klamm_protocol::messages::share_group_target_assignment_member_value::{
     ShareGroupTargetAssignmentMemberValue, TopicPartition,
 };
+use klamm_protocol::messages::{ShareGroupMetadataValue, ShareGroupStatePartitionMetadataKey};
 use klamm_types::Timestamp;
 
 use super::member::{CurrentAssignment, MemberMetadata};

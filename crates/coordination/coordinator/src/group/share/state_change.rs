@@ -10,8 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_protocol::messages::alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
-use klamm_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse;
+use klamm_protocol::messages::{AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponse};
 use klamm_types::{ErrorCode, Timestamp, TopicIdPartition};
 
 use crate::Token;

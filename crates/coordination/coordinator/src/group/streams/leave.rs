@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use klamm_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
+use klamm_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 
 use super::decider::Decider;
 use super::event::StreamsEvent;

@@ -34,10 +34,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
-use klamm_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use klamm_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use klamm_protocol::messages::{
-    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupTopologyDescriptionUpdateRequest,
+    StreamsGroupTopologyDescriptionUpdateResponse,
 };
 use klamm_types::ErrorCode;
 

@@ -1,12 +1,11 @@
 //! Builds the records of streams groups, like Kafka's `StreamsCoordinatorRecordHelpers`.
 
 use klamm_protocol::messages;
-use klamm_protocol::messages::StreamsGroupTopologyKey;
 use klamm_protocol::messages::streams_group_metadata_value::{LastAssignmentConfig, StreamsGroupMetadataValue};
 use klamm_protocol::messages::streams_group_target_assignment_member_value::{
     StreamsGroupTargetAssignmentMemberValue, TaskIds,
 };
-use klamm_protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
+use klamm_protocol::messages::{StreamsGroupTopologyKey, StreamsGroupTopologyValue};
 use klamm_types::Timestamp;
 
 use super::member::{CurrentAssignment, MemberMetadata};

@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 use klamm_coordinator::GroupCall;
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
-use klamm_protocol::messages::list_groups_request::ListGroupsRequest;
 use klamm_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -17,6 +15,7 @@ use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRe
 use klamm_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
+use klamm_protocol::messages::{HeartbeatRequest, ListGroupsRequest};
 use klamm_types::Uuid;
 
 pub(crate) struct ParsedRequest {

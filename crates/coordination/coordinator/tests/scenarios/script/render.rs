@@ -4,9 +4,8 @@ use std::fmt::Write;
 
 use klamm_coordinator::{GroupRecord, GroupResponse};
 use klamm_protocol::messages::describe_groups_response::DescribedGroup;
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use klamm_protocol::messages::{GroupMetadataValue, OffsetCommitValue};
+use klamm_protocol::messages::{GroupMetadataValue, JoinGroupResponse, OffsetCommitValue};
 use klamm_types::ErrorCode;
 
 /// Formats each partition of a response as `topic-partition:error`.
