@@ -18,46 +18,23 @@ fn clients_are_authenticated_by_their_certificates() {
         let trusted_keys = || fixture.ca.store("client", &[], 2100);
         let untrusted_keys = || fixture.untrusted_ca.store("client", &[], 2100);
         let name = "CN=client,O=Klamm\\, Inc";
-        fixture.check(vec![], vec![], "server", Ok(None)).await;
-        fixture.check(vec![], trusted_keys(), "server", Ok(None)).await;
-        fixture
-            .check(client_auth("requested"), vec![], "server", Ok(None))
-            .await;
-        fixture
-            .check(client_auth("requested"), trusted_keys(), "server", Ok(Some(name)))
-            .await;
-        fixture
-            .check(client_auth("required"), trusted_keys(), "server", Ok(Some(name)))
-            .await;
-        fixture
-            .check(client_auth("required"), vec![], "server", Err("no certificates"))
-            .await;
-        fixture
-            .check(
-                client_auth("required"),
-                untrusted_keys(),
-                "server",
-                Err("UnknownIssuer"),
-            )
-            .await;
         let expired = fixture.ca.store("client", &[], 1990);
-        fixture
-            .check(client_auth("required"), expired, "server", Err("certificate expired"))
-            .await;
-
         let mapped = |rules: &str| [client_auth("required"), setting("ssl.principal.mapping.rules", rules)].concat();
         let rules = "RULE:^CN=(.*?),O=.*$/$1/U,DEFAULT";
-        fixture
-            .check(mapped(rules), trusted_keys(), "server", Ok(Some("CLIENT")))
-            .await;
-        fixture
-            .check(
-                mapped("RULE:^CN=x$/x/"),
-                trusted_keys(),
-                "server",
-                Err("no rule matches"),
-            )
-            .await;
+        for (server, client, expected) in [
+            (vec![], vec![], Ok(None)),
+            (vec![], trusted_keys(), Ok(None)),
+            (client_auth("requested"), vec![], Ok(None)),
+            (client_auth("requested"), trusted_keys(), Ok(Some(name))),
+            (client_auth("required"), trusted_keys(), Ok(Some(name))),
+            (client_auth("required"), vec![], Err("no certificates")),
+            (client_auth("required"), untrusted_keys(), Err("UnknownIssuer")),
+            (client_auth("required"), expired, Err("certificate expired")),
+            (mapped(rules), trusted_keys(), Ok(Some("CLIENT"))),
+            (mapped("RULE:^CN=x$/x/"), trusted_keys(), Err("no rule matches")),
+        ] {
+            fixture.check(server, client, "server", expected).await;
+        }
     });
 }
 
@@ -68,45 +45,20 @@ fn servers_are_authenticated_by_their_certificates() {
         fixture.check(vec![], vec![], "other", Err("not valid for name")).await;
         let any_host = || setting("ssl.endpoint.identification.algorithm", "");
         fixture.check(vec![], any_host(), "other", Ok(None)).await;
-        fixture
-            .check(
-                fixture.untrusted_ca.store("server", &["server"], 2100),
-                vec![],
-                "server",
-                Err("UnknownIssuer"),
-            )
-            .await;
-        fixture
-            .check(
-                fixture.ca.store("server", &["server"], 1990),
-                vec![],
-                "server",
-                Err("certificate expired"),
-            )
-            .await;
-        // Without DNS names, the common name is used, as in Java.
-        fixture
-            .check(fixture.ca.store("server", &[], 2100), vec![], "server", Ok(None))
-            .await;
-        fixture
-            .check(fixture.ca.store("*.example", &[], 2100), vec![], "a.example", Ok(None))
-            .await;
-        fixture
-            .check(
-                fixture.ca.store("*.example", &[], 2100),
-                vec![],
-                "a.b.example",
-                Err("not valid"),
-            )
-            .await;
-        fixture
-            .check(
-                fixture.ca.store("server", &["other"], 2100),
-                vec![],
-                "server",
-                Err("not valid"),
-            )
-            .await;
+        let ca = &fixture.ca;
+        let untrusted = fixture.untrusted_ca.store("server", &["server"], 2100);
+        let expired = ca.store("server", &["server"], 1990);
+        for (server, host, expected) in [
+            (untrusted, "server", Err("UnknownIssuer")),
+            (expired, "server", Err("certificate expired")),
+            // Without DNS names, the common name is used, as in Java.
+            (ca.store("server", &[], 2100), "server", Ok(None)),
+            (ca.store("*.example", &[], 2100), "a.example", Ok(None)),
+            (ca.store("*.example", &[], 2100), "a.b.example", Err("not valid")),
+            (ca.store("server", &["other"], 2100), "server", Err("not valid")),
+        ] {
+            fixture.check(server, vec![], host, expected).await;
+        }
         // A directly trusted certificate needs no trusted CA.
         let own_keys = fixture.untrusted_ca.store("server", &["server"], 2100);
         let trusted = setting("ssl.truststore.certificates", &own_keys[2].1);
@@ -146,17 +98,10 @@ fn only_configured_protocols_and_suites_are_negotiated() {
         let fixture = Fixture::new(&simulation);
         let protocols = |names: &str| setting("ssl.enabled.protocols", names);
         let suites = |names: &str| setting("ssl.cipher.suites", names);
-        fixture
-            .check(protocols("TLSv1.2"), protocols("TLSv1.2,TLSv1.3"), "server", Ok(None))
-            .await;
-        fixture
-            .check(
-                protocols("TLSv1.2"),
-                protocols("TLSv1.3"),
-                "server",
-                Err("peer is incompatible"),
-            )
-            .await;
+        for (client, expected) in [("TLSv1.2,TLSv1.3", Ok(None)), ("TLSv1.3", Err("peer is incompatible"))] {
+            let server = protocols("TLSv1.2");
+            fixture.check(server, protocols(client), "server", expected).await;
+        }
         for name in [
             "TLS_AES_128_GCM_SHA256",
             "TLS_AES_256_GCM_SHA384",
