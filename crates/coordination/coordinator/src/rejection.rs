@@ -9,10 +9,7 @@ use klamm_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberR
 use klamm_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use klamm_protocol::messages::share_group_describe_response::DescribedGroup as DescribedShareGroup;
 use klamm_protocol::messages::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
-use klamm_protocol::messages::{
-    HeartbeatResponse, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, OffsetCommitResponse,
-    SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-};
+use klamm_protocol::messages::{HeartbeatResponse, JoinGroupResponse, LeaveGroupRequest, SyncGroupResponse};
 use klamm_types::ErrorCode;
 
 use crate::{GroupCall, GroupCoordinatorConfig, GroupResponse, StreamsHeartbeatResult};
@@ -82,8 +79,8 @@ pub fn error_response(call: &GroupCall, error: ErrorCode) -> GroupResponse {
         GroupCall::DeleteShareGroupOffsets(request) => {
             GroupResponse::DeleteShareGroupOffsets(default_error(&**request, error).into())
         }
-        GroupCall::OffsetCommit(request) => GroupResponse::OffsetCommit(commit_error(request, error)),
-        GroupCall::TxnOffsetCommit(request) => GroupResponse::TxnOffsetCommit(txn_commit_error(request, error)),
+        GroupCall::OffsetCommit(request) => GroupResponse::OffsetCommit(default_error(&**request, error)),
+        GroupCall::TxnOffsetCommit(request) => GroupResponse::TxnOffsetCommit(default_error(&**request, error)),
         GroupCall::OffsetFetch { group, .. } => GroupResponse::OffsetFetch(OffsetFetchResponseGroup {
             group_id: group.group_id.clone(),
             error_code: error.0,
@@ -201,15 +198,7 @@ pub(crate) fn leave_error(request: &LeaveGroupRequest, error: ErrorCode) -> Leav
     }
 }
 
-pub(crate) fn commit_error(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
-    default_error(request, error)
-}
-
-pub(crate) fn txn_commit_error(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
-    default_error(request, error)
-}
-
-fn default_error<R: ErrorResponder>(request: &R, error: ErrorCode) -> R::Response {
+pub(crate) fn default_error<R: ErrorResponder>(request: &R, error: ErrorCode) -> R::Response {
     request.error_response(*R::VALID_VERSIONS.end(), error)
 }
 

@@ -8,6 +8,7 @@ use klamm_metadata::MetadataImage;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 
 use crate::batch::combine;
+use crate::request::invalid_request;
 use crate::{
     Prune, ShareCall, ShareError, ShareEvent, ShareMetadata, SharePartitionKey, ShareRecord, ShareResponse, ShareState,
     ShareStateUpdate,
@@ -407,26 +408,12 @@ fn check_state_epoch(entry: Option<&Entry>, requested: i32) -> Result<(), ShareE
     Ok(())
 }
 
-const NEGATIVE_PARTITION: ShareError = ShareError {
-    code: ErrorCode::INVALID_REQUEST,
-    message: "The partition id cannot be a negative number.",
-};
-const NEGATIVE_LEADER_EPOCH: ShareError = ShareError {
-    code: ErrorCode::INVALID_REQUEST,
-    message: "The leader epoch cannot be a negative number.",
-};
-const NEGATIVE_STATE_EPOCH: ShareError = ShareError {
-    code: ErrorCode::INVALID_REQUEST,
-    message: "The state epoch cannot be a negative number.",
-};
-const READ_UNINITIALIZED: ShareError = ShareError {
-    code: ErrorCode::INVALID_REQUEST,
-    message: "Read operation on uninitialized share partition not allowed.",
-};
-const WRITE_UNINITIALIZED: ShareError = ShareError {
-    code: ErrorCode::INVALID_REQUEST,
-    message: "Write operation on uninitialized share partition not allowed.",
-};
+const NEGATIVE_PARTITION: ShareError = invalid_request("The partition id cannot be a negative number.");
+const NEGATIVE_LEADER_EPOCH: ShareError = invalid_request("The leader epoch cannot be a negative number.");
+const NEGATIVE_STATE_EPOCH: ShareError = invalid_request("The state epoch cannot be a negative number.");
+const READ_UNINITIALIZED: ShareError = invalid_request("Read operation on uninitialized share partition not allowed.");
+const WRITE_UNINITIALIZED: ShareError =
+    invalid_request("Write operation on uninitialized share partition not allowed.");
 const NO_SUCH_PARTITION: ShareError = ShareError {
     code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     message: "This server does not host this topic-partition.",

@@ -97,6 +97,11 @@ pub struct ShareError {
     pub message: &'static str,
 }
 
+pub(crate) const fn invalid_request(message: &'static str) -> ShareError {
+    let code = ErrorCode::INVALID_REQUEST;
+    ShareError { code, message }
+}
+
 /// An instruction to delete the log records before `before`, which are obsolete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prune {

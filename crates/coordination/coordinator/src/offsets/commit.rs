@@ -22,7 +22,7 @@ use crate::group::consumer::OffsetCommitPermit;
 use crate::group::modern::CommitSender;
 use crate::group::streams::StreamsCommitPermit;
 use crate::group::{ClassicGroup, ClassicState, Group};
-use crate::rejection::{commit_error, txn_commit_error};
+use crate::rejection::default_error;
 use crate::store::GroupStore;
 use crate::{GroupCoordinatorConfig, GroupEvent, GroupEventKind, GroupRecord, GroupResponse, RequestContext};
 
@@ -45,7 +45,7 @@ pub(crate) fn commit_offsets(
     }
     let response = committed.unwrap_or_else(|error| {
         decision.effects.records.truncate(before);
-        commit_error(request, error)
+        default_error(request, error)
     });
     GroupResponse::OffsetCommit(response)
 }
@@ -125,9 +125,9 @@ pub(crate) fn commit_transactional_offsets(
             response
         }
         Err(ErrorCode::STALE_MEMBER_EPOCH) if context.api_version < TXN_GROUP_ERRORS_VERSION_MIN => {
-            txn_commit_error(request, ErrorCode::ILLEGAL_GENERATION)
+            default_error(request, ErrorCode::ILLEGAL_GENERATION)
         }
-        Err(error) => txn_commit_error(request, error),
+        Err(error) => default_error(request, error),
     };
     GroupResponse::TxnOffsetCommit(response)
 }

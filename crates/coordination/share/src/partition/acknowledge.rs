@@ -12,6 +12,7 @@ use super::delivery::{ArchiveReason, Delivery, Outcome, RecordState};
 use super::log_read::OffsetRange;
 use super::write::WriteId;
 use crate::ShareError;
+use crate::request::invalid_request;
 
 /// A member's acknowledgement of an inclusive range of offsets.
 #[derive(Clone, Copy, Debug)]
@@ -191,11 +192,6 @@ fn check_holder(member: &str, delivery: &Delivery, is_uniform: bool) -> Result<(
         _ if is_uniform => Err(BATCH_NOT_ACQUIRED),
         _ => Err(OFFSET_NOT_ACQUIRED),
     }
-}
-
-const fn invalid_request(message: &'static str) -> ShareError {
-    let code = ErrorCode::INVALID_REQUEST;
-    ShareError { code, message }
 }
 
 const fn invalid_state(message: &'static str) -> ShareError {
