@@ -92,28 +92,22 @@ impl ClusterImage {
 
 impl BrokerRegistration {
     pub fn from_record(record: &RegisterBrokerRecord) -> Self {
+        let listeners = record.end_points.iter().map(|endpoint| Endpoint {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            security_protocol: endpoint.security_protocol,
+        });
+        let features = record.features.iter().map(|feature| {
+            let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+            (feature.name.clone(), VersionRange { min, max })
+        });
         Self {
             id: NodeId(record.broker_id),
             epoch: BrokerEpoch(record.broker_epoch),
             incarnation_id: record.incarnation_id,
-            listeners: record
-                .end_points
-                .iter()
-                .map(|endpoint| Endpoint {
-                    name: endpoint.name.clone(),
-                    host: endpoint.host.clone(),
-                    port: endpoint.port,
-                    security_protocol: endpoint.security_protocol,
-                })
-                .collect(),
-            features: record
-                .features
-                .iter()
-                .map(|feature| {
-                    let (min, max) = (feature.min_supported_version, feature.max_supported_version);
-                    (feature.name.clone(), VersionRange { min, max })
-                })
-                .collect(),
+            listeners: listeners.collect(),
+            features: features.collect(),
             rack: record.rack.clone(),
             is_fenced: record.fenced,
             in_controlled_shutdown: record.in_controlled_shutdown,
@@ -125,32 +119,26 @@ impl BrokerRegistration {
 
     /// Returns the record that restores this registration, omitting fields that `version` does not support.
     pub fn to_record(&self, version: MetadataVersion) -> RegisterBrokerRecord {
+        let end_points = self.listeners.iter().map(|endpoint| BrokerEndpoint {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            security_protocol: endpoint.security_protocol,
+            ..Default::default()
+        });
+        let features = self.features.iter().map(|(name, range)| BrokerFeature {
+            name: name.clone(),
+            min_supported_version: range.min,
+            max_supported_version: range.max,
+            ..Default::default()
+        });
         RegisterBrokerRecord {
             broker_id: self.id.0,
             is_migrating_zk_broker: self.is_migrating_zk_broker && version >= MetadataVersion::V3_4_IV0,
             incarnation_id: self.incarnation_id,
             broker_epoch: self.epoch.0,
-            end_points: self
-                .listeners
-                .iter()
-                .map(|endpoint| BrokerEndpoint {
-                    name: endpoint.name.clone(),
-                    host: endpoint.host.clone(),
-                    port: endpoint.port,
-                    security_protocol: endpoint.security_protocol,
-                    ..Default::default()
-                })
-                .collect(),
-            features: self
-                .features
-                .iter()
-                .map(|(name, range)| BrokerFeature {
-                    name: name.clone(),
-                    min_supported_version: range.min,
-                    max_supported_version: range.max,
-                    ..Default::default()
-                })
-                .collect(),
+            end_points: end_points.collect(),
+            features: features.collect(),
             rack: self.rack.clone(),
             fenced: self.is_fenced,
             in_controlled_shutdown: self.in_controlled_shutdown,
@@ -199,57 +187,45 @@ impl BrokerRegistration {
 
 impl ControllerRegistration {
     pub fn from_record(record: &RegisterControllerRecord) -> Self {
+        let listeners = record.end_points.iter().map(|endpoint| Endpoint {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            security_protocol: endpoint.security_protocol,
+        });
+        let features = record.features.iter().map(|feature| {
+            let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+            (feature.name.clone(), VersionRange { min, max })
+        });
         Self {
             id: NodeId(record.controller_id),
             incarnation_id: record.incarnation_id,
             zk_migration_ready: record.zk_migration_ready,
-            listeners: record
-                .end_points
-                .iter()
-                .map(|endpoint| Endpoint {
-                    name: endpoint.name.clone(),
-                    host: endpoint.host.clone(),
-                    port: endpoint.port,
-                    security_protocol: endpoint.security_protocol,
-                })
-                .collect(),
-            features: record
-                .features
-                .iter()
-                .map(|feature| {
-                    let (min, max) = (feature.min_supported_version, feature.max_supported_version);
-                    (feature.name.clone(), VersionRange { min, max })
-                })
-                .collect(),
+            listeners: listeners.collect(),
+            features: features.collect(),
         }
     }
 
     pub fn to_record(&self) -> RegisterControllerRecord {
+        let end_points = self.listeners.iter().map(|endpoint| ControllerEndpoint {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            security_protocol: endpoint.security_protocol,
+            ..Default::default()
+        });
+        let features = self.features.iter().map(|(name, range)| ControllerFeature {
+            name: name.clone(),
+            min_supported_version: range.min,
+            max_supported_version: range.max,
+            ..Default::default()
+        });
         RegisterControllerRecord {
             controller_id: self.id.0,
             incarnation_id: self.incarnation_id,
             zk_migration_ready: self.zk_migration_ready,
-            end_points: self
-                .listeners
-                .iter()
-                .map(|endpoint| ControllerEndpoint {
-                    name: endpoint.name.clone(),
-                    host: endpoint.host.clone(),
-                    port: endpoint.port,
-                    security_protocol: endpoint.security_protocol,
-                    ..Default::default()
-                })
-                .collect(),
-            features: self
-                .features
-                .iter()
-                .map(|(name, range)| ControllerFeature {
-                    name: name.clone(),
-                    min_supported_version: range.min,
-                    max_supported_version: range.max,
-                    ..Default::default()
-                })
-                .collect(),
+            end_points: end_points.collect(),
+            features: features.collect(),
             ..Default::default()
         }
     }
