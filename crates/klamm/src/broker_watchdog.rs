@@ -89,9 +89,9 @@ impl BrokerWatchdog {
     fn check(&self, thread_blocked_for: Duration) {
         let disk_hung_for = self.replicas.longest_disk_hang();
         let longest = disk_hung_for.max(thread_blocked_for);
+        // The pools log a failure to start a thread, and fencing does not depend on the new threads.
+        let _ = self.sockets.replace_blocked_threads(disk_hung_for >= CHECK_INTERVAL);
         if disk_hung_for >= CHECK_INTERVAL {
-            // The pools log a failure to start a thread, and fencing does not depend on the new threads.
-            let _ = self.sockets.grow_if_blocked();
             let _ = self.disk_threads.grow_if_blocked();
         }
         let is_blocked_by_disk = disk_hung_for.min(thread_blocked_for + CHECK_INTERVAL) >= self.disk_timeout;

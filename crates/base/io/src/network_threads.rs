@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::idle_clock::{IdleClock, IdleTime};
 use crate::metrics::{Counter, Metrics};
+use crate::net::SocketSet;
 use crate::platform::set_time_slice;
 use crate::real::exhaustion::{LogExhaustion, log_spawn_failure};
 use crate::tasks::{TaskHandle, TaskKind, TaskOutput, Tasks};
@@ -43,6 +44,7 @@ pub struct NetworkThreads {
 struct NetworkThread {
     tasks: Tasks,
     handle: Handle,
+    sockets: Arc<SocketSet>,
     os_thread: Option<OsThread>,
 }
 
@@ -110,6 +112,11 @@ impl NetworkThreads {
             .collect()
     }
 
+    /// Returns whether thread `index` receives new connections or still has some.
+    pub fn is_in_use(&self, index: usize) -> bool {
+        index < self.usable_count() || !self.thread(index).sockets.is_empty()
+    }
+
     /// Returns thread `index`, modulo the thread count.
     pub fn thread(&self, index: usize) -> ThreadHandle {
         let threads = self.threads.read();
@@ -118,6 +125,7 @@ impl NetworkThreads {
             tasks: thread.tasks.clone(),
             runtime: thread.handle.clone(),
             is_inline: thread.os_thread.is_none(),
+            sockets: thread.sockets.clone(),
         }
     }
 
@@ -153,17 +161,6 @@ impl NetworkThreads {
         Ok(())
     }
 
-    /// Adds a thread if all usable threads may be blocked, unless the pool already has `count_max` of them.
-    pub fn grow_if_blocked(&self, count_max: usize) -> io::Result<()> {
-        let count = self.usable_count();
-        let is_blocked = |thread: &NetworkThread| thread.load().may_be_blocked();
-        let are_all_blocked = self.threads.read().iter().take(count).all(is_blocked);
-        if are_all_blocked && count < count_max {
-            self.grow(count + 1)?;
-        }
-        Ok(())
-    }
-
     fn start_threads(&self, count: usize) -> io::Result<()> {
         let mut threads = self.threads.write();
         while threads.len() < count {
@@ -172,6 +169,7 @@ impl NetworkThreads {
                 Some(handle) => NetworkThread {
                     tasks,
                     handle: handle.clone(),
+                    sockets: Arc::default(),
                     os_thread: None,
                 },
                 None => NetworkThread::start(format!("{}-{}", self.name, threads.len()), tasks, self.pauses.clone())?,
@@ -211,6 +209,7 @@ impl NetworkThread {
         Ok(Self {
             tasks,
             handle,
+            sockets: Arc::default(),
             os_thread: Some(OsThread {
                 stop: Some(stop),
                 thread: Some(thread),
@@ -362,22 +361,6 @@ mod tests {
         });
         drop(sender);
         assert_eq!((receiver.iter().count(), threads.len()), (2000, 6));
-    }
-
-    #[tokio::test]
-    async fn a_blocked_pool_grows_up_to_its_limit() {
-        let (threads, _tasks, _metrics) = one_thread();
-        let _suspended = threads.thread(0).suspend();
-        for _ in 0..3000 {
-            threads.grow_if_blocked(1).unwrap();
-            assert_eq!(threads.usable_count(), 1);
-            threads.grow_if_blocked(2).unwrap();
-            if threads.usable_count() == 2 {
-                return;
-            }
-            time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("the pool did not grow");
     }
 
     #[tokio::test]

@@ -3,11 +3,12 @@
 //! In a simulation all threads are the caller's thread, so each operation runs its work directly.
 
 use std::pin::Pin;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+use crate::net::SocketSet;
 use crate::tasks::{TaskHandle, TaskKind, TaskOutput, Tasks};
 
 /// A handle to one thread. It does not keep the thread running.
@@ -16,6 +17,7 @@ pub struct ThreadHandle {
     pub(crate) tasks: Tasks,
     pub(crate) runtime: Handle,
     pub(crate) is_inline: bool,
+    pub(crate) sockets: Arc<SocketSet>,
 }
 
 /// Resumes a suspended thread when it is dropped.

@@ -8,6 +8,7 @@ mod connect_any;
 mod file_read_error;
 mod local_host;
 mod send;
+mod socket_set;
 mod stream;
 mod system_resolver;
 mod tcp;
@@ -25,11 +26,13 @@ pub use address_cache::{PendingLookup, Resolution};
 pub use address_policy::AddressPolicy;
 pub use file_read_error::FileReadError;
 pub use send::{Part, Progress};
+pub(crate) use socket_set::SocketSet;
+use socket_set::TrackedSocket;
 pub use stream::{ReadHalf, Stream, WriteHalf};
 use transport::Transport;
 
-use crate::Clock;
 use crate::object_store::ObjectStore;
+use crate::{Clock, ThreadHandle};
 
 /// The real network or a simulated one.
 #[derive(Clone, Debug)]
@@ -203,7 +206,10 @@ impl Net {
     pub async fn connect(&self, address: SocketAddr, options: &ConnectOptions) -> io::Result<Stream> {
         let connected = crate::time::timeout(options.timeout, async {
             match &self.0 {
-                NetKind::Real => Ok(Stream::plain(Transport::Tcp(tcp::connect(address, options).await?))),
+                NetKind::Real => {
+                    let socket = tcp::connect(address, options).await?;
+                    Ok(Stream::plain(Transport::Tcp(TrackedSocket::new(socket))))
+                }
                 #[cfg(feature = "sim")]
                 NetKind::Sim(net, host) => {
                     let stream = net.connect(*host, address, options.dead_peer_timeout).await?;
@@ -279,7 +285,7 @@ impl Listener {
                 let (socket, peer_addr) = listener.accept().await?;
                 Ok(AcceptedConnection {
                     peer_addr,
-                    kind: AcceptedKind::Tcp(socket),
+                    kind: AcceptedKind::Tcp(TrackedSocket::new(socket)),
                 })
             }
             #[cfg(feature = "sim")]
@@ -304,7 +310,7 @@ pub struct AcceptedConnection {
 
 #[derive(Debug)]
 enum AcceptedKind {
-    Tcp(std::net::TcpStream),
+    Tcp(TrackedSocket<std::net::TcpStream>),
     #[cfg(feature = "sim")]
     Sim(crate::sim::SimStream),
 }
@@ -315,10 +321,19 @@ impl AcceptedConnection {
         self.peer_addr
     }
 
+    /// Lets a [`crate::ThreadReplacer`] shut down the connection if `thread` is blocked, unless the stream is split.
+    pub fn assign_to(&mut self, thread: &ThreadHandle) {
+        match &mut self.kind {
+            AcceptedKind::Tcp(socket) => socket.join(&thread.sockets),
+            #[cfg(feature = "sim")]
+            AcceptedKind::Sim(_) => {}
+        }
+    }
+
     /// Registers the connection with the runtime of the caller.
     pub fn into_stream(self) -> io::Result<Stream> {
         match self.kind {
-            AcceptedKind::Tcp(socket) => Ok(Stream::plain(Transport::Tcp(tokio::net::TcpStream::from_std(socket)?))),
+            AcceptedKind::Tcp(socket) => Ok(Stream::plain(Transport::Tcp(socket.register()?))),
             #[cfg(feature = "sim")]
             AcceptedKind::Sim(stream) => Ok(Stream::plain(Transport::Sim(stream))),
         }

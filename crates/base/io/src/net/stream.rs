@@ -98,6 +98,11 @@ impl Stream {
         }
     }
 
+    /// Returns whether the socket was shut down because its thread was blocked. Data that it had received remains readable.
+    pub fn is_shut_down(&self) -> bool {
+        self.transport().is_shut_down()
+    }
+
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         self.transport().peer_addr()
     }

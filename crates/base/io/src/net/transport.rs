@@ -11,10 +11,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, tcp};
 
 use super::send::{self, Part, Progress};
+use super::socket_set::TrackedSocket;
 
 #[derive(Debug)]
 pub(super) enum Transport {
-    Tcp(TcpStream),
+    Tcp(TrackedSocket<TcpStream>),
     #[cfg(feature = "sim")]
     Sim(crate::sim::SimStream),
 }
@@ -36,6 +37,14 @@ pub(super) enum TransportWriteHalf {
 }
 
 impl Transport {
+    pub(super) fn is_shut_down(&self) -> bool {
+        match self {
+            Self::Tcp(stream) => stream.is_shut_down(),
+            #[cfg(feature = "sim")]
+            Self::Sim(_) => false,
+        }
+    }
+
     pub(super) fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.peer_addr(),
@@ -56,7 +65,7 @@ impl Transport {
     pub(super) fn into_split(self) -> (TransportReadHalf, TransportWriteHalf) {
         match self {
             Self::Tcp(stream) => {
-                let (read, write) = stream.into_split();
+                let (read, write) = stream.into_inner().into_split();
                 (TransportReadHalf::Tcp(read), TransportWriteHalf::Tcp(write))
             }
             #[cfg(feature = "sim")]
@@ -82,7 +91,7 @@ impl Transport {
     pub(super) fn read_now(&mut self, space: &mut [u8]) -> usize {
         match self {
             Self::Tcp(stream) => {
-                rustix::net::recv(&*stream, &mut *space, RecvFlags::DONTWAIT).map_or(0, |(count, _)| count)
+                rustix::net::recv(&**stream, &mut *space, RecvFlags::DONTWAIT).map_or(0, |(count, _)| count)
             }
             #[cfg(feature = "sim")]
             Self::Sim(stream) => {
@@ -163,7 +172,7 @@ impl TransportWriteHalf {
 impl AsyncRead for Transport {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Tcp(stream) => Pin::new(&mut **stream).poll_read(cx, buf),
             #[cfg(feature = "sim")]
             Self::Sim(stream) => Pin::new(stream).poll_read(cx, buf),
         }
@@ -181,11 +190,11 @@ impl AsyncRead for TransportReadHalf {
 }
 
 macro_rules! async_write {
-    ($type:ty) => {
+    ($type:ty, $socket:ty) => {
         impl AsyncWrite for $type {
             fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
                 match self.get_mut() {
-                    Self::Tcp(stream) => Pin::new(stream).poll_write(cx, bytes),
+                    Self::Tcp(stream) => Pin::<&mut $socket>::new(stream).poll_write(cx, bytes),
                     #[cfg(feature = "sim")]
                     Self::Sim(stream) => Pin::new(stream).poll_write(cx, bytes),
                 }
@@ -197,7 +206,7 @@ macro_rules! async_write {
                 slices: &[io::IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
                 match self.get_mut() {
-                    Self::Tcp(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+                    Self::Tcp(stream) => Pin::<&mut $socket>::new(stream).poll_write_vectored(cx, slices),
                     #[cfg(feature = "sim")]
                     Self::Sim(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
                 }
@@ -213,7 +222,7 @@ macro_rules! async_write {
 
             fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
                 match self.get_mut() {
-                    Self::Tcp(stream) => Pin::new(stream).poll_flush(cx),
+                    Self::Tcp(stream) => Pin::<&mut $socket>::new(stream).poll_flush(cx),
                     #[cfg(feature = "sim")]
                     Self::Sim(stream) => Pin::new(stream).poll_flush(cx),
                 }
@@ -221,7 +230,7 @@ macro_rules! async_write {
 
             fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
                 match self.get_mut() {
-                    Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
+                    Self::Tcp(stream) => Pin::<&mut $socket>::new(stream).poll_shutdown(cx),
                     #[cfg(feature = "sim")]
                     Self::Sim(stream) => Pin::new(stream).poll_shutdown(cx),
                 }
@@ -230,8 +239,8 @@ macro_rules! async_write {
     };
 }
 
-async_write!(Transport);
-async_write!(TransportWriteHalf);
+async_write!(Transport, TcpStream);
+async_write!(TransportWriteHalf, tcp::OwnedWriteHalf);
 
 /// Polls for received bytes once, without waiting.
 #[cfg(feature = "sim")]

@@ -44,7 +44,7 @@ pub(crate) enum CloseReason {
     Stopping,
     #[error("idle for longer than connections.max.idle.ms")]
     Idle,
-    #[error("evicted, because max.connections is exceeded or the broker is isolated")]
+    #[error("evicted, because max.connections is exceeded, the broker is isolated or the network thread was blocked")]
     Evicted,
     /// The SASL session expired without re-authentication (KIP-368).
     #[error("the SASL session expired without re-authentication (connections.max.reauth.ms)")]
@@ -433,7 +433,11 @@ impl Connection {
         &mut self,
         range: Range<usize>,
         reservation: &mut MemoryReservation,
-    ) -> Result<HandlerOutcome, RequestError> {
+    ) -> Result<HandlerOutcome, CloseReason> {
+        if self.stream.is_shut_down() {
+            // The client has retried on another connection, so this request could duplicate or overwrite a newer one.
+            return Err(CloseReason::Evicted);
+        }
         let frame = self.received.frame(range.clone());
         self.phases.begin(peek_api_key(frame));
         if self.apis.is_batchable(frame) && !self.apis.has_produce_quota(&self.client, frame) {
@@ -445,7 +449,7 @@ impl Connection {
                 let frames = self.received.frames(&ranges);
                 let outcome = apis.handle_together(&mut self.client, frames, &mut self.outgoing);
                 self.phases.handled(ranges.len(), false);
-                return outcome;
+                return Ok(outcome?);
             }
         }
         let frame = self.received.frame(range);
@@ -455,7 +459,7 @@ impl Connection {
         }
         let outcome = self.apis.handle(&mut self.client, frame, &mut self.outgoing);
         self.phases.handled(1, self.outgoing.take_is_follower_fetch());
-        outcome
+        Ok(outcome?)
     }
 
     /// Writes all responses. Times out if the peer reads nothing for too long.

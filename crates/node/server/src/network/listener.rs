@@ -104,7 +104,9 @@ impl Acceptor {
         });
     }
 
-    fn assign(&self, accepted: AcceptedConnection, permit: ConnectionPermit) -> TaskHandle {
+    fn assign(&self, mut accepted: AcceptedConnection, permit: ConnectionPermit) -> TaskHandle {
+        let thread = self.threads.least_loaded();
+        accepted.assign_to(&thread);
         let client = self.apis.new_client(self.name.clone(), accepted.peer_addr());
         let (apis, limits) = (self.apis.clone(), self.limits.clone());
         let (metrics, failure_log) = (self.metrics.clone(), self.failure_log.clone());
@@ -165,7 +167,7 @@ impl Acceptor {
                 }
             }
         };
-        self.threads.least_loaded().spawn(TaskKind::Connection, serve)
+        thread.spawn(TaskKind::Connection, serve)
     }
 }
 
@@ -213,7 +215,7 @@ mod tests {
             ),
             ("a handshake", size_of_future(handshake), 1024),
             ("SASL authentication", size_of_future(authentication), 1280),
-            ("requests", size_of_boxed(Connection::serve), 1400),
+            ("requests", size_of_boxed(Connection::serve), 1408),
         ];
         let too_large: Vec<_> = sizes.iter().filter(|(_, bytes, bytes_max)| bytes > bytes_max).collect();
         assert!(too_large.is_empty(), "waiting for {too_large:?}");

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use klamm_config::{NodeConfig, ThreadCounts};
-use klamm_io::{Io, NetworkThreads, Tasks};
+use klamm_io::{Io, NetworkThreads, Tasks, ThreadReplacer};
 use parking_lot::Mutex;
 
 use super::thread_metrics::ThreadMetrics;
@@ -19,6 +19,7 @@ pub(super) struct ListenerThreads {
     io: Io,
     tasks: Tasks,
     network: Arc<NetworkThreads>,
+    replacer: Mutex<ThreadReplacer>,
     /// `None` unless the node has both roles.
     controller: Option<Arc<NetworkThreads>>,
     /// The handshake pool of each role starts with the role's first TLS listener.
@@ -43,6 +44,7 @@ impl ListenerThreads {
             broker_handshakes: Mutex::default(),
             controller_handshakes: Mutex::default(),
             _metrics: ThreadMetrics::register(&io.metrics, network.clone()),
+            replacer: Mutex::new(ThreadReplacer::new(network.clone())),
             network,
             controller,
         })
@@ -75,29 +77,30 @@ impl ListenerThreads {
         Ok(threads)
     }
 
-    pub(super) fn grow_if_blocked(&self) -> io::Result<()> {
-        self.network.grow_if_blocked(self.io.cpu_count + SPARE_THREADS_MAX)
+    pub(super) fn replace_blocked(&self, is_disk_hung: bool) -> io::Result<()> {
+        self.replacer.lock().check(is_disk_hung)
     }
 
     /// Applies changed thread settings. Established connections stay on their threads.
     pub(super) fn set_config(&self, config: &NodeConfig) {
         let counts = ThreadCounts::new(config, self.io.cpu_count);
-        resize("network", &self.network, counts.network);
+        let before = self.replacer.lock().count();
+        resize("network", before, counts.network, |count| {
+            self.replacer.lock().set_count(count)
+        });
         if let Some(threads) = &*self.broker_handshakes.lock() {
-            resize("TLS handshake", threads, counts.tls_handshake);
+            resize("TLS handshake", threads.usable_count(), counts.tls_handshake, |count| {
+                threads.resize(count)
+            });
         }
     }
 }
 
-fn resize(name: &str, threads: &NetworkThreads, count: usize) {
-    let before = threads.usable_count();
+fn resize(name: &str, before: usize, count: usize, apply: impl FnOnce(usize) -> io::Result<()>) {
     if count != before {
         tracing::info!(target: "kafka.network.SocketServer", "Resizing {name} thread pool size from {before} to {count}");
-        if let Err(error) = threads.resize(count) {
+        if let Err(error) = apply(count) {
             tracing::error!(%error, "cannot start {name} threads");
         }
     }
 }
-
-/// The number by which the network threads may exceed the cores after a disk has blocked all of them.
-const SPARE_THREADS_MAX: usize = 4;

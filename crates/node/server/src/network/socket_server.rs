@@ -171,9 +171,9 @@ impl SocketServer {
         self.connections_max.set(i64::try_from(max).unwrap_or(i64::MAX));
     }
 
-    /// Starts a network thread for new connections if all others are blocked. Call it periodically while a disk hangs.
-    pub fn grow_if_blocked(&self) -> io::Result<()> {
-        self.threads.grow_if_blocked()
+    /// Replaces the network threads that a hung disk blocks, and disconnects their clients. Call it once per second.
+    pub fn replace_blocked_threads(&self, is_disk_hung: bool) -> io::Result<()> {
+        self.threads.replace_blocked(is_disk_hung)
     }
 
     /// Applies the configs that can change at runtime.

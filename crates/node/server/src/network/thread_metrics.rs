@@ -33,7 +33,10 @@ impl Collect for ThreadMetrics {
                 idle.total.as_secs_f64(),
             ));
         }
-        let average = threads.iter().map(|idle| idle.recent_ratio).sum::<f64>() / threads.len() as f64;
+        // A retired thread is always idle, and would hide the saturation of the others.
+        let in_use = threads.iter().enumerate().filter(|(index, _)| self.0.is_in_use(*index));
+        let ratios: Vec<f64> = in_use.map(|(_, idle)| idle.recent_ratio).collect();
+        let average = ratios.iter().sum::<f64>() / ratios.len() as f64;
         for metric in [&metrics::NETWORK_IDLE, &metrics::HANDLER_IDLE] {
             samples.push(Sample::float_gauge(metric, Vec::new(), average));
         }

@@ -1,0 +1,155 @@
+//! The accepted sockets of one network thread, which another thread can shut down while their own thread is blocked.
+//!
+//! The set holds raw file descriptors, because duplicates would halve the connection limit. A descriptor leaves the set under
+//! the set's lock before it is closed, so a shutdown never reaches a descriptor that has been reused.
+
+#![allow(unsafe_code)]
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::{Deref, DerefMut};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use rustix::net::Shutdown;
+
+#[derive(Debug, Default)]
+pub(crate) struct SocketSet {
+    members: Mutex<Members>,
+    /// The sockets with a lower ID have been shut down.
+    first_live_id: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Members {
+    next_id: u64,
+    descriptors: BTreeMap<u64, RawFd>,
+}
+
+/// A socket that may belong to a [`SocketSet`]. The socket must not be replaced through a mutable reference.
+#[derive(Debug)]
+pub(super) struct TrackedSocket<S> {
+    /// Declared first, so that it is dropped before the socket closes.
+    membership: Option<Box<Membership>>,
+    socket: S,
+}
+
+#[derive(Debug)]
+struct Membership {
+    set: Arc<SocketSet>,
+    id: u64,
+}
+
+impl SocketSet {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.lock().descriptors.is_empty()
+    }
+
+    /// Shuts down the sockets that have joined since the previous call, and returns their number.
+    pub(crate) fn shut_down(&self) -> usize {
+        let members = self.members.lock();
+        let first = self.first_live_id.swap(members.next_id, Ordering::SeqCst);
+        for (_, descriptor) in members.descriptors.range(first..) {
+            // SAFETY: the file descriptor stays open while it is in the set, and the set is locked.
+            let socket = unsafe { BorrowedFd::borrow_raw(*descriptor) };
+            // An error means that the peer has already disconnected.
+            let _ = rustix::net::shutdown(socket, Shutdown::Both);
+        }
+        members.descriptors.range(first..).count()
+    }
+}
+
+impl<S> TrackedSocket<S> {
+    pub(super) fn new(socket: S) -> Self {
+        Self {
+            membership: None,
+            socket,
+        }
+    }
+
+    pub(super) fn is_shut_down(&self) -> bool {
+        self.membership
+            .as_ref()
+            .is_some_and(|member| member.id < member.set.first_live_id.load(Ordering::SeqCst))
+    }
+
+    /// Removes the socket from its set.
+    pub(super) fn into_inner(self) -> S {
+        self.socket
+    }
+}
+
+impl TrackedSocket<std::net::TcpStream> {
+    pub(super) fn join(&mut self, set: &Arc<SocketSet>) {
+        let mut members = set.members.lock();
+        let id = members.next_id;
+        members.next_id += 1;
+        members.descriptors.insert(id, self.socket.as_raw_fd());
+        drop(members);
+        self.membership = Some(Box::new(Membership { set: set.clone(), id }));
+    }
+
+    /// Registers the socket with the runtime of the caller.
+    pub(super) fn register(self) -> io::Result<TrackedSocket<tokio::net::TcpStream>> {
+        let Self { membership, socket } = self;
+        let Some(member) = membership else {
+            return tokio::net::TcpStream::from_std(socket).map(TrackedSocket::new);
+        };
+        // A failed registration closes the socket, so it leaves the set for the duration of the call.
+        let mut members = member.set.members.lock();
+        members.descriptors.remove(&member.id);
+        let socket = tokio::net::TcpStream::from_std(socket)?;
+        members.descriptors.insert(member.id, socket.as_raw_fd());
+        drop(members);
+        Ok(TrackedSocket {
+            membership: Some(member),
+            socket,
+        })
+    }
+}
+
+impl<S> Deref for TrackedSocket<S> {
+    type Target = S;
+
+    fn deref(&self) -> &S {
+        &self.socket
+    }
+}
+
+impl<S> DerefMut for TrackedSocket<S> {
+    fn deref_mut(&mut self) -> &mut S {
+        &mut self.socket
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.set.members.lock().descriptors.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_shutdown_reaches_neither_closed_nor_later_sockets() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let set = Arc::new(SocketSet::default());
+        let connect = || {
+            let mut socket = TrackedSocket::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+            socket.join(&set);
+            socket
+        };
+        drop(connect());
+        assert!(set.is_empty());
+        let earlier = connect();
+        assert_eq!([set.shut_down(), set.shut_down()], [1, 0]);
+        assert!(earlier.is_shut_down());
+        assert!(!connect().is_shut_down());
+    }
+}
