@@ -161,6 +161,15 @@ impl BrokerServer {
         })
     }
 
+    pub(crate) fn disk_hang_check(&self) -> Box<klamm_http::DiskHangCheck> {
+        let replicas = Arc::downgrade(&self.replicas);
+        Box::new(move || {
+            replicas
+                .upgrade()
+                .is_some_and(|replicas| !replicas.longest_disk_hang().is_zero())
+        })
+    }
+
     /// Performs a controlled shutdown, which moves this broker's leaderships to other brokers.
     pub(crate) async fn controlled_shutdown(&self) {
         if self.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {

@@ -61,6 +61,7 @@ impl HttpServer {
             broker: broker.map(|broker| (broker.lifecycle(), shared.group_lags())),
             fencing: broker.map(|_| shared.fencing_check()),
             impairment: broker.map(BrokerServer::impairment_check),
+            disk_hang: broker.map(BrokerServer::disk_hang_check),
         });
         let Some(ConsoleServer { thread, pending, .. }) = &mut self.console else {
             return;

@@ -7,6 +7,7 @@
 //! metric reports the lag in seconds. Lag that cannot be determined is omitted, and the omissions are counted.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use klamm_client::{ClientError, GroupPosition, UnreadRecords, fetch_group_positions};
@@ -21,6 +22,9 @@ use crate::metrics::{
     KMINION_LAG, KMINION_OFFSET_SUM, KMINION_TOPIC_LAG, LAG, LAG_SECONDS, LAG_SUM, OFFSET, OFFSET_SUM,
     TOPIC_PARTITIONS, UNKNOWN,
 };
+
+/// Returns whether a log directory of this broker hangs. Must not block.
+pub type DiskHangCheck = dyn Fn() -> bool + Send + Sync;
 
 #[derive(Debug)]
 pub struct GroupLags {
@@ -55,19 +59,19 @@ impl GroupLags {
     }
 
     /// Refreshes the lag unless it is still fresh. Lag that cannot be determined in time is omitted.
-    pub async fn refresh(&self) {
+    pub async fn refresh(&self, is_disk_hung: &DiskHangCheck) {
         let mut refreshed_at = self.refreshed_at.lock().await;
         let now = self.io.clock.monotonic();
         if refreshed_at.is_some_and(|at| now.since(at) < CACHE_DURATION) {
             return;
         }
-        let result = match time::timeout(REFRESH_TIMEOUT, self.compute()).await {
-            Ok(Ok(result)) => Some(result),
-            Ok(Err(error)) => {
+        let result = match run_with_time_limit(self.compute(), is_disk_hung).await {
+            Some(Ok(result)) => Some(result),
+            Some(Err(error)) => {
                 tracing::warn!(%error, "cannot compute consumer lag");
                 None
             }
-            Err(_) => {
+            None => {
                 tracing::warn!("cannot compute consumer lag: requests to brokers timed out");
                 None
             }
@@ -159,6 +163,19 @@ impl Collect for GroupLags {
     }
 }
 
+/// Returns `None` if `work` times out. The limit is one second while a disk hangs, because a request may then be on a blocked
+/// network thread, and the operator needs the other metrics.
+async fn run_with_time_limit<F: Future>(work: F, is_disk_hung: &DiskHangCheck) -> Option<F::Output> {
+    let mut work = pin!(work);
+    for _ in 0..REFRESH_TIMEOUT.as_secs() {
+        let output = time::timeout(Duration::from_secs(1), work.as_mut()).await.ok();
+        if output.is_some() || is_disk_hung() {
+            return output;
+        }
+    }
+    None
+}
+
 /// The label names that kafka_exporter and KMinion use for the group, the topic and the partition.
 const EXPORTER: [&str; 3] = ["consumergroup", "topic", "partition"];
 const KMINION: [&str; 3] = ["group_id", "topic_name", "partition_id"];
@@ -170,3 +187,19 @@ const GROUP_ID_BYTES_MAX: usize = 512;
 const CACHE_DURATION: Duration = Duration::from_secs(1);
 /// The time limit of a refresh. It is below the common scrape timeout of ten seconds.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refresh_is_abandoned_early_only_while_a_disk_hangs() {
+        let test = async {
+            let slow = time::sleep(Duration::from_millis(1100));
+            assert_eq!(run_with_time_limit(slow, &|| false).await, Some(()));
+            let blocked = time::sleep(REFRESH_TIMEOUT - Duration::from_secs(1));
+            assert_eq!(run_with_time_limit(blocked, &|| true).await, None);
+        };
+        klamm_io::block_on(test).unwrap();
+    }
+}

@@ -12,7 +12,7 @@ mod prometheus;
 mod strimzi_agent;
 mod strimzi_reporter;
 
-pub use group_lags::GroupLags;
+pub use group_lags::{DiskHangCheck, GroupLags};
 pub use listener::{HttpBindError, HttpListener};
 pub use monitoring::{ImpairmentCheck, Monitoring, Readiness};
 pub use node_metrics::NodeMetrics;

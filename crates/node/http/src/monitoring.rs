@@ -18,7 +18,7 @@ use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
-use crate::group_lags::GroupLags;
+use crate::group_lags::{DiskHangCheck, GroupLags};
 use crate::metadata_progress::MetadataProgress;
 use crate::{prometheus, strimzi_reporter};
 
@@ -45,6 +45,8 @@ pub struct Readiness {
     pub fencing: Option<FencingCheck>,
     /// `None` on a controller-only node.
     pub impairment: Option<ImpairmentCheck>,
+    /// `None` on a controller-only node.
+    pub disk_hang: Option<Box<DiskHangCheck>>,
 }
 
 /// Returns the reason why a running broker cannot lead all its partitions, or `None` if it can. Must not block.
@@ -139,8 +141,11 @@ impl Monitoring {
     }
 
     async fn metrics_text(&self) -> String {
-        if let Some((_, lags)) = self.started.get().and_then(|started| started.broker.as_ref()) {
-            lags.refresh().await;
+        if let Some(node) = self.started.get()
+            && let Some((_, lags)) = &node.broker
+            && let Some(is_disk_hung) = &node.disk_hang
+        {
+            lags.refresh(is_disk_hung.as_ref()).await;
         }
         // Render on another thread, because rendering is slow with very many partitions and would delay health probes.
         let (metrics, reporter) = (self.io.metrics.clone(), self.current_reporter());
