@@ -64,14 +64,13 @@ impl LogUpdater<'_> {
         match partition.append_fetched(&fetched, &*self.fetchers.context.io.clock) {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
-                let epoch = position.leader_epoch;
-                self.on_disk(partition, move |partition| partition.follower_log(epoch).mark_gap())
+                self.on_disk(partition, move |partition| partition.follower_log(position).mark_gap())
                     .await
             }
             Ok(FollowerStep::AppendAroundStart) => {
                 let records = fetched.records.to_vec();
-                let epoch = position.leader_epoch;
-                let append = move |partition: &Partition| partition.follower_log(epoch).append_around_start(&records);
+                let append =
+                    move |partition: &Partition| partition.follower_log(position).append_around_start(&records);
                 self.on_disk(partition, append).await
             }
             Ok(FollowerStep::Truncate(offset, reason)) => {
@@ -82,8 +81,7 @@ impl LogUpdater<'_> {
                         partition.name(), diverging_epoch.epoch, diverging_epoch.end_offset
                     );
                 }
-                let epoch = position.leader_epoch;
-                let truncate = move |partition: &Partition| partition.follower_log(epoch).truncate(offset, reason);
+                let truncate = move |partition: &Partition| partition.follower_log(position).truncate(offset, reason);
                 self.on_disk(partition, truncate).await
             }
             Err(error) => self.handle_error(partition, &error),
@@ -102,8 +100,7 @@ impl LogUpdater<'_> {
                 partition.name(), position.offset
             );
             let reason = TruncationReason::LeaderEnd(leader_end);
-            let epoch = position.leader_epoch;
-            let truncate = move |partition: &Partition| partition.follower_log(epoch).truncate(leader_end, reason);
+            let truncate = move |partition: &Partition| partition.follower_log(position).truncate(leader_end, reason);
             return self.on_disk(partition, truncate).await;
         }
         let Some(leader_start) = self.leader(partition, position).log_start().await else {
@@ -119,8 +116,7 @@ impl LogUpdater<'_> {
              {leader_start} because the local replica's end offset is smaller than the current leader's start offsets.",
             partition.name(), position.offset
         );
-        let epoch = position.leader_epoch;
-        let truncate_fully = move |partition: &Partition| partition.follower_log(epoch).truncate_fully(leader_start);
+        let truncate_fully = move |partition: &Partition| partition.follower_log(position).truncate_fully(leader_start);
         self.on_disk(partition, truncate_fully).await
     }
 
@@ -144,8 +140,7 @@ impl LogUpdater<'_> {
         else {
             return Outcome::Pause;
         };
-        let epoch = position.leader_epoch;
-        let restart = move |partition: &Partition| partition.follower_log(epoch).restart_after_remote(&state);
+        let restart = move |partition: &Partition| partition.follower_log(position).restart_after_remote(&state);
         self.on_disk(partition, restart).await
     }
 

@@ -133,7 +133,7 @@ impl DirectoryMoves {
                 {
                     // The future log lacks the replica's first records, so restart it. This happens if a crash lowered the
                     // replica's log start offset because that offset was not checkpointed.
-                    let started = copy.follower_log(at.leader_epoch).truncate_fully(read.log_start_offset);
+                    let started = copy.follower_log(at).truncate_fully(read.log_start_offset);
                     return started.map(|_| true).map_err(|error| self.handle_error(copy, &error));
                 }
                 let records = bytes_of(&read, replica);
@@ -155,18 +155,16 @@ impl DirectoryMoves {
                 apply_fetched(copy, &fetched, &*self.context.io.clock)
             }
             Err(PartitionError::OffsetOutOfRange { requested, end, .. }) if requested > end => copy
-                .follower_log(at.leader_epoch)
+                .follower_log(at)
                 .truncate(end, TruncationReason::LeaderEnd(end))
                 .map(Some),
             Err(PartitionError::OffsetOutOfRange { start, .. }) => {
-                copy.follower_log(at.leader_epoch).truncate_fully(start).map(Some)
+                copy.follower_log(at).truncate_fully(start).map(Some)
             }
             Err(PartitionError::OffsetMovedToTieredStorage { .. }) => {
                 let state = replica.inspect_log(RemoteState::at_first_segment).ok_or(StepFailed)?;
                 let state = state.map_err(|error| self.handle_error(replica, &error.into()))?;
-                copy.follower_log(at.leader_epoch)
-                    .restart_after_remote(&state)
-                    .map(Some)
+                copy.follower_log(at).restart_after_remote(&state).map(Some)
             }
             Err(error) => return Err(self.handle_error(replica, &error)),
         };
@@ -279,13 +277,13 @@ fn apply_fetched(
     fetched: &FetchedRecords<'_>,
     clock: &dyn Clock,
 ) -> Result<Option<bool>, PartitionError> {
-    let epoch = fetched.position.leader_epoch;
+    let log = copy.follower_log(fetched.position);
     match copy.append_fetched(fetched, clock)? {
         FollowerStep::Append => Ok((!fetched.records.is_empty()).then_some(false)),
-        FollowerStep::MarkGap => copy.follower_log(epoch).mark_gap().map(Some),
+        FollowerStep::MarkGap => log.mark_gap().map(Some),
         FollowerStep::Retry => Ok(Some(false)),
-        FollowerStep::Truncate(offset, reason) => copy.follower_log(epoch).truncate(offset, reason).map(Some),
-        FollowerStep::AppendAroundStart => copy.follower_log(epoch).append_around_start(fetched.records).map(Some),
+        FollowerStep::Truncate(offset, reason) => log.truncate(offset, reason).map(Some),
+        FollowerStep::AppendAroundStart => log.append_around_start(fetched.records).map(Some),
     }
 }
 

@@ -207,16 +207,20 @@ impl Partition {
         Ok(FollowerStep::Append)
     }
 
-    pub(crate) fn follower_log(&self, epoch: LeaderEpoch) -> FollowerLog<'_> {
-        FollowerLog { partition: self, epoch }
+    pub(crate) fn follower_log(&self, position: FetchPosition) -> FollowerLog<'_> {
+        FollowerLog {
+            partition: self,
+            position,
+        }
     }
 }
 
-/// Changes a follower's log, fenced by a leader epoch. A change does nothing unless the replica is still a follower in that
-/// epoch, and returns `true` if the log checkpoints must be written.
+/// Changes a follower's log, fenced by the position of the fetch that caused the change, because two fetchers can briefly
+/// have the same partition. A change does nothing unless the follower is still at that position, and
+/// returns `true` if the log checkpoints must be written.
 pub(crate) struct FollowerLog<'a> {
     partition: &'a Partition,
-    epoch: LeaderEpoch,
+    position: FetchPosition,
 }
 
 impl FollowerLog<'_> {
@@ -253,7 +257,7 @@ impl FollowerLog<'_> {
                 ..
             } = state;
             let log = log.as_mut().ok_or(PartitionError::Offline)?;
-            log.append_across_log_start(records, self.epoch)?;
+            log.append_across_log_start(records, self.position.leader_epoch)?;
             // The checkpointed start offset belonged to the old log.
             *checkpointed_start = Offset::ZERO;
             // Apply the high watermark from the same fetch response now, because a leader does not send an unchanged high
@@ -296,9 +300,22 @@ impl FollowerLog<'_> {
     /// or as deleted.
     fn change(&self, change: impl FnOnce(&mut State) -> Result<(), PartitionError>) -> Result<bool, PartitionError> {
         let mut state = self.partition.state.lock();
+        let FetchPosition {
+            leader_epoch,
+            offset,
+            last_epoch,
+            ..
+        } = self.position;
+        if state
+            .log
+            .as_ref()
+            .is_some_and(|log| fetch_offset(log) != (offset, last_epoch))
+        {
+            return Ok(false);
+        }
         match &mut state.role {
             // The limit may rest on a divergence that the change removes.
-            Role::Follower(follower) if follower.epoch() == self.epoch => follower.set_fetch_limit(Offset::ZERO),
+            Role::Follower(follower) if follower.epoch() == leader_epoch => follower.set_fetch_limit(Offset::ZERO),
             _ => return Ok(false),
         }
         let before = state.log_mut()?;
@@ -319,19 +336,25 @@ impl FollowerLog<'_> {
     }
 }
 
-fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
-    let log = state.log.as_ref()?;
+/// Returns the offset to fetch, and the leader epoch of the record before it.
+fn fetch_offset(log: &PartitionLog) -> (Offset, LeaderEpoch) {
     // If recovery suspects data loss, fetch from the first suspect offset. Otherwise the leader would count the suspect
     // records as replicated and add this replica to the ISR before they are fetched again.
     let (offset, last_epoch) = match log.suspect_offset() {
         Some(suspect) => (suspect, log.epochs().epoch_for_offset(suspect - 1)),
         None => (log.log_end_offset(), log.epochs().latest_epoch()),
     };
+    (offset, last_epoch.unwrap_or(LeaderEpoch::NONE))
+}
+
+fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
+    let log = state.log.as_ref()?;
+    let (offset, last_epoch) = fetch_offset(log);
     match &state.role {
         Role::Follower(follower) if follower.leader() == Some(leader) => Some(FetchPosition {
             leader_epoch: follower.epoch(),
             offset,
-            last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
+            last_epoch,
             // Report only a checkpointed log start offset, so that deleted records cannot reappear after a crash.
             log_start: log.log_start_offset().min(state.checkpointed_start),
         }),
@@ -470,8 +493,23 @@ mod tests {
     #[test]
     fn a_truncated_log_is_queued_before_the_flusher_is_woken() {
         let truncate = |partition: &Partition| {
-            partition.follower_log(EPOCH).truncate_fully(Offset(5)).unwrap();
+            let position = partition.fetch_position(LEADER).unwrap();
+            partition.follower_log(position).truncate_fully(Offset(5)).unwrap();
         };
         assert_eq!(checkpointed_after(truncate), 1);
+    }
+
+    #[test]
+    fn a_delayed_truncation_does_not_change_a_log_that_has_advanced() {
+        let partition = empty_follower();
+        let position = partition.fetch_position(LEADER).unwrap();
+        partition.follower_log(position).truncate_fully(Offset(9)).unwrap();
+        let log = partition.follower_log(position);
+        assert!(!log.truncate_fully(Offset(5)).unwrap());
+        assert!(
+            !log.truncate(Offset::ZERO, TruncationReason::LeaderEnd(Offset::ZERO))
+                .unwrap()
+        );
+        assert_eq!(partition.fetch_position(LEADER).unwrap().offset, Offset(9));
     }
 }
