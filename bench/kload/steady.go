@@ -20,7 +20,7 @@ func steady() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var mu sync.Mutex
 	var publish, endToEnd []float64
-	var counted, got, errs atomic.Int64
+	var counted, scheduled, got, errs atomic.Int64
 	since := func(v []byte) (float64, bool) {
 		due := int64(binary.BigEndian.Uint64(v))
 		from := counted.Load()
@@ -69,16 +69,26 @@ func steady() {
 			}
 			gap := time.Duration(*conns) * time.Second / time.Duration(*rate)
 			limit := end.Add(20 * time.Second)
-			for due := start; due.Before(end) && time.Now().Before(limit); due = due.Add(gap) {
+			for due := start; due.Before(end); due = due.Add(gap) {
+				if time.Now().After(limit) {
+					// The remaining records were due, but could not be sent.
+					errs.Add(int64(end.Sub(due)/gap) + 1)
+					break
+				}
 				if wait := time.Until(due); wait > 500*time.Microsecond {
 					time.Sleep(wait)
 				}
 				v := make([]byte, *recsz)
 				binary.BigEndian.PutUint64(v, uint64(min(due.UnixNano(), time.Now().UnixNano())))
+				if int64(binary.BigEndian.Uint64(v)) >= from.UnixNano() {
+					scheduled.Add(1)
+				}
 				prod.Produce(ctx, &kgo.Record{Key: binary.BigEndian.AppendUint32(nil, rand.Uint32()), Value: v}, acked)
 			}
 			flush, stop := context.WithTimeout(ctx, 30*time.Second)
-			prod.Flush(flush)
+			if prod.Flush(flush) != nil {
+				errs.Add(1)
+			}
 			stop()
 			mu.Lock()
 			publish = append(publish, own...)
@@ -92,7 +102,7 @@ func steady() {
 	took := time.Since(from).Seconds()
 	c1, _ := cpu()
 	threadsAfter := sampleThreads()
-	expected := len(publish) * max(*fanOut, 1)
+	expected := int(scheduled.Load()) * max(*fanOut, 1)
 	for wait := 0; got.Load() < int64(expected) && wait < 200; wait++ {
 		time.Sleep(50 * time.Millisecond)
 	}

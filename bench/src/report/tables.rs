@@ -302,6 +302,8 @@ pub(super) const TABLES: &[Table] = tables! {
         }
         "max-rate" "highest rate with a p99 end-to-end latency of at most 20 ms" {
             rec_s "throughput, records/s" None;
+            at_least_rec_s "no rate failed: at least, records/s" None;
+            failed_rec_s "no rate passed: lowest tried, records/s" None;
         }
     }
     "threads" {

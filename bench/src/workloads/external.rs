@@ -58,8 +58,7 @@ impl ExternalCluster {
                         name,
                         &format!("-m e2e -rate {} -d {}s", plan.e2e_rate, plan.e2e_seconds),
                     )?;
-                    ensure!(run.figure("got")? > 0.0, "e2e received nothing");
-                    run
+                    steady::check_delivery(run)?
                 }
                 "fan-out" => steady::check_delivery(load(name, &steady::format_fan_out_arguments(plan))?)?,
                 "max-rate" => max_rate::measure(plan, journal, self.implementation, |arguments| load(name, arguments))?,

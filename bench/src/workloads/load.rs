@@ -1,13 +1,13 @@
 //! The basic workloads on one warmed-up node: produce, fetch, small requests, end-to-end latency and idle connections.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
 use crate::memory;
 use crate::node::Node;
-use crate::workloads::Bench;
+use crate::workloads::{Bench, steady};
 
 pub(super) const TOPIC: &str = "kload";
 
@@ -121,9 +121,7 @@ fn end_to_end(bench: &Bench, journal: &mut Journal, node: &Node) -> Result<()> {
         let run = bench
             .kload
             .run(node, "e2e", &["-m", "e2e", "-rate", &rate, "-d", &duration])?;
-        let received = run.figures.get("got").and_then(Value::as_u64).unwrap_or(0);
-        ensure!(received > 0, "e2e received nothing");
-        Ok(vec![run])
+        Ok(vec![steady::check_delivery(run)?])
     })
 }
 

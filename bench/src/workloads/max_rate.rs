@@ -18,7 +18,7 @@ pub(super) fn measure(
     implementation: Implementation,
     load: impl Fn(&str) -> Result<Run>,
 ) -> Result<Run> {
-    let highest = search(plan.light_rate, plan.rate_steps_max, |rate| {
+    let (figure, rate) = search(plan.light_rate, plan.rate_steps_max, |rate| {
         let run = load(&steady::format_arguments(plan, rate))?;
         let p99_ms = run.figure("p99_ms")?;
         journal.progress.step(&format!(
@@ -33,12 +33,17 @@ pub(super) fn measure(
             "kload {}, then a search over -rate",
             steady::format_arguments(plan, plan.light_rate)
         ),
-        figures: figures([("rec_s", highest as f64)]),
+        figures: figures([(figure, rate as f64)]),
     })
 }
 
-/// Doubles the rate until it fails, then bisects to within a tenth. Returns the highest rate that passed, or 0 if none did.
-fn search(first_rate: usize, steps_max: usize, mut passes: impl FnMut(usize) -> Result<bool>) -> Result<usize> {
+/// Doubles the rate until it fails, then bisects to within a tenth. Returns the name of a figure and its rate. The rate is
+/// the highest one only if a rate passed and another failed.
+fn search(
+    first_rate: usize,
+    steps_max: usize,
+    mut passes: impl FnMut(usize) -> Result<bool>,
+) -> Result<(&'static str, usize)> {
     let (mut rate, mut passed, mut failed) = (first_rate, 0_usize, None::<usize>);
     for _ in 0..steps_max {
         if passes(rate)? {
@@ -51,7 +56,11 @@ fn search(first_rate: usize, steps_max: usize, mut passes: impl FnMut(usize) -> 
             break;
         }
     }
-    Ok(passed)
+    Ok(match failed {
+        None => ("at_least_rec_s", passed),
+        Some(failed) if passed == 0 => ("failed_rec_s", failed),
+        Some(_) => ("rec_s", passed),
+    })
 }
 
 #[cfg(test)]
@@ -59,9 +68,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_search_returns_only_a_rate_that_passed() {
-        for (capacity, steps_max, expected) in [(50_000, 16, 48_000), (1000, 16, 1000), (50, 16, 0), (50_000, 2, 4000)]
-        {
+    fn the_search_distinguishes_a_maximum_from_its_bounds() {
+        for (capacity, steps_max, expected) in [
+            (50_000, 16, ("rec_s", 48_000)),
+            (1000, 16, ("rec_s", 1000)),
+            (50, 16, ("failed_rec_s", 125)),
+            (50_000, 2, ("at_least_rec_s", 4000)),
+        ] {
             assert_eq!(search(2000, steps_max, |rate| Ok(rate <= capacity)).unwrap(), expected);
         }
     }

@@ -43,7 +43,8 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
     let (rate, duration) = (bench.plan.e2e_rate.to_string(), format!("{}s", bench.plan.e2e_seconds));
     journal.progress.step(&format!("{implementation} replicas: end to end"));
     let e2e = [&["-m", "e2e", "-rate", &rate, "-d", &duration][..], &REPLICATED].concat();
-    journal.add(bench.kload.run_on(&nodes, "replicated-e2e", &e2e)?);
+    let run = bench.kload.run_on(&nodes, "replicated-e2e", &e2e)?;
+    journal.add(super::steady::check_delivery(run)?);
     let count = match implementation {
         Implementation::Kafka => bench.plan.kafka_kills,
         Implementation::Klamm => bench.plan.broker_kills,

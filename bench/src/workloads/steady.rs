@@ -81,7 +81,7 @@ pub(super) fn measure_sustained(bench: &Bench, journal: &mut Journal, implementa
     nodes.iter_mut().try_for_each(Node::kill)
 }
 
-/// Runs `kload -m steady`, and fails unless the consumers received every acknowledged record.
+/// Runs `kload -m steady`, and fails unless the consumers received every record that was due.
 pub(super) fn run(bench: &Bench, nodes: &[Node], workload: &'static str, seconds: u64, more: &[&str]) -> Result<Run> {
     let duration = format!("{seconds}s");
     let arguments = [&["-m", "steady", "-rf", "3", "-d", &duration], more].concat();
@@ -99,7 +99,7 @@ pub(super) fn format_fan_out_arguments(plan: &Plan) -> String {
     format_arguments(plan, plan.light_rate) + " -fanout 10"
 }
 
-/// Fails unless every record of a steady load was acknowledged and received.
+/// Fails unless every record of a `steady` or `e2e` load was acknowledged and received.
 pub(super) fn check_delivery(run: Run) -> Result<Run> {
     let (expected, received) = (run.figure("expected")?, run.figure("got")?);
     ensure!(
