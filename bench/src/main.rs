@@ -158,7 +158,8 @@ fn prepare(arguments: &Arguments) -> Result<Bench> {
 }
 
 fn write_results(journal: &Journal, environment: &Environment) -> Result<()> {
-    let path = report::write_local_report(journal, environment)?;
+    let options: Vec<String> = std::env::args().skip(1).collect();
+    let path = report::write_local_report(journal, environment, &options)?;
     let path = layout::relative(&path.display().to_string());
     journal.progress.result(&format!("results written to {path}"));
     Ok(())

@@ -117,18 +117,16 @@ impl<'a> Measurement<'a> {
     }
 }
 
-/// Formats a table, followed by its command, its steal time, and each environment that is not the main one.
-pub(super) fn format_table(table: &Table, measurements: &[Measurement<'_>], runs: &[StoredRun]) -> String {
+/// Formats a table, followed by its command, its steal time, and each environment that is not the main one. `options`
+/// are those of the command.
+pub(super) fn format_table(options: &str, measurements: &[Measurement<'_>], runs: &[StoredRun]) -> String {
     if measurements.is_empty() {
-        return format!(
-            "No results are stored. Command: `cargo xtask bench --only {}`\n",
-            table.selection
-        );
+        return format!("No results are stored. Command: `cargo xtask bench {options}`\n");
     }
     let mut text =
         "| workload | metric | Kafka | Klamm | Klamm ÷ Kafka | target |\n|---|---|---|---|---|---|\n".to_owned();
     text.extend(measurements.iter().map(Measurement::format_row));
-    text += &format!("\n- Command: `cargo xtask bench --only {}`\n", table.selection);
+    text += &format!("\n- Command: `cargo xtask bench {options}`\n");
     text += &format_steal_time(measurements, runs);
     let main = main_environment(runs);
     for (environment, titles) in group_by_environment(measurements, runs) {

@@ -35,16 +35,29 @@ pub(crate) fn output_paths() -> impl Iterator<Item = &'static str> {
 }
 
 /// Writes all runs of this invocation and their tables under `target`, including the rows that bench/results.md would
-/// omit. Returns the path of the file with the tables.
-pub(crate) fn write_local_report(journal: &Journal, environment: &Environment) -> Result<PathBuf> {
+/// omit. Returns the path of the file with the tables. `options` are the command-line arguments.
+pub(crate) fn write_local_report(journal: &Journal, environment: &Environment, options: &[String]) -> Result<PathBuf> {
     let runs = journal.runs.iter().map(|run| StoredRun::new(run, environment));
     let runs: Vec<StoredRun> = runs.collect();
     write(&layout::scratch("results.jsonl"), &stored::format(&runs)?)?;
     let mut text = format!("# Benchmark results\n\n{}", markdown::format_main_environment(&runs));
+    if options.iter().any(|option| option == "--short") {
+        text += "\n**This is a `--short` run. Its rates and sizes are lower than the row titles state.**\n";
+    }
+    let options = options.join(" ");
     for table in TABLES {
         let measurements = Measurement::collect(table, &runs);
         if !measurements.is_empty() {
-            text += &format!("\n{}", markdown::format_table(table, &measurements, &runs));
+            text += &format!("\n{}", markdown::format_table(&options, &measurements, &runs));
+        }
+    }
+    text += "\n## Achieved rates\n";
+    for run in &journal.runs {
+        if let Ok(rate) = run.figure("rec_s") {
+            text += &format!(
+                "- {} {}: {rate:.0} records/s with `{}`\n",
+                run.implementation, run.workload, run.command
+            );
         }
     }
     let path = layout::scratch("results.md");
@@ -113,7 +126,7 @@ fn shown_rows<'a>(table: &'a Table, runs: &[StoredRun]) -> Vec<Measurement<'a>> 
 fn render_page(runs: &[StoredRun]) -> Result<String> {
     let mut blocks = vec![("environment", markdown::format_main_environment(runs))];
     for table in TABLES {
-        let block = markdown::format_table(table, &shown_rows(table, runs), runs);
+        let block = markdown::format_table(&format!("--only {}", table.selection), &shown_rows(table, runs), runs);
         blocks.push((table.selection, block));
     }
     replace_blocks(PAGE, &blocks)
