@@ -88,7 +88,8 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
     }
     let io = Io::real(ThreadCounts::disk(&config))?;
     log_warnings(config.warnings());
-    tracing::info!(cores = io.cpu_count, "sizing the thread pools");
+    log_thread_counts(&config, io.cpu_count);
+    io.warn_if_cores_are_limited();
     if let Some(bytes) = io.memory_limit {
         tracing::info!(bytes, "sizing the default buffers for the cgroup's memory limit");
     }
@@ -129,6 +130,30 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
         tracing::info!(target: "kafka.server.KafkaRaftServer", "[KafkaRaftServer nodeId={node_id}] Kafka Server stopped");
         Ok(())
     })?
+}
+
+fn log_thread_counts(config: &NodeConfig, cores: usize) {
+    let ThreadCounts {
+        network,
+        tls_handshake,
+        coordinator,
+        ..
+    } = ThreadCounts::new(config, cores);
+    let disk = ThreadCounts::disk(config);
+    tracing::info!(
+        cores,
+        network,
+        tls_handshake,
+        coordinator,
+        disk,
+        "sizing the thread pools"
+    );
+    if network < cores {
+        tracing::warn!(
+            "num.network.threads and num.io.threads limit this node to {network} network threads; remove these settings to use \
+             all {cores} cores"
+        );
+    }
 }
 
 fn notify_service_manager(io: &Io, state: ServiceState) {

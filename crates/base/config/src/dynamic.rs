@@ -10,6 +10,7 @@ use crate::keys::{self, Scope};
 use crate::no_effect_keys::NO_EFFECT_KEYS;
 use crate::node::NodeConfig;
 use crate::properties::Properties;
+use crate::thread_counts::listener_count_changes;
 use crate::topic::{Overrides, ensure_local_retention_within_total, substitute};
 use crate::validator::Validator;
 use crate::value::split_list;
@@ -349,8 +350,8 @@ impl BrokerConfigs {
 
     fn ensure_reconfigurable(&self, new: &NodeConfig) -> Result<(), ConfigError> {
         dynamic_listeners::validate_change(&self.current, new)?;
-        for key in THREAD_POOLS {
-            let (current, requested) = (self.current.get(key), new.get(key));
+        let pools = THREAD_POOLS.map(|key| (key.name().to_owned(), self.current.get(key), new.get(key)));
+        for (name, current, requested) in pools.into_iter().chain(listener_count_changes(&self.current, new)) {
             let reason = if requested == current {
                 continue;
             } else if requested < current / 2 {
@@ -360,7 +361,6 @@ impl BrokerConfigs {
             } else {
                 continue;
             };
-            let name = key.name();
             return Err(ConfigError::new(format!(
                 "Dynamic thread count update validation failed for {name}={requested}, {reason}"
             )));

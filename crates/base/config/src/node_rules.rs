@@ -9,6 +9,7 @@ use crate::keys;
 use crate::listeners::parse_map;
 use crate::node::NodeConfig;
 use crate::security_warnings::{anonymous_voters, unused_security_keys};
+use crate::thread_counts::invalid_listener_counts;
 use crate::value::{java_trim, split_list};
 
 /// Returns an error for every rule that `config` violates.
@@ -38,6 +39,7 @@ pub(crate) fn rule_violations(config: &NodeConfig) -> Vec<ConfigError> {
     checker.check_connections();
     checker.check_groups();
     checker.check_share_groups();
+    checker.errors.extend(invalid_listener_counts(config));
     checker.errors
 }
 

@@ -1,6 +1,7 @@
 //! Derives the sizes of a node's thread pools from its cores and from Kafka's thread settings.
 
 use crate::dynamic_listeners::listener_prefix;
+use crate::error::ConfigError;
 use crate::keys;
 use crate::listeners::Endpoint;
 use crate::node::NodeConfig;
@@ -26,7 +27,7 @@ impl ThreadCounts {
         };
         let network: usize = endpoints
             .iter()
-            .map(|endpoint| listener_threads(config, endpoint))
+            .map(|endpoint| to_count(listener_threads(config, endpoint)))
             .sum();
         // A network thread does the work of both of Kafka's pools. Most properties files repeat Kafka's defaults, so only a
         // lower total is taken as a limit.
@@ -48,18 +49,57 @@ impl ThreadCounts {
         let directories = if config.is_broker() { config.log_dirs().len() } else { 0 };
         let recovery = directories * to_count(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR));
         // The writeback of each log directory can occupy one thread.
-        recovery.max(DISK_THREADS_MIN) + directories
+        recovery.clamp(DISK_THREADS_MIN, DISK_THREADS_MAX) + directories
     }
 }
 
 /// Returns the number of network threads that Kafka would start for a listener.
-fn listener_threads(config: &NodeConfig, endpoint: &Endpoint) -> usize {
-    let key = listener_prefix(&endpoint.listener) + keys::NUM_NETWORK_THREADS.name();
+fn listener_threads(config: &NodeConfig, endpoint: &Endpoint) -> i32 {
     let specific = config
         .properties()
-        .get(&key)
+        .get(&listener_key(endpoint))
         .and_then(|value| value.trim().parse::<i32>().ok());
-    to_count(specific.unwrap_or_else(|| config.get(keys::NUM_NETWORK_THREADS)))
+    specific.unwrap_or_else(|| config.get(keys::NUM_NETWORK_THREADS))
+}
+
+fn listener_key(endpoint: &Endpoint) -> String {
+    listener_prefix(&endpoint.listener) + keys::NUM_NETWORK_THREADS.name()
+}
+
+/// Returns an error for each listener whose own thread count is invalid.
+pub(crate) fn invalid_listener_counts(config: &NodeConfig) -> Vec<ConfigError> {
+    let check = |name: String| {
+        let value = config.properties().get(&name)?;
+        let message = format!("Invalid value {value} for configuration {name}: Value must be a number of at least 1");
+        (!matches!(value.trim().parse::<i32>(), Ok(1..))).then(|| ConfigError::new(message))
+    };
+    config
+        .listeners()
+        .bound()
+        .iter()
+        .map(listener_key)
+        .filter_map(check)
+        .collect()
+}
+
+/// Returns the key, the current thread count and the requested one of each listener that is in both configurations.
+pub(crate) fn listener_count_changes(current: &NodeConfig, new: &NodeConfig) -> Vec<(String, i32, i32)> {
+    let mut changes = Vec::new();
+    for endpoint in new.listeners().bound() {
+        if current
+            .listeners()
+            .bound()
+            .iter()
+            .any(|old| old.listener == endpoint.listener)
+        {
+            changes.push((
+                listener_key(endpoint),
+                listener_threads(current, endpoint),
+                listener_threads(new, endpoint),
+            ));
+        }
+    }
+    changes
 }
 
 fn to_count(value: i32) -> usize {
@@ -72,6 +112,7 @@ const DEFAULT_IO_THREADS: usize = 8;
 const DERIVED_COORDINATOR_THREADS_MAX: usize = 16;
 /// The minimum number of disk threads, chosen so that uncached reads and syncs do not wait for each other.
 const DISK_THREADS_MIN: usize = 4;
+const DISK_THREADS_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests {
@@ -79,11 +120,15 @@ mod tests {
     use crate::properties::Properties;
 
     fn config(lines: &str) -> NodeConfig {
+        try_config(lines).unwrap()
+    }
+
+    fn try_config(lines: &str) -> Result<NodeConfig, crate::ConfigErrors> {
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@localhost:9093\n\
              listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\n{lines}"
         );
-        NodeConfig::from_properties(&Properties::parse_text(&text).unwrap(), &[]).unwrap()
+        NodeConfig::from_properties(&Properties::parse_text(&text).unwrap(), &[])
     }
 
     #[test]
@@ -123,5 +168,12 @@ mod tests {
             ThreadCounts::disk(&config("log.dirs=/a,/b,/c\nnum.recovery.threads.per.data.dir=4")),
             15
         );
+    }
+
+    #[test]
+    fn the_thread_count_of_a_listener_must_be_a_positive_number() {
+        for value in ["abc", "0", "-1"] {
+            assert!(try_config(&format!("listener.name.plaintext.num.network.threads={value}")).is_err());
+        }
     }
 }

@@ -265,6 +265,8 @@ fn a_thread_count_can_at_most_double_or_halve() {
         "value should not be greater than double the current value 3",
     );
     check("num.io.threads=3", "value should be at least half the current value 8");
+    let listener = overrides("listener.name.plaintext.num.network.threads=7");
+    assert!(result_text(configs.validate(&listener, true)).contains("double the current value 3"));
 }
 
 #[test]

@@ -49,6 +49,11 @@ impl Io {
         })
     }
 
+    /// Logs a warning if the file descriptor limit has reduced `cpu_count`.
+    pub fn warn_if_cores_are_limited(&self) {
+        crate::real::cpu_count::warn_if_limited(&self.environment, self.cpu_count);
+    }
+
     /// Starts `count` network threads, each named `name` followed by an index. Their connections stop when `tasks` is shut
     /// down. In the simulator, all network threads map to the single simulation thread. Must be called within a runtime.
     pub fn network_threads(&self, name: &'static str, count: usize, tasks: Tasks) -> io::Result<NetworkThreads> {

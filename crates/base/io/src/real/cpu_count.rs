@@ -7,8 +7,27 @@ use crate::{Disk, ProcessEnvironment, RealDisk};
 
 /// Returns `KLAMM_CPU_COUNT` if it is set, and otherwise the cores that the CPU set and the cgroup's CPU quota allow.
 pub(crate) fn detect(environment: &ProcessEnvironment) -> io::Result<usize> {
-    let available = std::thread::available_parallelism().map_or(1, NonZero::get);
-    choose(environment.variable(VARIABLE), available, RealDisk.open_files_max())
+    choose(
+        environment.variable(VARIABLE),
+        available_cores(),
+        RealDisk.open_files_max(),
+    )
+}
+
+/// Logs a warning if the file descriptor limit reduces the result of [`detect`].
+pub(crate) fn warn_if_limited(environment: &ProcessEnvironment, usable: usize) {
+    if let Ok(count) = choose(environment.variable(VARIABLE), available_cores(), usize::MAX)
+        && usable < count
+    {
+        let needed = count * OPEN_FILES_PER_CORE;
+        tracing::warn!(
+            "the file descriptor limit allows threads for only {usable} of {count} cores; raise it to {needed}"
+        );
+    }
+}
+
+fn available_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
 fn choose(variable: Option<&str>, available: usize, open_files_max: usize) -> io::Result<usize> {

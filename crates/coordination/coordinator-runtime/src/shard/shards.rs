@@ -18,6 +18,9 @@ use super::partition_shard::ShardSettings;
 use super::shard_set::ShardSetParts;
 use super::worker::{AppendGuard, Command, Worker, WorkerHandle};
 
+/// The limit of [`ShardsConfig::workers`], because each worker allocates its queues at startup.
+const WORKERS_MAX: usize = 256;
+
 /// The settings of a coordinator's shards.
 #[derive(Clone, Debug)]
 pub struct ShardsConfig {
@@ -88,7 +91,7 @@ impl<M: ShardMachine> Shards<M> {
         let machine: Arc<dyn Fn() -> M + Send + Sync> = Arc::new(machine);
         let scope = io.tasks.child(M::NAME);
         let mut threads = config.threads.iter().cycle();
-        let workers = (0..config.workers.max(config.threads.len()).max(1)).map(|_| {
+        let workers = (0..config.workers.clamp(1, WORKERS_MAX).max(config.threads.len())).map(|_| {
             let (worker, handle) = Worker::new(ShardSetParts {
                 title: format!("[{} id={}]", M::TITLE, config.node_id),
                 io: io.clone(),
