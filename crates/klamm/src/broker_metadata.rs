@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use klamm_config::NodeConfig;
+use klamm_config::{NodeConfig, ThreadCounts};
 use klamm_coordinator_runtime::CoordinatorShards;
-use klamm_io::{Io, TaskKind, Tasks, ThreadHandle, watch};
+use klamm_io::{DiskThreads, Io, TaskKind, Tasks, ThreadHandle, watch};
 use klamm_lifecycle::{BrokerSession, DirectoryAssignments};
 use klamm_quorum::MetadataUpdate;
 use klamm_replica::ReplicaManager;
@@ -23,6 +23,7 @@ use crate::shared_server::SharedServer;
 pub(crate) struct MetadataSubscribers {
     configs: Arc<DynamicConfigs>,
     sockets: SocketServer,
+    disk_threads: DiskThreads,
     listeners: BrokerListeners,
     pub(crate) coordinators: CoordinatorShards,
     pub(crate) assignments: DirectoryAssignments,
@@ -48,6 +49,7 @@ impl MetadataSubscribers {
         Self {
             configs: shared.configs.clone(),
             sockets: shared.sockets.clone(),
+            disk_threads: io.disk_threads.clone(),
             listeners,
             coordinators: CoordinatorShards::start(io, config, session, &threads.coordinators),
             assignments: DirectoryAssignments::start(io, config.node_id(), shared.metadata.clone(), channel),
@@ -125,6 +127,8 @@ async fn update_sockets_and_replicas(
         };
         let image = &update.published.image;
         if let Some(config) = config {
+            // The pool logs a failure to start a thread.
+            let _ = subscribers.disk_threads.grow(ThreadCounts::disk(&config));
             subscribers.sockets.set_config(&config).await;
             subscribers.listeners.reconfigure(config.clone()).await;
             replicas.set_node_config(config, image);

@@ -260,12 +260,14 @@ impl BrokerConfigs {
     fn ineffective_overrides(&self) -> Vec<String> {
         let is_new = |warning: &&String| !self.node.warnings().contains(warning);
         let mut warnings: Vec<String> = self.current.warnings().iter().filter(is_new).cloned().collect();
+        // The disk pool grows, but never shrinks.
+        let recovery = keys::NUM_RECOVERY_THREADS_PER_DATA_DIR;
         let is_reporter_changed = self.node.reporter_listener() != self.current.reporter_listener();
         for name in self.default.keys().chain(self.broker.keys()) {
             let is_file_only = AUTHORIZER_KEYS.contains(&name.as_str())
                 || name.starts_with(keys::CONFIG_PROVIDERS.name())
                 || (name == keys::METRIC_REPORTERS.name() && is_reporter_changed)
-                || name == keys::NUM_RECOVERY_THREADS_PER_DATA_DIR.name();
+                || (name == recovery.name() && self.current.get(recovery) < self.node.get(recovery));
             let base = listener_base_name(name).unwrap_or(name);
             if is_file_only {
                 warnings.push(format!(

@@ -125,7 +125,7 @@ fn an_override_without_effect_produces_a_warning() {
         "super.users=User:a",
         "allow.everyone.if.no.acl.found=true",
         "background.threads=9",
-        "num.recovery.threads.per.data.dir=3",
+        "num.recovery.threads.per.data.dir=1",
         "listener.name.controller.ssl.client.auth=required",
         "listeners=PLAINTEXT://:9092,CONTROLLER://:9099,OLD://:9094",
         "some.plugin=1",

@@ -109,7 +109,7 @@ impl DiskThreads {
         }
     }
 
-    /// Like [`Self::run`], for a CPU-bound job that never blocks.
+    /// Like [`Self::run`], for a CPU-bound job. It may append to the page cache, but must not sync.
     pub async fn compute<T, F>(&self, job: F) -> T
     where
         T: Send + 'static,
@@ -217,10 +217,22 @@ impl DiskThreads {
         Ok(())
     }
 
+    /// Starts threads until the general pool has `count` of them. The pool never shrinks.
+    pub fn grow(&self, count: usize) -> io::Result<()> {
+        if let Kind::Pool { jobs, .. } = &self.0 {
+            let mut threads = jobs.threads.lock();
+            while *threads < count.min(jobs.capacity) {
+                jobs.start_thread(*threads)?;
+                *threads += 1;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the number of jobs that the general pool runs in parallel.
     pub fn threads(&self) -> usize {
         match &self.0 {
-            Kind::Pool { jobs, .. } => jobs.threads,
+            Kind::Pool { jobs, .. } => *jobs.threads.lock(),
             _ => 1,
         }
     }
@@ -272,7 +284,7 @@ impl Pool {
             is_low_priority,
             free_slots: Arc::new(Semaphore::new(threads + queue)),
             capacity: threads + queue,
-            threads,
+            threads: Mutex::new(threads),
         });
         for index in 0..threads {
             pool.start_thread(index)?;
@@ -289,7 +301,7 @@ impl Pool {
         queue.spare_threads = added.end;
         drop(queue);
         for spare in added {
-            self.start_thread(self.threads + spare)?;
+            self.start_thread(*self.threads.lock() + spare)?;
         }
         Ok(())
     }
@@ -370,7 +382,8 @@ struct Pool {
     is_low_priority: bool,
     free_slots: Arc<Semaphore>,
     capacity: usize,
-    threads: usize,
+    /// The number of threads, without spares.
+    threads: Mutex<usize>,
 }
 
 /// The lazily started pool for remote calls. Holds `None` if the pool could not be started.
@@ -485,3 +498,20 @@ const REMOTE_CALLS_QUEUED_MAX: usize = 64;
 const COLD_READ_THREADS_MAX: usize = 4;
 /// How long a thread must be idle before it releases the memory that its jobs have freed.
 const RELEASE_DELAY: Duration = Duration::from_millis(1500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_grown_pool_runs_more_jobs_in_parallel() {
+        let pool = DiskThreads::start(1, 8).unwrap();
+        pool.grow(2).unwrap();
+        pool.grow(1).unwrap();
+        assert_eq!(pool.threads(), 2);
+        let (sender, receiver) = std::sync::mpsc::channel::<()>();
+        let waiting = pool.run(move || receiver.recv_timeout(Duration::from_secs(60)).is_ok());
+        let sending = pool.run(move || sender.send(()).is_ok());
+        assert_eq!(tokio::join!(waiting, sending), (true, true));
+    }
+}
