@@ -12,7 +12,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 use super::Fetchers;
 use super::leader_offsets::LeaderOffsets;
 use crate::fetcher_table::FetcherId;
-use crate::partition::{FetchPosition, FetchedRecords, FollowerStep, Partition, PartitionError};
+use crate::partition::{FetchPosition, FetchedRecords, FollowerStep, Partition, PartitionError, PendingTruncation};
 
 pub(super) struct LogUpdater<'f> {
     pub(super) fetchers: &'f Fetchers,
@@ -24,7 +24,7 @@ pub(super) struct LogUpdater<'f> {
 pub(super) enum Outcome {
     Done,
     /// The log was truncated below its checkpointed offsets, so the checkpoints must be rewritten.
-    Truncated,
+    Truncated(PendingTruncation),
     /// The partition must back off before it is fetched again.
     Pause,
 }
@@ -36,6 +36,9 @@ impl LogUpdater<'_> {
         position: FetchPosition,
         data: &PartitionData,
     ) -> Outcome {
+        if PendingTruncation::exists_for(partition) {
+            return Outcome::Pause;
+        }
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return self.reset(partition, position).await,
@@ -159,6 +162,7 @@ impl LogUpdater<'_> {
         partition: &Arc<Partition>,
         change: impl FnOnce(&Partition) -> Result<bool, PartitionError> + Send + 'static,
     ) -> Outcome {
+        let pending = PendingTruncation::start(partition);
         let changed = partition.clone();
         let done = self
             .fetchers
@@ -168,7 +172,7 @@ impl LogUpdater<'_> {
             .run(move || change(&changed))
             .await;
         match done {
-            Ok(true) => Outcome::Truncated,
+            Ok(true) => Outcome::Truncated(pending),
             Ok(false) => Outcome::Done,
             Err(error) => self.handle_error(partition, &error),
         }

@@ -440,12 +440,12 @@ impl Fetcher {
                 has_missed_high_watermark |=
                     data.error_code == 0 && partition.has_missed_high_watermark(self.id.leader);
                 match outcome {
-                    Outcome::Done | Outcome::Truncated => {
+                    Outcome::Done | Outcome::Truncated(_) => {
                         if let Some(state) = self.partitions.get_mut(&replica) {
                             state.failures = 0;
                         }
                         match outcome {
-                            Outcome::Truncated => truncated.push(replica),
+                            Outcome::Truncated(pending) => truncated.push((replica, pending)),
                             _ => self.refresh(replica),
                         }
                     }
@@ -455,9 +455,10 @@ impl Fetcher {
         }
         if !truncated.is_empty() {
             self.fetchers.checkpoint_truncations(self.id).await;
-            // Refresh the truncated partitions only after the checkpoint is written, because a refresh may hand a partition
-            // to another fetcher, which could append immediately.
-            truncated.into_iter().for_each(|replica| self.refresh(replica));
+            for (replica, pending) in truncated {
+                drop(pending);
+                self.refresh(replica);
+            }
         }
         if has_missed_high_watermark {
             // Restart the session to receive the high watermark again, because a Kafka leader sends an unchanged value only

@@ -410,7 +410,7 @@ mod tests {
 
     use super::*;
     use crate::disk_guard::DiskGuard;
-    use crate::partition::{PartitionConfig, Work, WorkQueues};
+    use crate::partition::{PartitionConfig, PendingTruncation, Work, WorkQueues};
 
     const EPOCH: LeaderEpoch = LeaderEpoch(0);
     const LEADER: NodeId = NodeId(2);
@@ -511,5 +511,15 @@ mod tests {
                 .unwrap()
         );
         assert_eq!(partition.fetch_position(LEADER).unwrap().offset, Offset(9));
+    }
+
+    #[test]
+    fn a_truncation_is_pending_until_every_fetcher_has_checkpointed() {
+        let partition = empty_follower();
+        for pending in [&partition, &partition].map(PendingTruncation::start) {
+            assert!(PendingTruncation::exists_for(&partition));
+            drop(pending);
+        }
+        assert!(!PendingTruncation::exists_for(&partition));
     }
 }

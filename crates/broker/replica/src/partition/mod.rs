@@ -10,6 +10,7 @@ mod fetch_clock;
 mod flush_queue;
 mod follow;
 mod follower;
+mod follower_truncation;
 mod in_sync;
 mod leader;
 mod offsets;
@@ -42,6 +43,8 @@ pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
 pub(crate) use follow::{FetchPosition, FetchedRecords};
 pub(crate) use follower::FetcherKind;
 pub use follower::{FetchResult, Follower, FollowerStep};
+pub(crate) use follower_truncation::PendingTruncation;
+use follower_truncation::TruncationCount;
 pub use in_sync::IsrChange;
 pub(crate) use in_sync::{ActiveBrokers, SyncRules};
 pub use leader::{FetchEffect, IsrProposal, Leader, LogEnds, ReplicaFetch};
@@ -61,6 +64,7 @@ pub(crate) use work_queues::{Count, Work, WorkQueues};
 pub struct Partition {
     name: TopicPartition,
     topic_id: Uuid,
+    pending_truncations: TruncationCount,
     node_id: NodeId,
     state: StateLock,
     /// Held during file operations that run outside the state lock, and while the log is replaced by a future log.
@@ -111,6 +115,7 @@ impl Partition {
         Self {
             name,
             topic_id,
+            pending_truncations: TruncationCount::default(),
             node_id,
             state: StateLock::new(state),
             files: Mutex::default(),
