@@ -137,14 +137,14 @@ impl DiskFailover {
     ) {
         let (node, disk) = (self.context.node_id, partition.disk());
         // A replica can rejoin the ISR while it is still assigned to an alias, but it cannot be elected.
-        let is_offline = |replica: NodeId| {
+        let can_lead = |replica: NodeId| {
             let known = image.cluster.broker(replica).zip(registration.directory(replica));
-            known.is_some_and(|(broker, directory)| !broker.has_online_directory(directory))
+            known.is_some_and(|(broker, directory)| broker.is_active() && broker.has_online_directory(directory))
         };
         let has_successor = registration
             .isr
             .iter()
-            .any(|replica| *replica != node && !is_offline(*replica));
+            .any(|replica| *replica != node && can_lead(*replica));
         if !has_successor || !registration.isr.contains(&node) {
             return;
         }

@@ -178,9 +178,16 @@ impl ThreadedBroker {
         wait_until(|| self.manager.partition_by_id(id, PartitionId(0)).is_some()).await;
     }
 
-    /// Returns a delta that applies `change` to each of `partitions`.
+    /// Returns a delta that applies `change` to each of `partitions`, and registers the broker 98.
     fn change(&self, partitions: &[Arc<Partition>], change: &PartitionChangeRecord) -> MetadataDelta {
         let mut delta = MetadataDelta::new(self.image.clone());
+        let peer = RegisterBrokerRecord {
+            broker_id: 98,
+            fenced: false,
+            log_dirs: vec![directory_id(7)],
+            ..Default::default()
+        };
+        delta.replay(&MetadataRecord::RegisterBroker(peer)).unwrap();
         for partition in partitions {
             let record = PartitionChangeRecord {
                 topic_id: partition.topic_id(),
@@ -407,8 +414,8 @@ fn only_the_replicated_partitions_of_a_hung_disk_are_suspended_until_it_returns(
         let broker = ThreadedBroker::start().await;
         let replicated = [1, 0].map(|number| broker.partitions_in(number).remove(0));
         let assigned_to = |directory| PartitionChangeRecord {
-            replicas: Some(vec![NODE.0, 99]),
-            isr: Some(vec![NODE.0, 99]),
+            replicas: Some(vec![NODE.0, 98]),
+            isr: Some(vec![NODE.0, 98]),
             directories: Some(vec![directory, directory_id(7)]),
             ..Default::default()
         };
@@ -500,6 +507,8 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
         for (allows_unclean, leader, in_sync, peer_directory, expected) in [
             ("false", NODE.0, 2, online, 1),
             ("false", NODE.0, 2, online.offline_alias(), 0),
+            // Broker 99 is not registered.
+            ("false", NODE.0, 3, online.offline_alias(), 0),
             ("false", 98, 3, online, 1),
             ("true", NODE.0, 3, online, 1),
             ("true", NODE.0, 2, online, 0),
@@ -513,14 +522,8 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
                 directories: Some(vec![directory_id(1), peer_directory, directory_id(8)]),
                 ..Default::default()
             };
-            let peer = RegisterBrokerRecord {
-                broker_id: 98,
-                log_dirs: vec![online],
-                ..Default::default()
-            };
             let config = topic_config_record("orders", "unclean.leader.election.enable", allows_unclean);
             let mut delta = broker.change(&hung[..1], &change);
-            delta.replay(&MetadataRecord::RegisterBroker(peer)).unwrap();
             delta.replay(&config).unwrap();
             let planned = failover.lock().plan(delta.image()).assignments;
             assert_eq!(planned.len(), expected, "{allows_unclean} {change:?}");

@@ -97,8 +97,9 @@ impl Controller {
         if !partition.replicas.contains(&broker.id) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        if broker.directories.contains(&directory.offline_alias()) && partition.isr.len() <= 1 {
-            // The disks of several replicas hang. Keep the last in-sync replica, so that no unclean election follows.
+        let is_alias = broker.directories.contains(&directory.offline_alias());
+        if is_alias && (partition.isr.len() <= 1 || !self.can_be_led_without(partition, broker.id)) {
+            // The disks of several replicas hang. Keep the last electable replica, so that no unclean election follows.
             return Ok(());
         }
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);

@@ -389,6 +389,26 @@ fn a_hung_disk_loses_its_leadership_unless_it_has_the_last_in_sync_replica() {
     assert_eq!(leader(&cluster), NodeId(2));
 }
 
+/// A Kafka controller can leave a replica under an offline alias in the ISR.
+#[test]
+fn a_hung_disk_keeps_its_leadership_if_the_other_in_sync_replica_is_offline() {
+    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
+    cluster.start_broker(1);
+    cluster.start_broker(2);
+    cluster.create("t", 1, 2);
+    let change = klamm_protocol::messages::PartitionChangeRecord {
+        topic_id: cluster.image().topics.id("t").unwrap(),
+        partition_id: 0,
+        leader: 1,
+        replicas: Some(vec![1, 2]),
+        directories: Some(vec![directory(1), directory(2).offline_alias()]),
+        ..Default::default()
+    };
+    cluster.write(&MetadataRecord::PartitionChange(change));
+    assign(&mut cluster, 1, directory(1).offline_alias());
+    assert_eq!(leader(&cluster), NodeId(1));
+}
+
 /// Tests that broker 1 leaves the ELR when it reports that its log is shorter than at its clean shutdown.
 #[test]
 fn a_replica_that_was_reported_as_lost_leaves_the_elr() {
