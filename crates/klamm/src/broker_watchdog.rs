@@ -72,6 +72,7 @@ impl BrokerWatchdog {
             let (actions, returned) = self.disk_threads.compute(plan).await;
             failover = returned;
             self.needs_fencing.store(actions.needs_fencing, Ordering::Relaxed);
+            assignments.report_suspensions(actions.suspensions).await;
             assignments.report(actions.assignments).await;
         }
     }

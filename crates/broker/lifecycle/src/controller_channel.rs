@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use klamm_client::{ClientError, Connection, ConnectionConfig};
+use klamm_client::{ClientError, Connection, ConnectionConfig, read_software_version, software_version_request};
 use klamm_io::{Backoff, Io, Monotonic, time, watch};
 use klamm_protocol::Request;
 use klamm_quorum::QuorumStatus;
@@ -97,6 +97,18 @@ impl ControllerChannel {
         request: &R,
         is_not_controller: impl Fn(&R::Response) -> bool,
     ) -> Result<R::Response, ClientError> {
+        self.send_with_fallback(request, None, is_not_controller).await
+    }
+
+    /// Like [`Self::send`], for a request that is safe only with a Klamm controller's checks. Any other controller receives
+    /// `fallback` instead, if there is one. Each attempt identifies the controller on the connection that then carries the
+    /// request, so neither a failover nor a restart can redirect `request` to Kafka.
+    pub(crate) async fn send_with_fallback<R: Request>(
+        &self,
+        request: &R,
+        fallback: Option<&R>,
+        is_not_controller: impl Fn(&R::Response) -> bool,
+    ) -> Result<R::Response, ClientError> {
         let shared = &*self.0;
         let deadline = shared.io.clock.monotonic().plus(shared.config.retry_timeout);
         let mut status = shared.status.clone();
@@ -107,7 +119,7 @@ impl ControllerChannel {
             let controller = shared.await_controller(&mut status, deadline).await?;
             let result = tokio::select! {
                 biased;
-                result = shared.try_send(&controller, request) => Some(result),
+                result = shared.try_send(&controller, request, fallback) => Some(result),
                 () = shared.wait_until_replaced(&mut status, &controller) => None,
             };
             match result {
@@ -262,8 +274,21 @@ impl Shared {
         time::sleep(LATE_RESPONSE_WAIT).await;
     }
 
-    async fn try_send<R: Request>(&self, controller: &Controller, request: &R) -> Result<R::Response, ClientError> {
-        self.connection(controller).await?.send(request).await
+    async fn try_send<R: Request>(
+        &self,
+        controller: &Controller,
+        request: &R,
+        fallback: Option<&R>,
+    ) -> Result<R::Response, ClientError> {
+        let connection = self.connection(controller).await?;
+        if let Some(fallback) = fallback {
+            // Klamm controllers that predate self-healing report no version either.
+            let versions = connection.send(&software_version_request()).await?;
+            if read_software_version(&versions).is_none() {
+                return connection.send(fallback).await;
+            }
+        }
+        connection.send(request).await
     }
 
     async fn connection(&self, controller: &Controller) -> Result<Connection, ClientError> {

@@ -2,6 +2,9 @@
 //!
 //! Assignments linger briefly, so that the partitions of a topic share one request. At most one request is in flight, a
 //! newer assignment of a replica replaces an older one, and failures are retried.
+//!
+//! Assignments to the offline alias of a hung disk go only to a Klamm controller. The request has no partition epoch, so only
+//! the controller can check that it does not remove the last in-sync replica, and Kafka's controller does not check that.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -25,7 +28,13 @@ use crate::controller_channel::ControllerChannel;
 
 /// A handle to the task that reports assignments. Clones share it.
 #[derive(Clone, Debug)]
-pub struct DirectoryAssignments(mpsc::Sender<Vec<DirectoryAssignment>>);
+pub struct DirectoryAssignments(mpsc::Sender<Report>);
+
+#[derive(Debug)]
+enum Report {
+    Assignments(Vec<DirectoryAssignment>),
+    Suspensions(Vec<DirectoryAssignment>),
+}
 
 /// A replica of this broker.
 type Replica = (Uuid, PartitionId);
@@ -38,7 +47,9 @@ struct AssignmentsManager {
     channel: ControllerChannel,
     /// Unsent assignments: at most one for each replica of this broker.
     ready: BTreeMap<Replica, Uuid>,
-    /// The assignments of the in-flight request.
+    /// The unsent part of the latest list of assignments to offline aliases.
+    suspensions: Vec<DirectoryAssignment>,
+    /// The assignments of the in-flight request, without its suspensions.
     sent: BTreeMap<Replica, Uuid>,
     request: Option<Pin<Box<dyn Future<Output = AssignmentResult> + Send>>>,
     send_at: Option<Monotonic>,
@@ -56,6 +67,7 @@ impl DirectoryAssignments {
             metadata,
             channel,
             ready: BTreeMap::new(),
+            suspensions: Vec::new(),
             sent: BTreeMap::new(),
             request: None,
             send_at: None,
@@ -70,19 +82,28 @@ impl DirectoryAssignments {
     pub async fn report(&self, assignments: Vec<DirectoryAssignment>) {
         if !assignments.is_empty() {
             // The task exits only when the node stops.
-            let _ = self.0.send(assignments).await;
+            let _ = self.0.send(Report::Assignments(assignments)).await;
         }
+    }
+
+    /// Replaces the queued assignments to offline aliases. The caller must repeat them until the metadata shows them.
+    pub async fn report_suspensions(&self, suspensions: Vec<DirectoryAssignment>) {
+        // The task exits only when the node stops.
+        let _ = self.0.send(Report::Suspensions(suspensions)).await;
     }
 }
 
 impl AssignmentsManager {
-    async fn run(mut self, mut incoming: mpsc::Receiver<Vec<DirectoryAssignment>>, scope: Tasks) {
+    async fn run(mut self, mut incoming: mpsc::Receiver<Report>, scope: Tasks) {
         loop {
             let send_at = self.send_at.filter(|_| self.request.is_none());
             tokio::select! {
                 biased;
                 () = scope.cancelled() => return,
-                Some(assignments) = incoming.recv() => self.add(assignments),
+                Some(report) = incoming.recv() => match report {
+                    Report::Assignments(assignments) => self.add(assignments),
+                    Report::Suspensions(suspensions) => self.replace_suspensions(suspensions),
+                },
                 result = await_response(&mut self.request) => self.on_response(result),
                 () = time::sleep_until(&*self.io.clock, send_at.unwrap_or(Monotonic(u64::MAX))) => self.send(),
             }
@@ -97,10 +118,15 @@ impl AssignmentsManager {
         self.schedule();
     }
 
+    fn replace_suspensions(&mut self, suspensions: Vec<DirectoryAssignment>) {
+        self.suspensions = suspensions;
+        self.schedule();
+    }
+
     /// Schedules the next request. A full request is sent immediately, and any other request after a short delay. After a
     /// failure, a backoff is added to the delay.
     fn schedule(&mut self) {
-        if self.ready.is_empty() {
+        if self.ready.is_empty() && self.suspensions.is_empty() {
             return;
         }
         let delay = match self.failures {
@@ -124,31 +150,44 @@ impl AssignmentsManager {
                 invalid += 1;
             }
         }
-        info!(
-            target: TARGET,
-            "{} maybeSendAssignments: sending {} assignments; invalidated {invalid} assignments prior to sending.",
-            self.prefix(),
-            self.sent.len()
-        );
+        let mut all = self.sent.clone();
+        while all.len() < REPLICAS_MAX
+            && let Some(suspension) = self.suspensions.pop()
+        {
+            all.entry((suspension.topic_id, suspension.partition))
+                .or_insert(suspension.directory);
+        }
+        if invalid > 0 || !self.sent.is_empty() {
+            info!(
+                target: TARGET,
+                "{} maybeSendAssignments: sending {} assignments; invalidated {invalid} assignments prior to sending.",
+                self.prefix(),
+                self.sent.len()
+            );
+        }
         let epoch = published
             .image
             .cluster
             .broker(self.node_id)
             .map_or(-1, |broker| broker.epoch.0);
-        if self.sent.is_empty() {
+        if all.is_empty() {
             return self.schedule();
         }
-        let request = AssignReplicasToDirsRequest {
+        let build = |assignments: &BTreeMap<Replica, Uuid>| AssignReplicasToDirsRequest {
             broker_id: self.node_id.0,
             broker_epoch: epoch,
-            directories: by_directory(&self.sent),
+            directories: by_directory(assignments),
             ..AssignReplicasToDirsRequest::default()
         };
+        let request = build(&all);
+        let fallback = (all.len() > self.sent.len()).then(|| build(&self.sent));
         let channel = self.channel.clone();
         self.request = Some(Box::pin(async move {
             let is_not_controller =
                 |response: &AssignReplicasToDirsResponse| ErrorCode(response.error_code) == ErrorCode::NOT_CONTROLLER;
-            channel.send(&request, is_not_controller).await
+            channel
+                .send_with_fallback(&request, fallback.as_ref(), is_not_controller)
+                .await
         }));
     }
 

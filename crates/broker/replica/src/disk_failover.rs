@@ -27,7 +27,9 @@ pub struct DiskFailover {
 
 #[derive(Debug, Default)]
 pub struct FailoverActions {
-    /// The assignments to report to the controller.
+    /// The assignments to offline aliases, which only a Klamm controller may receive.
+    pub suspensions: Vec<DirectoryAssignment>,
+    /// The assignments that return replicas to their directories.
     pub assignments: Vec<DirectoryAssignment>,
     /// Whether assignments have not moved all leaderships that have a successor, so that the whole broker must resign.
     pub needs_fencing: bool,
@@ -120,7 +122,9 @@ impl DiskFailover {
                 if disk.is_suspended() && disk.latency().has_overdue_call() {
                     self.suspend_replica(partition, registration, image, &mut actions);
                 } else if !disk.is_suspended() && has_alias {
-                    actions.assign(partition, self.move_table.reported_directory(partition));
+                    actions
+                        .assignments
+                        .push(assignment(partition, self.move_table.reported_directory(partition)));
                 }
             }
         }
@@ -150,8 +154,8 @@ impl DiskFailover {
         }
         let is_leader = registration.leader == node;
         let (_, config) = self.context.settings(&partition.name().topic, image);
-        // Kafka's controller also removes the last in-sync replica, which a late or concurrent request may concern. If an
-        // unclean election can follow, only the leader resigns, and only while every replica has all committed records.
+        // A smaller ISR makes an unclean election at the next failure more likely. If the topic allows one, only the leader
+        // resigns, and only while every replica has all committed records.
         let has_no_lagging_replica = registration.isr.len() == registration.replicas.len();
         if config.allows_unclean_election && !(is_leader && has_no_lagging_replica) {
             return;
@@ -163,18 +167,18 @@ impl DiskFailover {
         let is_overdue = disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
         actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
         if can_assign && (is_leader || registration.isr.len() > config.in_sync_min) {
-            actions.assign(partition, disk.directory_id().offline_alias());
+            actions
+                .suspensions
+                .push(assignment(partition, disk.directory_id().offline_alias()));
         }
     }
 }
 
-impl FailoverActions {
-    fn assign(&mut self, partition: &Partition, directory: Uuid) {
-        self.assignments.push(DirectoryAssignment {
-            topic_id: partition.topic_id(),
-            partition: partition.name().partition,
-            directory,
-        });
+fn assignment(partition: &Partition, directory: Uuid) -> DirectoryAssignment {
+    DirectoryAssignment {
+        topic_id: partition.topic_id(),
+        partition: partition.name().partition,
+        directory,
     }
 }
 

@@ -426,7 +426,8 @@ fn only_the_replicated_partitions_of_a_hung_disk_are_suspended_until_it_returns(
         let reports = |image: &MetadataImage, directory| {
             let mut failover = failover.lock();
             failover.check_disks();
-            let planned = failover.plan(image).assignments.into_iter();
+            let actions = failover.plan(image);
+            let planned = actions.suspensions.into_iter().chain(actions.assignments);
             planned
                 .map(|found| (found.partition, found.directory))
                 .eq([(replicated[0].name().partition, directory)])
@@ -525,7 +526,7 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
             let config = topic_config_record("orders", "unclean.leader.election.enable", allows_unclean);
             let mut delta = broker.change(&hung[..1], &change);
             delta.replay(&config).unwrap();
-            let planned = failover.lock().plan(delta.image()).assignments;
+            let planned = failover.lock().plan(delta.image()).suspensions;
             assert_eq!(planned.len(), expected, "{allows_unclean} {change:?}");
         }
         broker.disk.release();

@@ -2,6 +2,7 @@
 
 use klamm_io::sim::{self, SimHost};
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_types::LeaderEpoch;
 
 use super::*;
@@ -108,5 +109,34 @@ fn a_missing_controller_listener_is_reported() {
             message.starts_with("the active controller 1 has no known endpoint for listener SECURE"),
             "{message}"
         );
+    });
+}
+
+#[test]
+fn a_kafka_controller_that_takes_over_during_a_request_receives_the_fallback() {
+    sim::run(1, |simulation| async move {
+        let hosts = ["old", "new"].map(|name| simulation.host(name));
+        let [klamm, kafka] = hosts.each_ref().map(controller);
+        kafka.lock().is_kafka = true;
+        let io = simulation.host("b").io();
+        let (status, status_receiver) = watch::channel(led_by("old", 1));
+        let timeout = Duration::from_secs(30);
+        let config = ControllerChannelConfig::new("heartbeat", NodeId(1), "CONTROLLER", timeout, timeout);
+        let channel = ControllerChannel::new(&io, config, status_receiver);
+        let [request, fallback] = [true, false].map(|want_fence| BrokerHeartbeatRequest {
+            want_fence,
+            ..BrokerHeartbeatRequest::default()
+        });
+        // The first controller resigns while it handles the request.
+        let is_not_controller = |_: &BrokerHeartbeatResponse| {
+            status.send_replace(led_by("new", 2));
+            kafka.lock().heartbeats.is_empty()
+        };
+        channel
+            .send_with_fallback(&request, Some(&fallback), is_not_controller)
+            .await
+            .unwrap();
+        assert!(klamm.lock().heartbeats[0].want_fence);
+        assert!(!kafka.lock().heartbeats[0].want_fence);
     });
 }

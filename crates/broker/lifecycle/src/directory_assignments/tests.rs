@@ -1,4 +1,4 @@
-//! Tests of which assignments are sent and when. The tests supply the responses, without a controller.
+//! Tests of which assignments are sent and when. Most tests supply the responses, without a controller.
 
 use klamm_client::ConnectionConfig;
 use klamm_io::sim::{self, Simulation};
@@ -11,7 +11,7 @@ use klamm_protocol::messages::topic_record::TopicRecord;
 use klamm_quorum::PublishedImage;
 
 use super::*;
-use crate::broker_lifecycle::tests::quorum_with_leader;
+use crate::broker_lifecycle::tests::{Shared as Script, quorum_with_leader, serve};
 use crate::controller_channel::ControllerChannelConfig;
 
 const LOCAL_NODE: NodeId = NodeId(1);
@@ -58,6 +58,7 @@ fn manager(simulation: &Simulation) -> AssignmentsManager {
         node_id: LOCAL_NODE,
         metadata: MetadataCache::from_image(published),
         ready: BTreeMap::new(),
+        suspensions: Vec::new(),
         sent: BTreeMap::new(),
         request: None,
         send_at: None,
@@ -181,4 +182,28 @@ fn many_assignments_are_split_into_several_requests() {
         manager.on_response(partition_results(&codes));
         assert_eq!((manager.ready.len(), manager.delay()), (750, Some(DELAY)));
     });
+}
+
+#[test]
+fn only_a_klamm_controller_receives_suspensions() {
+    for is_kafka in [false, true] {
+        sim::run(5, |simulation| async move {
+            let host = simulation.host("c");
+            let script = Script::default();
+            script.lock().is_kafka = is_kafka;
+            serve(&host, &script);
+            let mut manager = manager(&simulation);
+            let alias = DIRECTORY.offline_alias();
+            manager.add(vec![assignment(0, DIRECTORY)]);
+            manager.replace_suspensions(vec![assignment(0, alias), assignment(1, alias)]);
+            manager.send();
+            let result = await_response(&mut manager.request).await;
+            manager.on_response(result);
+            let received = script.lock().assigned_directories.clone();
+            assert!(received.contains(&DIRECTORY));
+            assert_eq!(received.contains(&alias), !is_kafka);
+            // The response confirms no replica, and only the ordinary assignment is retried.
+            assert_eq!((manager.ready.len(), manager.suspensions.len()), (1, 0));
+        });
+    }
 }

@@ -10,6 +10,7 @@ use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use klamm_protocol::messages::broker_registration_response::BrokerRegistrationResponse;
+use klamm_protocol::messages::{ApiVersionsRequest, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use klamm_protocol::{ApiKey, Decoder, Encoder, Message};
 use klamm_quorum::QuorumStatus;
 use klamm_raft::{Endpoint, KRaftVersion, LeaderAndEpoch, OffsetAndEpoch};
@@ -24,6 +25,9 @@ pub(crate) const EPOCH: i64 = 7;
 pub(crate) struct Script {
     /// The controller keeps reading requests but no longer responds.
     pub(crate) is_frozen: bool,
+    pub(crate) is_kafka: bool,
+    /// The directories of all AssignReplicasToDirs requests.
+    pub(crate) assigned_directories: Vec<Uuid>,
     pub(crate) registrations: Vec<BrokerRegistrationRequest>,
     pub(crate) heartbeats: Vec<BrokerHeartbeatRequest>,
     pub(crate) registration_codes: VecDeque<ErrorCode>,
@@ -81,7 +85,22 @@ fn respond(script: &Shared, frame: &[u8]) -> Vec<u8> {
     e.i32(0);
     encode_response_header(&mut e, api, version, header.correlation_id).unwrap();
     match api {
-        ApiKey::ApiVersions => versions().encode(&mut e, version).unwrap(),
+        ApiKey::ApiVersions => {
+            let request = ApiVersionsRequest::decode(&mut d, version).unwrap();
+            let mut response = versions();
+            if !script.lock().is_kafka {
+                response
+                    .unknown_tagged_fields
+                    .extend(klamm_client::software_version_field(&request));
+            }
+            response.encode(&mut e, version).unwrap();
+        }
+        ApiKey::AssignReplicasToDirs => {
+            let request = AssignReplicasToDirsRequest::decode(&mut d, version).unwrap();
+            let directories = request.directories.iter().map(|directory| directory.id);
+            script.lock().assigned_directories.extend(directories);
+            AssignReplicasToDirsResponse::default().encode(&mut e, version).unwrap();
+        }
         ApiKey::BrokerRegistration => {
             let request = BrokerRegistrationRequest::decode(&mut d, version).unwrap();
             script.lock().register(request).encode(&mut e, version).unwrap();
@@ -97,7 +116,12 @@ fn respond(script: &Shared, frame: &[u8]) -> Vec<u8> {
 }
 
 fn versions() -> ApiVersionsResponse {
-    let keys = [ApiKey::ApiVersions, ApiKey::BrokerRegistration, ApiKey::BrokerHeartbeat];
+    let keys = [
+        ApiKey::ApiVersions,
+        ApiKey::BrokerRegistration,
+        ApiKey::BrokerHeartbeat,
+        ApiKey::AssignReplicasToDirs,
+    ];
     let supported = keys.map(|key| ApiVersion {
         api_key: key as i16,
         max_version: *key.valid_versions().end(),
