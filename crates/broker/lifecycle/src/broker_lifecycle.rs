@@ -105,10 +105,6 @@ struct Lifecycle {
     next_send_at: Monotonic,
     /// Whether the next request must be sent immediately, because the broker's state changed while a request was in flight.
     is_urgent: bool,
-    /// Whether the broker could not lead when it sent the last request.
-    was_impaired: bool,
-    /// An impaired broker sends no request before this time, so that its session expires.
-    silent_until: Monotonic,
     registration_deadline: Monotonic,
     /// The reason why the broker is not registered yet.
     registration_failure: RegistrationFailure,
@@ -163,8 +159,6 @@ impl BrokerLifecycle {
             acknowledged_at: None,
             next_send_at: now,
             is_urgent: false,
-            was_impaired: false,
-            silent_until: now,
             stale_metadata_warnings: LogRateLimiter::new(),
         };
         let cancelled = scope.clone();
@@ -234,11 +228,7 @@ impl Lifecycle {
         while self.state != BrokerState::ShuttingDown {
             let now = self.io.clock.monotonic();
             self.check_deadlines(now)?;
-            if self.next_send_at <= now && now < self.silent_until && self.config.session.impairment().is_some() {
-                self.next_send_at = now.plus(self.config.heartbeat_interval).min(self.silent_until);
-            }
             if self.request.is_none() && self.next_send_at <= now {
-                self.was_impaired = self.config.session.impairment().is_some();
                 self.request = Some(self.start_request());
                 self.sent_at = now;
                 self.sent_cordoned = self.reportable_cordoned_directories().unwrap_or_default();
@@ -302,13 +292,17 @@ impl Lifecycle {
                 })
             }
             Some(epoch) => {
-                let request = self.build_heartbeat(epoch);
-                let (is_running, is_impaired) = (self.state == BrokerState::Running, self.was_impaired);
+                let is_running = self.state == BrokerState::Running;
+                let is_impaired = self.config.session.impairment().is_some();
+                let request = self.build_heartbeat(epoch, is_impaired);
+                let fallback = is_impaired.then(|| self.build_heartbeat(epoch, false));
                 let (disk_threads, resign_leadership) = (self.io.disk_threads.clone(), self.resign_leadership.clone());
                 Box::pin(async move {
                     let is_not_controller =
                         |r: &BrokerHeartbeatResponse| ErrorCode(r.error_code) == ErrorCode::NOT_CONTROLLER;
-                    let result = channel.send(&request, is_not_controller).await;
+                    let result = channel
+                        .send_with_fallback(&request, fallback.as_ref(), is_not_controller)
+                        .await;
                     // A fenced broker has lost its leaderships, even if its metadata does not show that yet. It can be
                     // elected again only after the next heartbeat.
                     if is_running && result.as_ref().is_ok_and(is_fenced) {
@@ -477,9 +471,6 @@ impl Lifecycle {
                 let acknowledged_at = self.acknowledged_at.replace(self.sent_at);
                 if let Some(acknowledged_at) = acknowledged_at.filter(|_| !is_fenced(&response)) {
                     self.config.session.renew(acknowledged_at);
-                }
-                if self.was_impaired && !is_fenced(&response) {
-                    self.on_fencing_declined();
                 }
                 self.advance(&response);
                 true

@@ -5,7 +5,7 @@
 //! its leaderships and then waits until all other brokers have read that change. Version 1 adds offline log directories
 //! (KIP-858), and version 2 adds cordoned ones (KIP-1066).
 
-use klamm_metadata::BrokerRegistration;
+use klamm_metadata::{BrokerRegistration, FORCE_FENCING_TAG};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -84,8 +84,14 @@ impl Controller {
             return is_outlier().then_some((Remedy::Fence, symptom));
         }
         let remedy = if !health.can_be_demoted(now, id, context.next_offset) {
-            // A leader with stale metadata is better than no leader.
-            (!self.is_irreplaceable(id)).then_some(Remedy::Fence)?
+            let mut fields = request.unknown_tagged_fields.iter();
+            let must_stay = if fields.any(|(tag, _)| *tag == FORCE_FENCING_TAG) {
+                self.prevents_unclean_election(id)
+            } else {
+                // A leader with stale metadata is better than no leader.
+                self.is_irreplaceable(id)
+            };
+            (!must_stay).then_some(Remedy::Fence)?
         } else if !is_outlier() || self.reports_directory_failure(broker, request) {
             // A directory failure changes the same partitions, so the request waits for the next heartbeat.
             return None;

@@ -192,6 +192,14 @@ impl Controller {
             .any(|(_, _, partition)| partition.leader == broker && !self.has_successor(partition))
     }
 
+    /// Returns whether fencing the broker would leave a partition with only out-of-sync candidates. The topic's settings are
+    /// irrelevant, because the properties file of a later controller may enable unclean elections.
+    pub(crate) fn prevents_unclean_election(&self, broker: NodeId) -> bool {
+        partitions_of(self.image().topics.iter()).any(|(_, _, partition)| {
+            partition.leader == broker && partition.replicas.len() > 1 && !self.has_successor(partition)
+        })
+    }
+
     fn has_successor(&self, partition: &PartitionRegistration) -> bool {
         self.can_be_led_without(partition, partition.leader)
     }

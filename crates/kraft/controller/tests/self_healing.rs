@@ -109,6 +109,30 @@ fn a_broker_whose_metadata_is_stuck_is_fenced_until_it_advances() {
 }
 
 #[test]
+fn forced_fencing_spares_the_last_in_sync_replica_of_a_replicated_partition() {
+    for replicas in [1, 2] {
+        let mut cluster = start(&[1, 2], "");
+        let stuck = BrokerHeartbeatRequest {
+            want_fence: true,
+            ..cluster.heartbeat_request(1)
+        };
+        cluster.create("t", 2, replicas);
+        // Broker 2 loses its session in the meantime.
+        run(&mut cluster, 10_000, &[1]);
+        for _ in 0..12 {
+            advance(&mut cluster, 500);
+            cluster.request(stuck.clone());
+        }
+        assert!(is_fenced(&cluster, 2) && !is_fenced(&cluster, 1));
+        cluster.request(BrokerHeartbeatRequest {
+            unknown_tagged_fields: vec![(klamm_metadata::FORCE_FENCING_TAG, Default::default())],
+            ..stuck
+        });
+        assert_eq!(is_fenced(&cluster, 1), replicas == 1);
+    }
+}
+
+#[test]
 fn a_demoted_broker_keeps_the_partitions_without_a_successor() {
     let mut cluster = start(&[1, 2, 3], "");
     cluster.create("alone", 3, 1);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_metadata::STAY_DEMOTED_TAG;
+use klamm_metadata::{FORCE_FENCING_TAG, STAY_DEMOTED_TAG};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, Uuid};
@@ -11,8 +11,10 @@ use tracing::warn;
 use super::{BrokerState, Lifecycle, TARGET};
 
 impl Lifecycle {
-    pub(super) fn build_heartbeat(&self, epoch: BrokerEpoch) -> BrokerHeartbeatRequest {
-        let cannot_lead = self.has_stale_metadata() || self.was_impaired;
+    /// Builds a heartbeat. Only a Klamm controller may receive one with `reports_impairment`, because Kafka would fence even the
+    /// last in-sync replica of a partition, and might then run an unclean election.
+    pub(super) fn build_heartbeat(&self, epoch: BrokerEpoch, reports_impairment: bool) -> BrokerHeartbeatRequest {
+        let cannot_lead = self.has_stale_metadata() || reports_impairment;
         if cannot_lead {
             // End the session now, because the controller moves this broker's leaderships before the response arrives.
             self.config.session.relinquish();
@@ -20,6 +22,9 @@ impl Lifecycle {
         let mut unknown_tagged_fields = UnknownTaggedFields::new();
         if self.config.session.demotion().is_some() {
             unknown_tagged_fields.push((STAY_DEMOTED_TAG, Default::default()));
+        }
+        if reports_impairment && self.would_miss_demotion() {
+            unknown_tagged_fields.push((FORCE_FENCING_TAG, Default::default()));
         }
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
@@ -33,22 +38,15 @@ impl Lifecycle {
         }
     }
 
-    /// Lets the session expire if this broker's metadata has stalled and another replica could take over one of its
-    /// partitions. The controller does not fence the only possible leader of a partition, and demotes only a broker that
-    /// would learn of the demotion.
-    pub(super) fn on_fencing_declined(&mut self) {
-        if self.sent_at.since(self.metadata_updated_at) < METADATA_GAP_MAX {
-            return;
+    /// Returns whether this broker's metadata has stalled while it leads a partition that another replica could take over.
+    fn would_miss_demotion(&self) -> bool {
+        if self.io.clock.monotonic().since(self.metadata_updated_at) < METADATA_GAP_MAX {
+            return false;
         }
         let topics = self.metadata.image.topics.by_id.values();
-        let has_successor = topics
+        topics
             .flat_map(|topic| topic.partitions.values())
-            .any(|partition| partition.leader == self.config.node_id && partition.isr.len() > 1);
-        if has_successor {
-            warn!(target: TARGET, "{} Suspending heartbeats so that in-sync replicas take over.", self.prefix());
-            let silence = self.config.session.timeout() + self.config.heartbeat_interval;
-            self.silent_until = self.io.clock.monotonic().plus(silence);
-        }
+            .any(|partition| partition.leader == self.config.node_id && partition.isr.len() > 1)
     }
 
     /// Returns the cordoned directories, or `None` while they cannot be reported.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use klamm_client::ConnectionConfig;
 use klamm_io::sim::{self, SimHost, Simulation};
-use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage, MetadataVersion};
+use klamm_metadata::{FORCE_FENCING_TAG, METADATA_VERSION, MetadataDelta, MetadataImage, MetadataVersion};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
@@ -522,26 +522,26 @@ fn led_partition(isr: Vec<i32>) -> MetadataDelta {
 }
 
 #[test]
-fn a_hung_broker_lets_its_session_expire_only_if_it_has_a_successor() {
-    for (replicas, recovers, is_silent) in [(2, false, true), (2, true, false), (1, false, false)] {
+fn a_hung_broker_keeps_its_session_and_leaves_fencing_to_a_klamm_controller() {
+    for (replicas, is_kafka, is_forced) in [(2, false, true), (1, false, false), (2, true, false)] {
         sim::run(1, |simulation| async move {
             let (fixture, _hosts) = Fixture::start(&simulation, &[]);
             fixture.publish(led_partition((1..=replicas).collect()), EPOCH).await;
             assert!(fixture.lifecycle.unfence().await);
-            time::sleep(Duration::from_secs(1)).await;
+            time::sleep(Duration::from_secs(3)).await;
+            fixture.script.lock().is_kafka = is_kafka;
             fixture.script.lock().declines_fencing = true;
-            fixture.session.set_hung(true);
-            while !fixture.script.lock().heartbeats.last().unwrap().want_fence {
-                time::sleep(Duration::from_millis(100)).await;
-            }
             fixture.script.lock().heartbeats.clear();
-            fixture.session.set_hung(!recovers);
+            fixture.session.set_hung(true);
             time::sleep(fixture.session.timeout()).await;
-            assert_eq!(fixture.script.lock().heartbeats.is_empty(), is_silent);
-            assert_eq!(fixture.script.lock().resignations, 0);
-            fixture.script.lock().declines_fencing = false;
-            time::sleep(Duration::from_secs(4)).await;
-            assert_eq!(fixture.script.lock().resignations > 0, !recovers);
+            let script = fixture.script.lock();
+            assert!(script.heartbeats.len() >= 4);
+            assert_eq!(script.resignations, 0);
+            for heartbeat in &script.heartbeats {
+                let mut fields = heartbeat.unknown_tagged_fields.iter();
+                assert_eq!(fields.any(|(tag, _)| *tag == FORCE_FENCING_TAG), is_forced);
+                assert_eq!(heartbeat.want_fence, !is_kafka);
+            }
         });
     }
 }
