@@ -33,6 +33,8 @@ pub struct FailoverActions {
     pub assignments: Vec<DirectoryAssignment>,
     /// Whether assignments have not moved all leaderships that have a successor, so that the whole broker must resign.
     pub needs_fencing: bool,
+    /// The number of partitions that were compared with the metadata.
+    pub checked_count: usize,
 }
 
 /// The failover state of one disk.
@@ -44,6 +46,26 @@ struct Suspension {
     hold_checks: u32,
     /// Whether the metadata may have replicas under the alias.
     has_aliases: bool,
+    scan: Option<Scan>,
+}
+
+/// The inputs and the result of a search for the replicas of one disk that need an action.
+#[derive(Debug)]
+struct Scan {
+    image: MetadataImage,
+    hosted_count: usize,
+    is_suspended: bool,
+    pending: Vec<Arc<Partition>>,
+}
+
+impl Scan {
+    fn is_current(&self, image: &MetadataImage, hosted_count: usize, is_suspended: bool) -> bool {
+        self.hosted_count == hosted_count
+            && self.is_suspended == is_suspended
+            && self.image.topics.by_id.ptr_eq(&image.topics.by_id)
+            && self.image.cluster.brokers.ptr_eq(&image.cluster.brokers)
+            && self.image.configs.resources.ptr_eq(&image.configs.resources)
+    }
 }
 
 impl Suspension {
@@ -101,35 +123,51 @@ impl DiskFailover {
         self.disks.iter().any(|(_, suspension)| suspension.has_aliases)
     }
 
-    /// Compares the state of the disks with `image`. Visits all partitions.
+    /// Compares the state of the disks with `image`. Visits all partitions only if one of the two has changed.
     pub fn plan(&mut self, image: &MetadataImage) -> FailoverActions {
-        let (mut actions, partitions) = (FailoverActions::default(), self.table.all());
+        let mut actions = FailoverActions::default();
+        let hosted_count = self.table.partitions_count();
         let mut disks = std::mem::take(&mut self.disks);
         for (directory, suspension) in disks.iter_mut().filter(|(_, suspension)| suspension.has_aliases) {
-            let disk = directory.disk_guard();
-            suspension.has_aliases = disk.is_suspended();
-            for partition in partitions
-                .iter()
-                .filter(|partition| partition.disk().directory_id() == directory.id())
-            {
-                let Some(registration) = image.topics.partition(partition.topic_id(), partition.name().partition)
-                else {
-                    continue;
-                };
-                let registered = registration.directory(self.context.node_id);
-                let has_alias = registered == Some(directory.id().offline_alias());
-                suspension.has_aliases |= has_alias;
-                if disk.is_suspended() && disk.latency().has_overdue_call() {
-                    self.suspend_replica(partition, registration, image, &mut actions);
-                } else if !disk.is_suspended() && has_alias {
-                    actions
-                        .assignments
-                        .push(assignment(partition, self.move_table.reported_directory(partition)));
-                }
+            let is_suspended = directory.disk_guard().is_suspended();
+            if is_suspended && !directory.disk_guard().latency().has_overdue_call() {
+                continue;
             }
+            let mut pending = match suspension.scan.take() {
+                Some(scan) if scan.is_current(image, hosted_count, is_suspended) => scan.pending,
+                _ => self.table.all(),
+            };
+            actions.checked_count += pending.len();
+            pending.retain(|partition| {
+                partition.disk().directory_id() == directory.id() && self.plan_replica(partition, image, &mut actions)
+            });
+            suspension.has_aliases = is_suspended || !pending.is_empty();
+            suspension.scan = suspension.has_aliases.then(|| Scan {
+                image: image.clone(),
+                hosted_count,
+                is_suspended,
+                pending,
+            });
         }
         self.disks = disks;
         actions
+    }
+
+    /// Adds a replica's actions. Returns `false` if it needs none until the metadata or the state of its disk changes.
+    fn plan_replica(&self, partition: &Partition, image: &MetadataImage, actions: &mut FailoverActions) -> bool {
+        let Some(registration) = image.topics.partition(partition.topic_id(), partition.name().partition) else {
+            return false;
+        };
+        if partition.disk().is_suspended() {
+            return self.suspend_replica(partition, registration, image, actions);
+        }
+        let alias = partition.disk().directory_id().offline_alias();
+        let has_alias = registration.directory(self.context.node_id) == Some(alias);
+        if has_alias {
+            let directory = self.move_table.reported_directory(partition);
+            actions.assignments.push(assignment(partition, directory));
+        }
+        has_alias
     }
 
     fn suspend_replica(
@@ -138,7 +176,7 @@ impl DiskFailover {
         registration: &PartitionRegistration,
         image: &MetadataImage,
         actions: &mut FailoverActions,
-    ) {
+    ) -> bool {
         let (node, disk) = (self.context.node_id, partition.disk());
         // A replica can rejoin the ISR while it is still assigned to an alias, but it cannot be elected.
         let can_lead = |replica: NodeId| {
@@ -150,7 +188,7 @@ impl DiskFailover {
             .iter()
             .any(|replica| *replica != node && can_lead(*replica));
         if !has_successor || !registration.isr.contains(&node) {
-            return;
+            return false;
         }
         let is_leader = registration.leader == node;
         let (_, config) = self.context.settings(&partition.name().topic, image);
@@ -158,7 +196,7 @@ impl DiskFailover {
         // resigns, and only while every replica has all committed records.
         let has_no_lagging_replica = registration.isr.len() == registration.replicas.len();
         if config.allows_unclean_election && !(is_leader && has_no_lagging_replica) {
-            return;
+            return false;
         }
         // During a move, the assignment identifies the valid copy after a crash.
         let can_assign = image.metadata_version().supports_directory_assignment()
@@ -166,11 +204,13 @@ impl DiskFailover {
             && self.move_table.copy_of(partition).is_none();
         let is_overdue = disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
         actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
-        if can_assign && (is_leader || registration.isr.len() > config.in_sync_min) {
+        let must_leave = is_leader || registration.isr.len() > config.in_sync_min;
+        if can_assign && must_leave {
             actions
                 .suspensions
                 .push(assignment(partition, disk.directory_id().offline_alias()));
         }
+        must_leave
     }
 }
 

@@ -528,6 +528,11 @@ fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
             delta.replay(&config).unwrap();
             let planned = failover.lock().plan(delta.image()).suspensions;
             assert_eq!(planned.len(), expected, "{allows_unclean} {change:?}");
+            let repeated = failover.lock().plan(delta.image());
+            assert_eq!(
+                (repeated.checked_count, repeated.suspensions.len()),
+                (expected, expected)
+            );
         }
         broker.disk.release();
         appending.join().unwrap();
