@@ -9,7 +9,7 @@ use klamm_protocol::messages::assign_replicas_to_dirs_request::{self as request,
 use klamm_protocol::messages::assign_replicas_to_dirs_response::{
     AssignReplicasToDirsResponse, DirectoryData, PartitionData, TopicData,
 };
-use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
 
 use crate::controller::Decision;
 use crate::leadership::BrokerEvent;
@@ -20,10 +20,12 @@ use crate::{Controller, ControllerResponse};
 struct AssignmentChanges {
     directories: Vec<MetadataRecord>,
     leaders: Vec<MetadataRecord>,
+    /// Whether a replica returns from the offline alias of a hung disk.
+    ends_hang: bool,
 }
 
 impl Controller {
-    pub(crate) fn assign_replicas_to_dirs(&self, request: AssignReplicasToDirsRequest) -> Decision {
+    pub(crate) fn assign_replicas_to_dirs(&mut self, now: Timestamp, request: AssignReplicasToDirsRequest) -> Decision {
         let reject = |code: ErrorCode| {
             let response = AssignReplicasToDirsResponse {
                 error_code: code.0,
@@ -53,6 +55,9 @@ impl Controller {
             directories: directories.collect(),
             ..Default::default()
         };
+        if changes.ends_hang {
+            self.sessions.health.on_disk_recovery(now, NodeId(request.broker_id));
+        }
         let mut records = changes.directories;
         records.extend(changes.leaders);
         Outcome::new(records, ControllerResponse::AssignReplicasToDirs(response))
@@ -98,10 +103,19 @@ impl Controller {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let is_alias = broker.directories.contains(&directory.offline_alias());
-        if is_alias && (partition.isr.len() <= 1 || !self.can_be_led_without(partition, broker.id)) {
-            // The disks of several replicas hang. Keep the last electable replica, so that no unclean election follows.
-            return Ok(());
+        if is_alias {
+            // The disks of several replicas can hang concurrently. Keep the last electable replica, so that no unclean election
+            // follows, and a follower that the minimum ISR needs.
+            let isr_min = if partition.leader == broker.id {
+                1
+            } else {
+                self.effective_min_isr(topic)
+            };
+            if partition.isr.len() <= isr_min || !self.can_be_led_without(partition, broker.id) {
+                return Ok(());
+            }
         }
+        changes.ends_hang |= !is_alias && partition.directory(broker.id) == Some(directory.offline_alias());
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);
         let mut change = self.partition_change(&may_lead, topic, id, partition);
         change.directory = Some((broker.id, directory));

@@ -244,7 +244,7 @@ impl Controller {
             ControllerCall::ElectLeaders(request) => self.elect_leaders(request),
             ControllerCall::AllocateProducerIds(request) => self.allocate_producer_ids(request),
             ControllerCall::UpdateFeatures(request) => self.update_features(context, request),
-            ControllerCall::AssignReplicasToDirs(request) => self.assign_replicas_to_dirs(request),
+            ControllerCall::AssignReplicasToDirs(request) => self.assign_replicas_to_dirs(now, request),
             ControllerCall::CreateAcls(request) => self.create_acls(context, request),
             ControllerCall::DeleteAcls(request) => self.delete_acls(request),
             ControllerCall::AlterClientQuotas(request) => self.alter_client_quotas(context, request),

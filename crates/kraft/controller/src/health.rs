@@ -42,10 +42,23 @@ struct BrokerHealth {
     has_open_incident: bool,
     incidents: u32,
     silence_incidents: u32,
+    /// The last time at which replicas returned from a hung disk.
+    disk_recovered_at: Option<Timestamp>,
     /// The last time at which the broker had a symptom, or `None` before its first incident.
     unstable_at: Option<Timestamp>,
     /// The last time at which the broker reported that its former followers cannot connect to it.
     unreachable_at: Option<Timestamp>,
+}
+
+impl BrokerHealth {
+    fn count_incident(&mut self, now: Timestamp) {
+        if !is_within(self.unstable_at, INCIDENT_MEMORY_MS, now) {
+            self.incidents = 0;
+            self.silence_incidents = 0;
+        }
+        self.incidents += 1;
+        self.unstable_at = Some(now);
+    }
 }
 
 impl ClusterHealth {
@@ -220,14 +233,17 @@ impl ClusterHealth {
         if !self.is_enabled || health.has_open_incident {
             return;
         }
-        if !is_within(health.unstable_at, INCIDENT_MEMORY_MS, now) {
-            health.incidents = 0;
-            health.silence_incidents = 0;
-        }
-        health.incidents += 1;
+        health.count_incident(now);
         health.silence_incidents += u32::from(matches!(symptom, Symptom::Silent { .. }));
         health.has_open_incident = true;
-        health.unstable_at = Some(now);
+    }
+
+    /// Starts the probation of a broker whose hung disk responds again.
+    pub(crate) fn on_disk_recovery(&mut self, now: Timestamp, broker: NodeId) {
+        let health = self.brokers.entry(broker).or_default();
+        if !is_within(health.disk_recovered_at.replace(now), DISK_RECOVERY_MS, now) {
+            health.count_incident(now);
+        }
     }
 
     /// Returns whether the broker has been silent repeatedly and recently. Each return to an ISR would stall writes again.
@@ -265,6 +281,8 @@ const RECHECK_MS_MIN: i64 = 50;
 const METADATA_PROGRESS_MS_MAX: i64 = 3_000;
 /// A short session timeout does not shorten the time that a broker needs to apply a large change.
 const METADATA_STALL_MS_MIN: i64 = 9_000;
+/// Replicas that return from a hung disk within this time of each other belong to one incident.
+const DISK_RECOVERY_MS: i64 = 5_000;
 const FLAPPING_MS: i64 = 15_000;
 const PROBATION_MS: i64 = 60_000;
 /// The stable period after which earlier incidents no longer count. It exceeds the longest probation.
