@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_config::SelfHealingConfig;
 use klamm_metadata::{MetadataImage, PartitionRegistration};
 use klamm_types::{NodeId, Uuid};
 
@@ -23,6 +24,8 @@ pub struct DiskFailover {
     move_table: Arc<MoveTable>,
     disks: Vec<(Arc<Directory>, Suspension)>,
     timeout: Duration,
+    /// False if the operator's `replica.lag.time.max.ms` decides when a follower leaves the ISR.
+    suspends_followers: bool,
 }
 
 #[derive(Debug, Default)]
@@ -49,19 +52,27 @@ struct Suspension {
     scan: Option<Scan>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Hung,
+    /// The disk responds, but its suspension has not ended yet.
+    Recovering,
+    Resumed,
+}
+
 /// The inputs and the result of a search for the replicas of one disk that need an action.
 #[derive(Debug)]
 struct Scan {
     image: MetadataImage,
     hosted_count: usize,
-    is_suspended: bool,
+    phase: Phase,
     pending: Vec<Arc<Partition>>,
 }
 
 impl Scan {
-    fn is_current(&self, image: &MetadataImage, hosted_count: usize, is_suspended: bool) -> bool {
+    fn is_current(&self, image: &MetadataImage, hosted_count: usize, phase: Phase) -> bool {
         self.hosted_count == hosted_count
-            && self.is_suspended == is_suspended
+            && self.phase == phase
             && self.image.topics.by_id.ptr_eq(&image.topics.by_id)
             && self.image.cluster.brokers.ptr_eq(&image.cluster.brokers)
             && self.image.configs.resources.ptr_eq(&image.configs.resources)
@@ -101,6 +112,7 @@ impl DiskFailover {
                 .map(|directory| (directory.clone(), Suspension::default()))
                 .collect(),
             timeout,
+            suspends_followers: SelfHealingConfig::new(&context.config()).stall_timeout.is_some(),
         }
     }
 
@@ -129,23 +141,26 @@ impl DiskFailover {
         let hosted_count = self.table.partitions_count();
         let mut disks = std::mem::take(&mut self.disks);
         for (directory, suspension) in disks.iter_mut().filter(|(_, suspension)| suspension.has_aliases) {
-            let is_suspended = directory.disk_guard().is_suspended();
-            if is_suspended && !directory.disk_guard().latency().has_overdue_call() {
-                continue;
-            }
+            let disk = directory.disk_guard();
+            let phase = match (disk.is_suspended(), disk.latency().has_overdue_call()) {
+                (true, true) => Phase::Hung,
+                (true, false) => Phase::Recovering,
+                (false, _) => Phase::Resumed,
+            };
             let mut pending = match suspension.scan.take() {
-                Some(scan) if scan.is_current(image, hosted_count, is_suspended) => scan.pending,
+                Some(scan) if scan.is_current(image, hosted_count, phase) => scan.pending,
                 _ => self.table.all(),
             };
             actions.checked_count += pending.len();
             pending.retain(|partition| {
-                partition.disk().directory_id() == directory.id() && self.plan_replica(partition, image, &mut actions)
+                partition.disk().directory_id() == directory.id()
+                    && self.plan_replica(partition, phase, image, &mut actions)
             });
-            suspension.has_aliases = is_suspended || !pending.is_empty();
+            suspension.has_aliases = phase != Phase::Resumed || !pending.is_empty();
             suspension.scan = suspension.has_aliases.then(|| Scan {
                 image: image.clone(),
                 hosted_count,
-                is_suspended,
+                phase,
                 pending,
             });
         }
@@ -154,20 +169,31 @@ impl DiskFailover {
     }
 
     /// Adds a replica's actions. Returns `false` if it needs none until the metadata or the state of its disk changes.
-    fn plan_replica(&self, partition: &Partition, image: &MetadataImage, actions: &mut FailoverActions) -> bool {
+    fn plan_replica(
+        &self,
+        partition: &Partition,
+        phase: Phase,
+        image: &MetadataImage,
+        actions: &mut FailoverActions,
+    ) -> bool {
         let Some(registration) = image.topics.partition(partition.topic_id(), partition.name().partition) else {
             return false;
         };
-        if partition.disk().is_suspended() {
+        if phase == Phase::Hung {
             return self.suspend_replica(partition, registration, image, actions);
         }
         let alias = partition.disk().directory_id().offline_alias();
         let has_alias = registration.directory(self.context.node_id) == Some(alias);
-        if has_alias {
+        let is_below_min_isr = || {
+            let (_, config) = self.context.settings(&partition.name().topic, image);
+            registration.isr.len() < config.in_sync_min.min(registration.replicas.len())
+        };
+        let must_return = has_alias && (phase == Phase::Resumed || is_below_min_isr());
+        if must_return {
             let directory = self.move_table.reported_directory(partition);
             actions.assignments.push(assignment(partition, directory));
         }
-        has_alias
+        must_return
     }
 
     fn suspend_replica(
@@ -204,7 +230,7 @@ impl DiskFailover {
             && self.move_table.copy_of(partition).is_none();
         let is_overdue = disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
         actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
-        let must_leave = is_leader || registration.isr.len() > config.in_sync_min;
+        let must_leave = is_leader || (self.suspends_followers && registration.isr.len() > config.in_sync_min);
         if can_assign && must_leave {
             actions
                 .suspensions
