@@ -25,7 +25,6 @@ pub(crate) struct BrokerWatchdog {
     sockets: SocketServer,
     disk_threads: DiskThreads,
     is_healing_enabled: bool,
-    disk_timeout: Duration,
     /// Whether a hung disk has leaderships that directory assignments do not move.
     needs_fencing: AtomicBool,
 }
@@ -46,7 +45,6 @@ impl BrokerWatchdog {
             sockets: shared.sockets.clone(),
             disk_threads: shared.io.disk_threads.clone(),
             is_healing_enabled: shared.config.get(keys::KLAMM_SELF_HEALING_ENABLE),
-            disk_timeout: (session.timeout() / 2).max(DISK_TIMEOUT_MIN),
             needs_fencing: AtomicBool::new(false),
         });
         if watchdog.is_healing_enabled {
@@ -60,10 +58,15 @@ impl BrokerWatchdog {
         tasks.spawn(TaskKind::DiskPace, watchdog.run(watched));
     }
 
+    fn disk_timeout(&self) -> Duration {
+        (self.session.longest_timeout() / 2).max(DISK_TIMEOUT_MIN)
+    }
+
     async fn fail_over_disks(self: Arc<Self>, metadata: MetadataCache, assignments: DirectoryAssignments) {
-        let mut failover: DiskFailover = self.replicas.disk_failover(self.disk_timeout);
+        let mut failover: DiskFailover = self.replicas.disk_failover(self.disk_timeout());
         loop {
             time::sleep(CHECK_INTERVAL).await;
+            failover.set_timeout(self.disk_timeout());
             if !failover.check_disks() {
                 continue;
             }
@@ -95,9 +98,9 @@ impl BrokerWatchdog {
             let _ = self.sockets.grow_if_blocked();
             let _ = self.disk_threads.grow_if_blocked();
         }
-        let is_blocked_by_disk = disk_hung_for.min(thread_blocked_for + CHECK_INTERVAL) >= self.disk_timeout;
+        let is_blocked_by_disk = disk_hung_for.min(thread_blocked_for + CHECK_INTERVAL) >= self.disk_timeout();
         let is_hung = is_blocked_by_disk
-            || thread_blocked_for >= self.session.timeout().max(self.disk_timeout)
+            || thread_blocked_for >= self.session.longest_timeout().max(self.disk_timeout())
             || self.needs_fencing.load(Ordering::Relaxed);
         if is_hung && self.is_healing_enabled && !self.session.is_hung() {
             tracing::error!(

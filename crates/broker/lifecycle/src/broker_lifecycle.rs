@@ -472,6 +472,9 @@ impl Lifecycle {
                 if let Some(acknowledged_at) = acknowledged_at.filter(|_| !is_fenced(&response)) {
                     self.config.session.renew(acknowledged_at);
                 }
+                if let Some(timeout_ms) = heartbeat::read_session_timeout_ms(&response) {
+                    self.config.session.set_controller_timeout_ms(timeout_ms);
+                }
                 self.advance(&response);
                 true
             }

@@ -15,6 +15,8 @@ use klamm_quorum::QuorumStatus;
 #[derive(Clone, Debug)]
 pub struct BrokerSession {
     timeout: Duration,
+    /// The session timeout that a Klamm controller reported last, or 0.
+    controller_timeout_ms: Arc<AtomicU64>,
     expires_at: Arc<AtomicU64>,
     is_hung: Arc<AtomicBool>,
     is_unreachable: Arc<AtomicBool>,
@@ -40,6 +42,7 @@ impl BrokerSession {
     pub fn new(timeout: Duration) -> Self {
         Self {
             timeout,
+            controller_timeout_ms: Arc::default(),
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             is_hung: Arc::default(),
             is_unreachable: Arc::default(),
@@ -87,6 +90,15 @@ impl BrokerSession {
 
     pub fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// Returns the longer of this broker's and the controller's timeout. Operators often set it only on the controllers.
+    pub fn longest_timeout(&self) -> Duration {
+        Duration::from_millis(self.controller_timeout_ms.load(Ordering::Relaxed)).max(self.timeout)
+    }
+
+    pub(crate) fn set_controller_timeout_ms(&self, timeout_ms: u64) {
+        self.controller_timeout_ms.store(timeout_ms, Ordering::Relaxed);
     }
 
     /// Extends the session from `sent`, the send time of the second-to-last successful heartbeat. The last heartbeat does

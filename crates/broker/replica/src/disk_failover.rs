@@ -116,6 +116,11 @@ impl DiskFailover {
         }
     }
 
+    /// Sets the duration of a hang after which a disk is suspended.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
     /// Suspends and resumes disks. Call it once a second. If it returns `true`, load the metadata and call [`Self::plan`].
     pub fn check_disks(&mut self) -> bool {
         for (directory, suspension) in &mut self.disks {

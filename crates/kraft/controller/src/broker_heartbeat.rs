@@ -5,7 +5,7 @@
 //! its leaderships and then waits until all other brokers have read that change. Version 1 adds offline log directories
 //! (KIP-858), and version 2 adds cordoned ones (KIP-1066).
 
-use klamm_metadata::{BrokerRegistration, FORCE_FENCING_TAG};
+use klamm_metadata::{BrokerRegistration, FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -143,12 +143,19 @@ impl Controller {
         if self.version().supports_cordoned_log_dirs() {
             cordon_directories(broker, request.cordoned_log_dirs.as_deref(), &mut records);
         }
-        let response = BrokerHeartbeatResponse {
+        let mut response = BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced: matches!(next, BrokerState::Fenced | BrokerState::ShutdownNow),
             should_shut_down: next == BrokerState::ShutdownNow,
             ..Default::default()
         };
+        let mut fields = request.unknown_tagged_fields.iter();
+        if fields.any(|(tag, _)| *tag == SESSION_TIMEOUT_TAG) {
+            let timeout = self.config.session_timeout_ms.to_be_bytes().to_vec();
+            response
+                .unknown_tagged_fields
+                .push((SESSION_TIMEOUT_TAG, timeout.into()));
+        }
         Ok((records, response, next))
     }
 

@@ -109,6 +109,18 @@ fn a_broker_whose_metadata_is_stuck_is_fenced_until_it_advances() {
 }
 
 #[test]
+fn the_session_timeout_is_reported_only_on_request() {
+    let mut cluster = start(&[1], "broker.session.timeout.ms=30000");
+    assert!(cluster.heartbeat(1).unknown_tagged_fields.is_empty());
+    let request = BrokerHeartbeatRequest {
+        unknown_tagged_fields: vec![(klamm_metadata::SESSION_TIMEOUT_TAG, Default::default())],
+        ..cluster.heartbeat_request(1)
+    };
+    let response: klamm_protocol::messages::BrokerHeartbeatResponse = cluster.request_response(request);
+    assert_eq!(response.unknown_tagged_fields[0].1[..], 30_000_i64.to_be_bytes());
+}
+
+#[test]
 fn forced_fencing_spares_the_last_in_sync_replica_of_a_replicated_partition() {
     for replicas in [1, 2] {
         let mut cluster = start(&[1, 2], "");

@@ -31,7 +31,7 @@ pub use feature::{
     ELIGIBLE_LEADER_REPLICAS_VERSION, FEATURES, Feature, FeatureLevel, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION,
     MetadataVersion, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION, VersionRange,
 };
-pub use heartbeat_tags::{FORCE_FENCING_TAG, STAY_DEMOTED_TAG};
+pub use heartbeat_tags::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 pub use image::{FeaturesImage, MetadataImage};
 pub use loader::MetadataLoader;
 pub use node_list::{NodeList, UsuallyEmptyNodeList};

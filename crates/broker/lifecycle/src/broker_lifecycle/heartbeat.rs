@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use klamm_metadata::{FORCE_FENCING_TAG, STAY_DEMOTED_TAG};
+use klamm_metadata::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_types::{BrokerEpoch, Uuid};
 use tracing::warn;
 
@@ -26,6 +27,7 @@ impl Lifecycle {
         if reports_impairment && self.would_miss_demotion() {
             unknown_tagged_fields.push((FORCE_FENCING_TAG, Default::default()));
         }
+        unknown_tagged_fields.push((SESSION_TIMEOUT_TAG, Default::default()));
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch: epoch.0,
@@ -69,6 +71,13 @@ impl Lifecycle {
         }
         is_stale
     }
+}
+
+/// Returns the controller's session timeout, or `None` if the response has none.
+pub(super) fn read_session_timeout_ms(response: &BrokerHeartbeatResponse) -> Option<u64> {
+    let mut fields = response.unknown_tagged_fields.iter();
+    let (_, field) = fields.find(|(tag, _)| *tag == SESSION_TIMEOUT_TAG)?;
+    u64::try_from(i64::from_be_bytes(*field.first_chunk::<8>()?)).ok()
 }
 
 /// Three times the default `metadata.max.idle.interval.ms`.

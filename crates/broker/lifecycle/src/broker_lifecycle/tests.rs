@@ -486,6 +486,7 @@ fn a_hung_broker_is_fenced_until_it_recovers() {
         let (fixture, _hosts) = Fixture::start(&simulation, &[]);
         fixture.apply(EPOCH).await;
         assert!(fixture.lifecycle.unfence().await);
+        assert_eq!(fixture.session.longest_timeout(), Duration::from_secs(30));
         for is_hung in [true, false] {
             fixture.session.set_hung(is_hung);
             time::sleep(Duration::from_secs(3)).await;
