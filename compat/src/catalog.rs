@@ -210,6 +210,7 @@ pub(crate) const CASES: &[Case] = &[
     klamm("freezes", &[FranzGo], replication::freezes),
     klamm("power-loss", &[FranzGo], replication::power_loss),
     klamm("hung-disk", &[], replication::disk_hangs),
+    klamm("mixed-hang", &[ApacheKafka], replication::mixed_disk_hangs),
     klamm("network-faults", &[FranzGo], replication::network_faults),
     klamm("disk-faults", &[FranzGo], replication::disk_faults),
     klamm("gray-failures", &[Tool::Nftables], experiments::gray_failures),

@@ -18,7 +18,7 @@ mod rolling_replacement;
 mod runbooks;
 mod tiered_replacement;
 
-pub(crate) use faults::{disk_faults, disk_hangs, network_faults, network_faults_inside};
+pub(crate) use faults::{disk_faults, disk_hangs, mixed_disk_hangs, network_faults, network_faults_inside};
 pub(crate) use kills::{check as kills, copies, freezes, queue};
 pub(crate) use mixed_replicas::check as mixed_replicas;
 pub(crate) use mixed_transactions::check as mixed_transactions;

@@ -100,18 +100,23 @@ impl FaultInjector {
 
     /// Returns three combined nodes, of which [`VICTIM`] runs under this injector.
     pub(super) fn nodes(&self, directory: &Path, log_directories: usize) -> Result<Vec<Member>> {
-        let launcher = [self.program.display().to_string(), self.control.display().to_string()];
         let ports = free_ports::<6>()?;
         let nodes = (1..).zip(ports.chunks(2)).map(|(id, ports)| {
             let controller_port = ports[1];
             let role = Role::Combined { controller_port };
             let node = Member::new(Klamm, role, id, ports[0], directory).with_log_directories(log_directories);
             match id {
-                VICTIM => node.with_launcher(&launcher.each_ref().map(String::as_str)),
+                VICTIM => self.attach(node),
                 _ => node,
             }
         });
         Ok(nodes.collect())
+    }
+
+    /// Makes `node` run under this injector.
+    pub(super) fn attach(&self, node: Member) -> Member {
+        let launcher = [self.program.display().to_string(), self.control.display().to_string()];
+        node.with_launcher(&launcher.each_ref().map(String::as_str))
     }
 
     pub(super) fn set_fault(&self, fault: &str, path: &Path) -> Result<()> {

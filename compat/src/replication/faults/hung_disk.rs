@@ -20,7 +20,7 @@ use crate::topic;
 use crate::wire::WIRE;
 
 const OUTAGE_MAX: Duration = Duration::from_secs(10);
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// Writes do not count for this long after a disk hangs, because the hang may not have reached their threads yet.
 const ONSET: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
@@ -71,7 +71,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
 }
 
 /// Writes to all partitions in parallel, until each has acknowledged a write after `earliest`.
-fn write_to_all(ports: &[u16], partitions: &[Partition], earliest: Duration, limit: Duration) -> Result<()> {
+pub(super) fn write_to_all(ports: &[u16], partitions: &[Partition], earliest: Duration, limit: Duration) -> Result<()> {
     let started = Instant::now();
     let write_until_accepted = &|partition: &Partition| -> Result<()> {
         while started.elapsed() < limit {
@@ -99,7 +99,7 @@ fn write_to_all(ports: &[u16], partitions: &[Partition], earliest: Duration, lim
     })
 }
 
-fn produce(port: u16, partition: &Partition) -> Result<()> {
+pub(super) fn produce(port: u16, partition: &Partition) -> Result<()> {
     let mut batch = BatchBuilder::new(BatchSpec::default());
     batch.push(Timestamp(1_700_000_000_000), None, Some(partition.topic.as_bytes()));
     let request = topic::request(&partition.topic, partition.number.try_into()?, batch.build(), -1);

@@ -4,6 +4,7 @@
 
 mod disk;
 mod hung_disk;
+mod mixed_hang;
 mod network;
 
 use std::path::Path;
@@ -17,6 +18,7 @@ use super::load::{Load, Workload};
 
 pub(crate) use disk::check as disk_faults;
 pub(crate) use hung_disk::check as disk_hangs;
+pub(crate) use mixed_hang::check as mixed_disk_hangs;
 pub(crate) use network::{check as network_faults, check_inside as network_faults_inside};
 
 const FAULT_DURATION: Duration = Duration::from_secs(25);
