@@ -317,7 +317,7 @@ impl IsrTracker {
 
     /// Counts bytes sent to a follower, for metrics and throttling.
     pub fn record_replicated_bytes(&self, partition: &Partition, bytes: u64) {
-        partition.count_replicated_out(bytes);
+        partition.traffic().count_replicated_out(bytes);
         self.throttles
             .leader
             .count(partition.name(), bytes, || self.context.io.clock.monotonic());

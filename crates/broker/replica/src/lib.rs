@@ -63,6 +63,7 @@ pub use partition::{
     Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
     PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
+    TrafficCounters,
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};

@@ -64,7 +64,7 @@ impl Flusher {
 
     /// Flushes a log without blocking appends. Anything left unflushed is retried later.
     pub(crate) fn flush(&self, partition: &Partition) {
-        let _files = partition.hold_files();
+        let _files = partition.disk_work.hold_files();
         let plan = match partition.with_log(PartitionLog::start_flush) {
             Some(Ok(plan)) => plan,
             Some(Err(error)) => return self.failures.log_failed(partition, &error),
@@ -131,8 +131,8 @@ impl Flusher {
 
     /// Flushes the log's rolled segments without blocking appends.
     pub(crate) fn flush_sealed(&self, partition: &Partition) {
-        let _files = partition.hold_files();
-        partition.clear_flush_queued();
+        let _files = partition.disk_work.hold_files();
+        partition.disk_work.clear_flush_queued();
         if let Some(error) = partition.take_error() {
             self.failures.log_failed(partition, &error);
         }
@@ -149,7 +149,7 @@ impl Flusher {
                 self.failures.handle_maintenance_error(partition, &e);
                 // The flush failed. After a disk failure the log is offline. If file descriptors ran out, postpone the
                 // flush instead of retrying it on every append.
-                if partition.is_online() && partition.mark_flush_queued() {
+                if partition.is_online() && partition.disk_work.mark_flush_queued() {
                     self.flush_queue
                         .postpone(partition.topic_id(), partition.name().partition);
                 }
@@ -204,7 +204,10 @@ impl Flusher {
         let jobs = partitions.into_iter().map(|partition| {
             let flusher = self.clone();
             move || {
-                let end = partition.start_group_commit();
+                partition.disk_work.clear_group_commit_queued();
+                let end = partition
+                    .inspect_log(PartitionLog::log_end_offset)
+                    .unwrap_or(klamm_types::Offset::ZERO);
                 flusher.flush(&partition);
                 partition.finish_group_commit(end)
             }

@@ -35,7 +35,7 @@ impl Retention {
     pub(crate) fn delete_expired_segments(&self) {
         let mut has_deleted = false;
         for partition in self.context.work.responsive_partitions(Work::Stored) {
-            let _files = partition.hold_files();
+            let _files = partition.disk_work.hold_files();
             let plan = partition.with_log(PartitionLog::start_retention);
             // Retention may have rolled the active segment, which a tiered log uploads only after a flush.
             partition.queue_flush_if_needed();
@@ -63,7 +63,7 @@ impl Retention {
     pub(crate) fn remove_due_files(&self) {
         let now = self.context.io.clock.monotonic();
         for partition in self.context.work.responsive_partitions(Work::FileRemoval) {
-            let _files = partition.hold_files();
+            let _files = partition.disk_work.hold_files();
             let due = partition.with_log(|log| {
                 let is_due = log.next_removal().is_some_and(|at| at <= now);
                 is_due.then(|| log.take_due_files())

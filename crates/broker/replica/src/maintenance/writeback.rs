@@ -127,7 +127,7 @@ impl WritebackPacer {
                 }
             } else if let Some((partition, writeback)) = in_flight.pop_front() {
                 // Do not wait during a flush, which would succeed if this thread received the write error instead.
-                if let Some(_files) = partition.try_hold_files() {
+                if let Some(_files) = partition.disk_work.try_hold_files() {
                     let outcome = writeback.wait();
                     self.failures.run_on_log(partition, |log| log.finish_writeback(outcome));
                 }

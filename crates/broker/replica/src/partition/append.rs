@@ -192,7 +192,7 @@ impl Partition {
     /// Appends a batch that [`Self::try_append_all`] postponed, after running the syncs for its roll without the
     /// partition lock. Blocks, so it is only for disk threads.
     pub fn sync_and_append(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
-        let _files = self.hold_files();
+        let _files = self.disk_work.hold_files();
         let checked = batch.checked.iter().flatten();
         let plan = self.with_log(|log| log.append_may_sync(checked).then(|| log.start_roll_flush()));
         if let Some(plan) = plan.flatten().transpose()? {
@@ -263,7 +263,7 @@ impl Partition {
             .into_iter()
             .map(|info| state.append_result(info?, throttle_ms))
             .collect();
-        self.queue_disk_work(&state);
+        self.disk_work.queue(&state);
         drop(state);
         if let Some(events) = events {
             self.waiting.wake(events);

@@ -5,6 +5,7 @@
 //! operations.
 
 mod append;
+mod disk_work;
 mod error;
 mod fetch_clock;
 mod flush_queue;
@@ -23,19 +24,18 @@ mod tiered;
 mod work_queues;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use klamm_io::Monotonic;
 use klamm_log::{CleanedSegment, CompactionGaps, LogError, PartitionLog};
 use klamm_metadata::PartitionRegistration;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition, Uuid};
-use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
 pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
+use disk_work::DiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
@@ -49,9 +49,8 @@ pub use offsets::OffsetQuery;
 pub use read::{Isolation, Read, ReadFrom, ReadRequest};
 use role::Role;
 use state::{State, StateGuard, StateLock};
-pub use stats::Traffic;
-use stats::TrafficCounters;
 pub(crate) use stats::{LogStats, PartitionStats};
+pub use stats::{Traffic, TrafficCounters};
 pub(crate) use tiered::id_of;
 pub use tiered::{ReplicaView, TieredReplica};
 use work_queues::Tracking;
@@ -63,15 +62,9 @@ pub struct Partition {
     topic_id: Uuid,
     node_id: NodeId,
     state: StateLock,
-    /// Held during file operations that run outside the state lock, and while the log is replaced by a future log.
-    files: Mutex<()>,
     waiting: LazyWaitQueue,
     traffic: TrafficCounters,
-    flush_queue: Arc<FlushQueue>,
-    /// Whether the partition is queued in `flush_queue`.
-    is_flush_queued: AtomicBool,
-    /// Whether the partition is queued for a group commit.
-    is_group_commit_queued: AtomicBool,
+    pub(crate) disk_work: DiskWork,
 }
 
 /// The topic settings that a leader needs in addition to the log configuration.
@@ -109,16 +102,13 @@ impl Partition {
             tracking: None,
         };
         Self {
+            disk_work: DiskWork::new(topic_id, name.partition, flush_queue),
             name,
             topic_id,
             node_id,
             state: StateLock::new(state),
-            files: Mutex::default(),
             waiting: LazyWaitQueue::default(),
             traffic: TrafficCounters::default(),
-            flush_queue,
-            is_flush_queued: AtomicBool::new(false),
-            is_group_commit_queued: AtomicBool::new(false),
         }
     }
 
@@ -191,7 +181,7 @@ impl Partition {
             if let Some(log) = &mut state.log {
                 log.fail_invariant(violation);
             }
-            self.queue_disk_work(&state);
+            self.disk_work.queue(&state);
             drop(state);
             self.waiting.wake(Event::Role);
             return false;
@@ -237,7 +227,7 @@ impl Partition {
         }
         let has_new_leader_epoch = !state.role.is_leader() && state.role.epoch() != old_epoch;
         state.advance_high_watermark();
-        self.queue_disk_work(&state);
+        self.disk_work.queue(&state);
         drop(state);
         self.waiting.wake(Events::of(&[Event::Role, Event::HighWatermark]));
         has_new_leader_epoch
@@ -258,17 +248,8 @@ impl Partition {
         Err(PartitionError::Stalled)
     }
 
-    /// Counts bytes sent to a consumer.
-    pub fn count_out(&self, bytes: u64) {
-        self.traffic.bytes_out.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn count_replicated_out(&self, bytes: u64) {
-        self.traffic.replicated_out.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn traffic(&self) -> Traffic {
-        self.traffic.snapshot()
+    pub fn traffic(&self) -> &TrafficCounters {
+        &self.traffic
     }
 
     /// Returns `None` if the partition stays locked for `timeout`.
@@ -305,10 +286,10 @@ impl Partition {
             has_start_moved = log.log_start_offset() != start;
         }
         state.config = config;
-        self.queue_disk_work(&state);
+        self.disk_work.queue(&state);
         drop(state);
         if has_start_moved {
-            self.flush_queue.request_log_start_checkpoint();
+            self.disk_work.flush_queue.request_log_start_checkpoint();
             self.waiting.wake(Event::Start);
         }
     }
@@ -361,16 +342,6 @@ impl Partition {
         state.tracking = Some(Tracking::new(self, queues));
     }
 
-    /// Prevents the log from being replaced during file operations. Blocks, so it is only for disk threads.
-    pub(crate) fn hold_files(&self) -> MutexGuard<'_, ()> {
-        self.files.lock()
-    }
-
-    /// Like [`Self::hold_files`], but returns `None` instead of blocking.
-    pub(crate) fn try_hold_files(&self) -> Option<MutexGuard<'_, ()>> {
-        self.files.try_lock()
-    }
-
     /// Returns the log directory and the dirty bytes of the log, or `None` if it is offline or blocked by its disk.
     pub(crate) fn dirty_bytes(&self) -> Option<(Uuid, u64)> {
         let state = self.state.lock_unless_blocked()?;
@@ -380,7 +351,7 @@ impl Partition {
     /// Swaps a cleaned or repaired segment into the log. Returns `false` if that part of the log has changed or the log
     /// is gone. Blocks, so it is only for disk threads.
     pub(crate) fn replace_segments(&self, segment: CleanedSegment) -> Result<bool, LogError> {
-        let _files = self.hold_files();
+        let _files = self.disk_work.hold_files();
         let mut segment = Some(segment);
         let replaced = self.with_log(|log| segment.take().map(|segment| log.replace_segments(segment)));
         if let Some(replaced) = replaced.flatten() {
@@ -397,7 +368,7 @@ impl Partition {
 
     /// Queues a flush if the log needs one.
     pub(crate) fn queue_flush_if_needed(&self) {
-        self.queue_disk_work(&self.state.lock());
+        self.disk_work.queue(&self.state.lock());
     }
 
     /// Reports a reader's log error, to be handled by [`ReplicaManager::log_failed`].
@@ -406,7 +377,7 @@ impl Partition {
     pub fn report(&self, error: LogError) {
         let mut state = self.state.lock();
         state.reported = Some(error.into());
-        self.queue_disk_work(&state);
+        self.disk_work.queue(&state);
     }
 
     /// Takes an error that the replica manager may not have seen yet.
@@ -414,24 +385,6 @@ impl Partition {
         let mut state = self.state.lock();
         let failure = state.log.as_ref().and_then(|log| log.health().failure_error());
         failure.or_else(|| state.reported.take().map(|error| *error))
-    }
-
-    fn queue_disk_work(&self, state: &State) {
-        // Coordinators append without the replica manager, so the flush task detects their disk failures.
-        let has_error = |log: &PartitionLog| log.health().is_failed() || state.reported.is_some();
-        let needs_flush = state
-            .log
-            .as_ref()
-            .is_some_and(|log| log.needs_flush() || has_error(log));
-        if needs_flush && self.mark_flush_queued() {
-            self.flush_queue.flushes.push(self.topic_id, self.name.partition);
-        }
-        // Only leaders are queued for a group commit. A follower syncs before its next fetch.
-        let owes_group_commit =
-            state.role.is_leader() && state.log.as_ref().is_some_and(PartitionLog::needs_group_commit);
-        if owes_group_commit && !self.is_group_commit_queued.swap(true, Ordering::Relaxed) {
-            state.disk.group_commits().push(self.topic_id, self.name.partition);
-        }
     }
 
     /// Returns whether the disk has space for an internal write of `bytes`.
@@ -445,13 +398,6 @@ impl Partition {
         state.log.as_ref().is_some_and(PartitionLog::needs_group_commit)
     }
 
-    /// Starts a group commit and returns the log end offset. Later appends queue the partition for the next group commit.
-    pub(crate) fn start_group_commit(&self) -> Offset {
-        self.is_group_commit_queued.store(false, Ordering::Relaxed);
-        let state = self.state.lock();
-        state.log.as_ref().map_or(Offset::ZERO, PartitionLog::log_end_offset)
-    }
-
     /// Completes a group commit and releases waiting acknowledgements. Returns `false` if the log was not synced up to
     /// `end`.
     pub(crate) fn finish_group_commit(&self, end: Offset) -> bool {
@@ -461,7 +407,7 @@ impl Partition {
             .as_ref()
             .is_none_or(|log| log.acknowledgeable_end() >= end.min(log.log_end_offset()));
         if !is_synced {
-            self.queue_disk_work(&state);
+            self.disk_work.queue(&state);
             return false;
         }
         let events = if state.advance_high_watermark() {
@@ -472,16 +418,6 @@ impl Partition {
         drop(state);
         self.waiting.wake(events);
         true
-    }
-
-    /// Marks the partition as queued for a flush. Returns `false` if it already was.
-    pub(crate) fn mark_flush_queued(&self) -> bool {
-        !self.is_flush_queued.swap(true, Ordering::Relaxed)
-    }
-
-    /// Clears the queued mark just before a flush, so that later appends can queue the partition again.
-    pub(crate) fn clear_flush_queued(&self) {
-        self.is_flush_queued.store(false, Ordering::Relaxed);
     }
 
     /// Removes the log permanently, on a directory failure or at shutdown. Parked requests find the partition offline.

@@ -51,7 +51,7 @@ impl Partition {
         copy: &Self,
         replaced: &Mutex<Option<PartitionLog>>,
     ) -> Result<bool, PartitionError> {
-        let _files = (self.hold_files(), copy.hold_files());
+        let _files = (self.disk_work.hold_files(), copy.disk_work.hold_files());
         let mut state = self.state.lock();
         let mut copied = copy.state.lock();
         let (Some(old), Some(new)) = (&state.log, &mut copied.log) else {

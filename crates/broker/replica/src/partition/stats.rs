@@ -20,12 +20,12 @@ pub struct Traffic {
 
 /// The counters of [`Traffic`]. They are outside the partition's lock, so that reading them never waits for a disk.
 #[derive(Debug, Default)]
-pub(super) struct TrafficCounters {
+pub struct TrafficCounters {
     messages_in: AtomicU64,
     bytes_in: AtomicU64,
-    pub(super) bytes_out: AtomicU64,
+    bytes_out: AtomicU64,
     replicated_in: AtomicU64,
-    pub(super) replicated_out: AtomicU64,
+    replicated_out: AtomicU64,
 }
 
 /// A snapshot of a partition for metrics.
@@ -58,7 +58,16 @@ impl TrafficCounters {
         self.replicated_in.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn snapshot(&self) -> Traffic {
+    /// Counts bytes sent to a consumer.
+    pub fn count_out(&self, bytes: u64) {
+        self.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_replicated_out(&self, bytes: u64) {
+        self.replicated_out.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn snapshot(&self) -> Traffic {
         Traffic {
             messages_in: self.messages_in.load(Ordering::Relaxed),
             bytes_in: self.bytes_in.load(Ordering::Relaxed),

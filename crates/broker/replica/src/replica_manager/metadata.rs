@@ -224,7 +224,7 @@ impl ReplicaManager {
         let resign = |partition: Arc<Partition>| {
             let job = DiskJob::Remove(partition.directory_id());
             progress.busy.insert(partition.name().clone(), job);
-            self.past_traffic.lock().add(partition.traffic());
+            self.past_traffic.lock().add(partition.traffic().snapshot());
             let (move_logs, leader) = (self.move_table.remove_and_take_logs(&partition), partition.followed());
             let logs = std::iter::once(partition.resign()).chain(move_logs.into_iter().map(Some));
             let logs: Vec<_> = logs

@@ -69,7 +69,7 @@ fn collect_partitions(manager: &ReplicaManager, samples: &mut Vec<Sample>) -> i6
         topics
             .entry(partition.name().topic.clone())
             .or_default()
-            .add(partition.traffic());
+            .add(partition.traffic().snapshot());
         // Wait less after the first timeout, because a hung disk blocks one partition per thread.
         let timeout = if blocked == 0 {
             STALL_THRESHOLD

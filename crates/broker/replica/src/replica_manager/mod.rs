@@ -114,7 +114,7 @@ impl ReplicaManager {
     pub fn traffic_by_topic(&self) -> BTreeMap<TopicName, Traffic> {
         let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
         for partition in self.context.work.partitions(Work::Stored) {
-            let traffic = partition.traffic();
+            let traffic = partition.traffic().snapshot();
             if traffic != Traffic::default() {
                 topics.entry(partition.name().topic.clone()).or_default().add(traffic);
             }
@@ -126,7 +126,7 @@ impl ReplicaManager {
     pub fn client_bytes_by_partition(&self) -> Vec<(TopicPartition, u64)> {
         let partitions = self.context.work.partitions(Work::Stored).into_iter();
         let with_traffic = partitions.filter_map(|partition| {
-            let traffic = partition.traffic();
+            let traffic = partition.traffic().snapshot();
             let bytes = traffic.bytes_in + traffic.bytes_out;
             (bytes > 0).then(|| (partition.name().clone(), bytes))
         });

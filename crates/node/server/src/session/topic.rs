@@ -108,7 +108,7 @@ impl<'a> Session<'a> {
                 .isr()
                 .record_replicated_bytes(partition, bytes)
         } else {
-            partition.count_out(bytes)
+            partition.traffic().count_out(bytes)
         }
     }
 
