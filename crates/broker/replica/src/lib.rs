@@ -62,8 +62,8 @@ pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
     Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
-    PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
-    TrafficCounters,
+    PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus, ReplicaView, Submission, TieredReplica,
+    Traffic, TrafficCounters,
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};

@@ -19,8 +19,8 @@ use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    Append, Commit, DirectoryAssignment, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits,
-    ReadRequest, ReplicaManager,
+    Append, Commit, DirectoryAssignment, Isolation, MultiRead, OffsetQuery, Partition, PartitionError, ReadFrom,
+    ReadLimits, ReadRequest, ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
@@ -359,6 +359,12 @@ fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
         assert!(matches!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Lost(_)));
         assert_eq!(hung.directory_id(), directory_id(1));
         assert!(matches!(hung.wait_for_size_and_lag(), Err(PartitionError::Stalled)));
+        let listed = hung.list_offset(OffsetQuery::Latest, Isolation::ReadUncommitted, LeaderEpoch::NONE);
+        assert!(matches!(listed, Err(PartitionError::Stalled)));
+        assert!(hung.end_offset_for_epoch(LeaderEpoch(0), LeaderEpoch::NONE).is_err());
+        assert!(hung.active_producers().is_err() && hung.delete_records(None).is_err());
+        assert!(hung.try_status().is_none());
+        assert_eq!(hung.visible_bytes(Offset::ZERO, 1000, Isolation::ReadUncommitted), 0);
         assert!(matches!(fetch_bytes(&hung), Err(PartitionError::Stalled)));
         wait_until(|| append(&healthy).is_ok()).await;
         wait_until(|| matches!(fetch_bytes(&healthy), Ok(1..))).await;

@@ -23,7 +23,7 @@ use klamm_types::Offset;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::loading::load;
+use crate::loading::{load, replica_status};
 use crate::log_read::{BatchesRead, ReadLimits};
 use crate::manager::Shared;
 use crate::metrics::GroupMetrics;
@@ -418,15 +418,15 @@ impl LeaderPartition {
         let (clock, persister, metrics) = (&*shared.io.clock, &shared.persister, &shared.metrics);
         let wake = Wake::new();
         let _parked = self.log.park(&wake, Events::of(&[Event::Role, Event::Start]));
-        let mut epoch = self.log.leader_epoch();
+        let mut epoch = replica_status(&self.log).await.leader_epoch;
         let mut writing: Option<InFlightWrite<'_>> = None;
         loop {
             // If the leader epoch has advanced by more than one, another broker may have led the partition in the meantime.
-            let current_epoch = self.log.leader_epoch();
-            if !self.log.is_leader() || current_epoch.0 - epoch.0 > 1 {
+            let status = replica_status(&self.log).await;
+            if !status.is_leader || status.leader_epoch.0 - epoch.0 > 1 {
                 return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
             }
-            epoch = current_epoch;
+            epoch = status.leader_epoch;
             if writing.is_none() && !self.is_current(clock, persister).await {
                 return Ok(());
             }
@@ -470,7 +470,7 @@ impl LeaderPartition {
     /// Expires acquisition locks and collects the pending work. Returns `None` if all changes are written and no member
     /// reads the partition.
     fn collect_work(&self, clock: &dyn Clock, is_writing: bool) -> Option<PendingWork> {
-        if let Some(start) = self.log.log_start_offset() {
+        if let Some(start) = self.log.try_status().and_then(|status| status.start) {
             self.move_start(start);
         }
         let mut stage = self.stage.lock();

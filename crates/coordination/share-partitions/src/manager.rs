@@ -197,7 +197,7 @@ impl SharePartitions {
             loaded.log.wait_queue().subscribe(ready, slot, Interest::OF_CONSUMER),
             loaded.idle_sessions.subscribe(ready, slot, Interest::OF_CONSUMER),
         ];
-        (loaded.log.is_leader() && !loaded.has_available()).then_some(IdleSubscription { _guards: guards })
+        (loaded.log.try_status()?.is_leader && !loaded.has_available()).then_some(IdleSubscription { _guards: guards })
     }
 
     /// Applies a member's acknowledgements for one partition.
@@ -249,7 +249,10 @@ impl SharePartitions {
     }
 
     fn open(&self, request: &ShareFetch, log: &Arc<Partition>) -> OpenResult {
-        if !log.is_leader() {
+        let Some(status) = log.try_status() else {
+            return Err(SharePartitionError::Log(Arc::new(PartitionError::Stalled)));
+        };
+        if !status.is_leader {
             return Err(SharePartitionError::Log(Arc::new(PartitionError::NotLeader)));
         }
         let (group, now) = (&request.group, self.0.io.clock.monotonic());

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use klamm_io::{Monotonic, TaskKind, Tasks, time};
 use klamm_log::PartitionLog;
+use klamm_types::Offset;
 
 use super::Checkpointer;
 use crate::context::BrokerContext;
@@ -207,7 +208,7 @@ impl Flusher {
                 partition.disk_work.clear_group_commit_queued();
                 let end = partition
                     .inspect_log(PartitionLog::log_end_offset)
-                    .unwrap_or(klamm_types::Offset::ZERO);
+                    .unwrap_or(Offset::ZERO);
                 flusher.flush(&partition);
                 partition.finish_group_commit(end)
             }

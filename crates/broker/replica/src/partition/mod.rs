@@ -45,7 +45,7 @@ pub use follower::{FetchResult, Follower, FollowerStep};
 pub use in_sync::IsrChange;
 pub(crate) use in_sync::{ActiveBrokers, SyncRules};
 pub use leader::{FetchEffect, IsrProposal, Leader, LogEnds, ReplicaFetch};
-pub use offsets::OffsetQuery;
+pub use offsets::{OffsetQuery, ReplicaStatus};
 pub use read::{Isolation, Read, ReadFrom, ReadRequest};
 use role::Role;
 use state::{State, StateGuard, StateLock};

@@ -25,7 +25,28 @@ pub enum OffsetQuery {
     At(Timestamp),
 }
 
+/// A replica's role and log range at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaStatus {
+    pub is_leader: bool,
+    pub leader_epoch: LeaderEpoch,
+    /// The log start and end offsets are `None` while the log is offline.
+    pub start: Option<Offset>,
+    pub end: Option<Offset>,
+}
+
 impl Partition {
+    /// Returns `None` instead of waiting for an overdue disk call, so network threads may call it.
+    pub fn try_status(&self) -> Option<ReplicaStatus> {
+        let state = self.state.lock_unless_stuck()?;
+        Some(ReplicaStatus {
+            is_leader: state.role.is_leader(),
+            leader_epoch: state.role.epoch(),
+            start: state.log.as_ref().map(|log| log.log_start_offset()),
+            end: state.log.as_ref().map(|log| log.log_end_offset()),
+        })
+    }
+
     /// Returns the requested offset, or `None` if no visible record matches. A timestamp lookup may read and decompress
     /// a lot of data, so run it on a disk thread. It covers only the local segments, and
     /// [`TieredReplica::search_remote`](super::TieredReplica::search_remote) completes it.
@@ -46,10 +67,7 @@ impl Partition {
         isolation: Isolation,
         current_epoch: LeaderEpoch,
     ) -> Result<Option<ListedOffset>, PartitionError> {
-        let lock = || match from {
-            ReadFrom::Leader => self.state.lock_as_leader(current_epoch),
-            ReadFrom::AnyReplica => self.state.lock_as_replica(current_epoch),
-        };
+        let lock = || self.state.lock_in_role(from, current_epoch);
         let state = lock()?;
         let log = state.log()?;
         let lookup = match query {
@@ -77,7 +95,8 @@ impl Partition {
         let files = state.files_version();
         drop(state);
         let found = lookup.run();
-        if self.state.lock().files_version() != files {
+        let current_files = self.state.lock_unless_stuck().map(|state| state.files_version());
+        if current_files != Some(files) {
             return self.list_offset_from(from, query, isolation, current_epoch);
         }
         let found = found?;
@@ -98,7 +117,7 @@ impl Partition {
         epoch: LeaderEpoch,
         current_epoch: LeaderEpoch,
     ) -> Result<Option<EpochEndOffset>, PartitionError> {
-        let state = self.state.lock_as_leader(current_epoch)?;
+        let state = self.state.lock_in_role(ReadFrom::Leader, current_epoch)?;
         Ok(state.log()?.end_offset_for_epoch(epoch))
     }
 
@@ -115,7 +134,7 @@ impl Partition {
     /// Advances the log start offset to `before`, or to the high watermark for `None`. Returns the new start offset
     /// (KIP-107).
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
-        let mut state = self.state.lock_as_leader(LeaderEpoch::NONE)?;
+        let mut state = self.state.lock_in_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
         if !state.config.allows_delete_records {
             return Err(PartitionError::DeletionNotAllowed);
         }
@@ -138,7 +157,7 @@ impl Partition {
 
     /// Returns the partition's active producers (KIP-664). Works on any replica.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
-        let state = self.state.lock_as_replica(LeaderEpoch::NONE)?;
+        let state = self.state.lock_in_role(ReadFrom::AnyReplica, LeaderEpoch::NONE)?;
         Ok(state.log()?.producers().describe())
     }
 }

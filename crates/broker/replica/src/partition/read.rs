@@ -112,7 +112,7 @@ impl Partition {
 
     /// Returns how many bytes a consumer could read at `offset`, up to `max_bytes`, or 0 if the read would fail.
     pub fn visible_bytes(&self, offset: Offset, max_bytes: u32, isolation: Isolation) -> usize {
-        let read = self.read(ReadRequest {
+        let read = self.read_unless_hung(ReadRequest {
             offset,
             max_bytes,
             min_one_message: true,
@@ -133,7 +133,7 @@ impl Partition {
     }
 
     /// Like [`Self::read`], but fails instead of waiting for a hung disk.
-    pub(crate) fn read_unless_hung(&self, request: ReadRequest) -> Result<Read, PartitionError> {
+    pub fn read_unless_hung(&self, request: ReadRequest) -> Result<Read, PartitionError> {
         self.read_locked(self.state.lock_to_read(&request)?, request)
     }
 

@@ -199,9 +199,14 @@ impl StateLock {
         self.lock_unless_hung()?.require_role(ReadFrom::Leader, requested)
     }
 
-    /// Locks the state if this broker is a leader or follower in the requested epoch.
-    pub(super) fn lock_as_replica(&self, requested: LeaderEpoch) -> Result<StateGuard<'_>, PartitionError> {
-        self.lock().require_role(ReadFrom::AnyReplica, requested)
+    /// Locks the state if this broker has a role that `from` allows, in the requested epoch. Fails if the lock is stuck.
+    pub(super) fn lock_in_role(
+        &self,
+        from: ReadFrom,
+        requested: LeaderEpoch,
+    ) -> Result<StateGuard<'_>, PartitionError> {
+        let state = self.lock_unless_stuck().ok_or(PartitionError::Stalled)?;
+        state.require_role(from, requested)
     }
 
     /// Locks the state if this replica may serve the request in its leader epoch, and the disk does not hang.

@@ -126,7 +126,7 @@ fn to_partition_result(
 ) -> DeleteRecordsPartitionResult {
     let reached = deleted.and_then(|(replica, before)| {
         // The replica goes offline if its checkpoint could not be written.
-        if !replica.is_online() {
+        if replica.try_status().and_then(|status| status.end).is_none() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         let low_watermark = broker

@@ -167,7 +167,7 @@ fn record_result(append: &mut PartitionAppend, broker: &Broker, appended: Result
             let mut failure = map_partition_error(e);
             failure.cause.get_or_insert_with(|| e.to_string().into());
             if includes_log_start(failure.code) {
-                failure.log_start_offset = append.partition.as_ref().and_then(|lookup| lookup.log_start_offset());
+                failure.log_start_offset = append.partition.as_ref().and_then(|lookup| lookup.try_status()?.start);
             }
             return append.reject(failure);
         }
