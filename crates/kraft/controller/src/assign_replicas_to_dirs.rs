@@ -13,13 +13,15 @@ use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
 
 use crate::controller::Decision;
 use crate::leadership::BrokerEvent;
-use crate::{Controller, ControllerResponse};
+use crate::{Controller, ControllerEvent, ControllerResponse, Remedy, Symptom};
 
 /// The directory assignment records, and the leader and ISR changes for replicas assigned to offline directories.
 #[derive(Default)]
 struct AssignmentChanges {
     directories: Vec<MetadataRecord>,
     leaders: Vec<MetadataRecord>,
+    /// Whether a replica leaves its ISR because its disk hangs.
+    starts_hang: bool,
     /// Whether a replica returns from the offline alias of a hung disk.
     ends_hang: bool,
 }
@@ -60,7 +62,15 @@ impl Controller {
         }
         let mut records = changes.directories;
         records.extend(changes.leaders);
-        Outcome::new(records, ControllerResponse::AssignReplicasToDirs(response))
+        let mut decision = Decision::new(records, ControllerResponse::AssignReplicasToDirs(response));
+        if changes.starts_hang {
+            decision.events.push(ControllerEvent::EarlyFailover {
+                broker: NodeId(request.broker_id),
+                remedy: Remedy::Demote,
+                symptom: Symptom::HungDisk,
+            });
+        }
+        decision
     }
 
     fn assign_topic(
@@ -115,6 +125,7 @@ impl Controller {
                 return Ok(());
             }
         }
+        changes.starts_hang |= is_alias && partition.isr.contains(&broker.id);
         changes.ends_hang |= !is_alias && partition.directory(broker.id) == Some(directory.offline_alias());
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);
         let mut change = self.partition_change(&may_lead, topic, id, partition);

@@ -39,6 +39,7 @@ pub enum Symptom {
     Silent { duration_ms: i64 },
     StaleMetadata { offset: Offset, duration_ms: i64 },
     FencingRequested,
+    HungDisk,
 }
 
 impl fmt::Display for ControllerEvent {
@@ -74,6 +75,7 @@ impl fmt::Display for Symptom {
             Self::StaleMetadata { offset, duration_ms } => {
                 write!(f, "its metadata has been stuck at offset {offset} for {duration_ms} ms")
             }
+            Self::HungDisk => f.write_str("a disk hangs; only the replicas on that disk are affected"),
             Self::FencingRequested => f.write_str("it reports that it cannot lead; see its log for the cause"),
         }
     }

@@ -30,6 +30,9 @@ impl FetchFailure {
                  ClusterAction on the cluster, with an ACL or through super.users. Replication from that broker is \
                  suspended until then"
             ),
+            Self::NotLeader(_, code) if *code == ErrorCode::KAFKA_STORAGE_ERROR => {
+                format!("Broker {leader} returns {code} for every partition; check its disks")
+            }
             Self::NotLeader(endpoint, code) => format!(
                 "The broker at {endpoint} rejects every partition that broker {leader} leads ({code}); reconnecting. If this \
                  persists, check that the address belongs to broker {leader}"
@@ -37,5 +40,16 @@ impl FetchFailure {
             Self::Failed(error) => format!("Error in response for fetch request: {error}"),
         };
         Some(message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_storage_error_points_to_the_disks_of_the_leader() {
+        let failure = FetchFailure::NotLeader("b:9092".to_owned(), ErrorCode::KAFKA_STORAGE_ERROR);
+        assert!(failure.message(NodeId(1)).unwrap().ends_with("check its disks"));
     }
 }

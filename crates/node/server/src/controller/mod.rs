@@ -181,7 +181,9 @@ impl ControllerNode {
 
 impl Collect for ControllerNode {
     fn collect(&self, samples: &mut Vec<Sample>) {
-        let is_active = self.quorum.status().is_leader;
+        let status = self.quorum.status();
+        // A leader whose metadata disk is blocked does not learn of its successor.
+        let is_active = status.is_leader && status.stale_since().is_none();
         samples.push(Sample::gauge(
             &metrics::ACTIVE_CONTROLLERS,
             Labels::new(),
