@@ -295,7 +295,7 @@ impl Lifecycle {
                 let is_running = self.state == BrokerState::Running;
                 let is_impaired = self.config.session.impairment().is_some();
                 let request = self.build_heartbeat(epoch, is_impaired);
-                let fallback = is_impaired.then(|| self.build_heartbeat(epoch, false));
+                let fallback = self.build_fallback(&request);
                 let (disk_threads, resign_leadership) = (self.io.disk_threads.clone(), self.resign_leadership.clone());
                 Box::pin(async move {
                     let is_not_controller =

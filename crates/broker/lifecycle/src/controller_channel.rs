@@ -181,6 +181,11 @@ impl ControllerChannel {
         self.0.status.borrow().stale_since()
     }
 
+    /// See [`QuorumStatus::has_disk_shortage`].
+    pub(crate) fn has_disk_shortage(&self) -> bool {
+        self.0.status.borrow().has_disk_shortage
+    }
+
     /// Returns a message for operators that explains why no active controller is available, or `None` if a controller is
     /// available.
     pub(crate) fn reason_without_controller(&self) -> Option<String> {

@@ -37,6 +37,8 @@ pub struct QuorumStatus {
     /// The time since which a full or stalled disk has blocked metadata writes. No metadata updates arrive while this field
     /// is set.
     pub disk_blocked_since: Option<Monotonic>,
+    /// Whether the blocked writes fail for lack of space or file descriptors, instead of stalling.
+    pub has_disk_shortage: bool,
 }
 
 impl QuorumStatus {

@@ -12,8 +12,6 @@ use tracing::warn;
 use super::{BrokerState, Lifecycle, TARGET};
 
 impl Lifecycle {
-    /// Builds a heartbeat. Only a Klamm controller may receive one with `reports_impairment`, because Kafka would fence even the
-    /// last in-sync replica of a partition, and might then run an unclean election.
     pub(super) fn build_heartbeat(&self, epoch: BrokerEpoch, reports_impairment: bool) -> BrokerHeartbeatRequest {
         let cannot_lead = self.has_stale_metadata() || reports_impairment;
         if cannot_lead {
@@ -38,6 +36,18 @@ impl Lifecycle {
             cordoned_log_dirs: self.reportable_cordoned_directories(),
             unknown_tagged_fields,
         }
+    }
+
+    /// Returns the heartbeat that replaces `request` for a Kafka controller, or `None` if it may receive `request`. Kafka fences
+    /// even the last in-sync replica, and may then run an unclean election. A broker therefore requests that only where a Kafka
+    /// broker would be fenced too: at startup, and when its metadata writes fail.
+    pub(super) fn build_fallback(&self, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatRequest> {
+        let needs_klamm = request.want_fence && self.is_ready_to_unfence && !self.channel.has_disk_shortage();
+        needs_klamm.then(|| BrokerHeartbeatRequest {
+            want_fence: false,
+            unknown_tagged_fields: UnknownTaggedFields::new(),
+            ..request.clone()
+        })
     }
 
     /// Returns whether this broker's metadata has stalled while it leads a partition that another replica could take over.
@@ -66,7 +76,7 @@ impl Lifecycle {
         if is_stale && self.stale_metadata_warnings.is_due(now) {
             warn!(
                 target: TARGET,
-                "{} Requesting to be fenced until there is disk space for the metadata log.", self.prefix()
+                "{} Requesting to be fenced while the disk of the metadata log is full or stalled.", self.prefix()
             );
         }
         is_stale

@@ -546,3 +546,21 @@ fn a_hung_broker_keeps_its_session_and_leaves_fencing_to_a_klamm_controller() {
         });
     }
 }
+
+#[test]
+fn a_kafka_controller_fences_a_broker_for_a_full_metadata_disk_but_not_for_a_stalled_one() {
+    sim::run(1, |simulation| async move {
+        let (fixture, _hosts) = Fixture::start(&simulation, &[]);
+        fixture.script.lock().is_kafka = true;
+        fixture.apply(EPOCH).await;
+        assert!(fixture.lifecycle.unfence().await);
+        for is_full in [false, true] {
+            fixture.quorum.send_modify(|status| {
+                status.disk_blocked_since = Some(fixture.io.clock.monotonic());
+                status.has_disk_shortage = is_full;
+            });
+            time::sleep(Duration::from_secs(13)).await;
+            assert_eq!(fixture.script.lock().heartbeats.last().unwrap().want_fence, is_full);
+        }
+    });
+}

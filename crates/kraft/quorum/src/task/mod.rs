@@ -515,6 +515,7 @@ fn build_status(raft: &Raft, now_ms: u64, hold: Option<u64>, previous: Option<&Q
         last_peer_error: None,
         hold,
         disk_blocked_since: None,
+        has_disk_shortage: false,
     }
 }
 

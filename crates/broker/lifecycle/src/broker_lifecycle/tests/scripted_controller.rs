@@ -66,6 +66,7 @@ pub(crate) fn quorum_with_leader() -> QuorumStatus {
         last_peer_error: None,
         hold: None,
         disk_blocked_since: None,
+        has_disk_shortage: false,
     }
 }
 
