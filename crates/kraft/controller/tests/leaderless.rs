@@ -1,6 +1,8 @@
 //! Tests that the last replicas of a leaderless partition to fail lead again when they return, despite metadata changes in
 //! the meantime. See docs/decisions/0009-leaderless-partitions.md.
 
+mod hung_disks;
+
 use klamm_controller::{ControllerRequest, RequestContext};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataVersion};
@@ -387,76 +389,6 @@ fn a_hung_disk_loses_its_leadership_unless_it_has_the_last_in_sync_replica() {
     assert_eq!(leader(&cluster), NodeId(2));
     assign(&mut cluster, 2, directory(2).offline_alias());
     assert_eq!(leader(&cluster), NodeId(2));
-}
-
-#[test]
-fn followers_on_hung_disks_do_not_take_the_isr_below_its_minimum() {
-    let mut cluster = Cluster::with_brokers(3, "min.insync.replicas=2");
-    cluster.create("t", 1, 3);
-    let first_leader = leader(&cluster).0;
-    for follower in (1..=3).filter(|broker| *broker != first_leader) {
-        assign(&mut cluster, follower, directory(follower).offline_alias());
-    }
-    let topic = cluster.image().topics.get_by_name("t").unwrap();
-    assert!(topic.partitions.values().all(|partition| partition.isr.len() == 2));
-}
-
-#[test]
-fn the_failover_of_a_hung_disk_is_a_self_healing_event() {
-    let mut cluster = Cluster::with_brokers(2, "");
-    cluster.create("t", 1, 2);
-    let request = ControllerRequest {
-        context: RequestContext::new(0),
-        call: assign_request(&cluster, 1, directory(1).offline_alias()).into(),
-    };
-    let events = cluster.controller.decide(cluster.now, request).events;
-    assert!(events[0].to_string().contains("broker 1 because a disk hangs"));
-}
-
-#[test]
-fn leadership_returns_later_after_each_hang() {
-    let mut cluster = Cluster::with_brokers(2, "leader.imbalance.check.interval.seconds=1");
-    cluster.create("t", 1, 2);
-    let preferred = leader(&cluster).0;
-    let rejoin = MetadataRecord::PartitionChange(klamm_protocol::messages::PartitionChangeRecord {
-        topic_id: cluster.image().topics.id("t").unwrap(),
-        partition_id: 0,
-        isr: Some(vec![1, 2]),
-        ..Default::default()
-    });
-    for probation_seconds in [60, 240] {
-        assign(&mut cluster, preferred, directory(preferred).offline_alias());
-        assign(&mut cluster, preferred, directory(preferred));
-        cluster.write(&rejoin);
-        for (seconds, has_returned) in [(probation_seconds - 1, false), (3, true)] {
-            for _ in 0..seconds {
-                crate::connections::advance(&mut cluster, 1_000);
-                cluster.heartbeat(1);
-                cluster.heartbeat(2);
-            }
-            assert_eq!(leader(&cluster).0 == preferred, has_returned);
-        }
-    }
-}
-
-/// A Kafka controller can leave a replica under an offline alias in the ISR.
-#[test]
-fn a_hung_disk_keeps_its_leadership_if_the_other_in_sync_replica_is_offline() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
-    cluster.create("t", 1, 2);
-    let change = klamm_protocol::messages::PartitionChangeRecord {
-        topic_id: cluster.image().topics.id("t").unwrap(),
-        partition_id: 0,
-        leader: 1,
-        replicas: Some(vec![1, 2]),
-        directories: Some(vec![directory(1), directory(2).offline_alias()]),
-        ..Default::default()
-    };
-    cluster.write(&MetadataRecord::PartitionChange(change));
-    assign(&mut cluster, 1, directory(1).offline_alias());
-    assert_eq!(leader(&cluster), NodeId(1));
 }
 
 /// Tests that broker 1 leaves the ELR when it reports that its log is shorter than at its clean shutdown.
