@@ -9,21 +9,25 @@ use klamm_protocol::messages::assign_replicas_to_dirs_request::{self as request,
 use klamm_protocol::messages::assign_replicas_to_dirs_response::{
     AssignReplicasToDirsResponse, DirectoryData, PartitionData, TopicData,
 };
-use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
 
 use crate::controller::Decision;
 use crate::leadership::BrokerEvent;
-use crate::{Controller, ControllerResponse};
+use crate::{Controller, ControllerEvent, ControllerResponse, Remedy, Symptom};
 
 /// The directory assignment records, and the leader and ISR changes for replicas assigned to offline directories.
 #[derive(Default)]
 struct AssignmentChanges {
     directories: Vec<MetadataRecord>,
     leaders: Vec<MetadataRecord>,
+    /// Whether a replica leaves its ISR because its disk hangs.
+    starts_hang: bool,
+    /// Whether a replica returns from the offline alias of a hung disk.
+    ends_hang: bool,
 }
 
 impl Controller {
-    pub(crate) fn assign_replicas_to_dirs(&self, request: AssignReplicasToDirsRequest) -> Decision {
+    pub(crate) fn assign_replicas_to_dirs(&mut self, now: Timestamp, request: AssignReplicasToDirsRequest) -> Decision {
         let reject = |code: ErrorCode| {
             let response = AssignReplicasToDirsResponse {
                 error_code: code.0,
@@ -53,9 +57,20 @@ impl Controller {
             directories: directories.collect(),
             ..Default::default()
         };
+        if changes.ends_hang {
+            self.sessions.health.on_disk_recovery(now, NodeId(request.broker_id));
+        }
         let mut records = changes.directories;
         records.extend(changes.leaders);
-        Outcome::new(records, ControllerResponse::AssignReplicasToDirs(response))
+        let mut decision = Decision::new(records, ControllerResponse::AssignReplicasToDirs(response));
+        if changes.starts_hang {
+            decision.events.push(ControllerEvent::EarlyFailover {
+                broker: NodeId(request.broker_id),
+                remedy: Remedy::Demote,
+                symptom: Symptom::HungDisk,
+            });
+        }
+        decision
     }
 
     fn assign_topic(
@@ -97,10 +112,21 @@ impl Controller {
         if !partition.replicas.contains(&broker.id) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        if broker.directories.contains(&directory.offline_alias()) && partition.isr.len() <= 1 {
-            // The disks of several replicas hang. Keep the last in-sync replica, so that no unclean election follows.
-            return Ok(());
+        let is_alias = broker.directories.contains(&directory.offline_alias());
+        if is_alias {
+            // The disks of several replicas can hang concurrently. Keep the last electable replica, so that no unclean election
+            // follows, and a follower that the minimum ISR needs.
+            let isr_min = if partition.leader == broker.id {
+                1
+            } else {
+                self.effective_min_isr(topic)
+            };
+            if partition.isr.len() <= isr_min || !self.can_be_led_without(partition, broker.id) {
+                return Ok(());
+            }
         }
+        changes.starts_hang |= is_alias && partition.isr.contains(&broker.id);
+        changes.ends_hang |= !is_alias && partition.directory(broker.id) == Some(directory.offline_alias());
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);
         let mut change = self.partition_change(&may_lead, topic, id, partition);
         change.directory = Some((broker.id, directory));

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use klamm_metadata::STAY_DEMOTED_TAG;
+use klamm_metadata::{FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG, STAY_DEMOTED_TAG};
 use klamm_protocol::UnknownTaggedFields;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use klamm_types::{BrokerEpoch, Uuid};
 use tracing::warn;
 
 use super::{BrokerState, Lifecycle, TARGET};
 
 impl Lifecycle {
-    pub(super) fn build_heartbeat(&self, epoch: BrokerEpoch) -> BrokerHeartbeatRequest {
-        let cannot_lead = self.has_stale_metadata() || self.was_impaired;
+    pub(super) fn build_heartbeat(&self, epoch: BrokerEpoch, reports_impairment: bool) -> BrokerHeartbeatRequest {
+        let cannot_lead = self.has_stale_metadata() || reports_impairment;
         if cannot_lead {
             // End the session now, because the controller moves this broker's leaderships before the response arrives.
             self.config.session.relinquish();
@@ -21,6 +22,10 @@ impl Lifecycle {
         if self.config.session.demotion().is_some() {
             unknown_tagged_fields.push((STAY_DEMOTED_TAG, Default::default()));
         }
+        if reports_impairment && self.would_miss_demotion() {
+            unknown_tagged_fields.push((FORCE_FENCING_TAG, Default::default()));
+        }
+        unknown_tagged_fields.push((SESSION_TIMEOUT_TAG, Default::default()));
         BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch: epoch.0,
@@ -33,22 +38,27 @@ impl Lifecycle {
         }
     }
 
-    /// Lets the session expire if this broker's metadata has stalled and another replica could take over one of its
-    /// partitions. The controller does not fence the only possible leader of a partition, and demotes only a broker that
-    /// would learn of the demotion.
-    pub(super) fn on_fencing_declined(&mut self) {
-        if self.sent_at.since(self.metadata_updated_at) < METADATA_GAP_MAX {
-            return;
+    /// Returns the heartbeat that replaces `request` for a Kafka controller, or `None` if it may receive `request`. Kafka fences
+    /// even the last in-sync replica, and may then run an unclean election. A broker therefore requests that only where a Kafka
+    /// broker would be fenced too: at startup, and when its metadata writes fail.
+    pub(super) fn build_fallback(&self, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatRequest> {
+        let needs_klamm = request.want_fence && self.is_ready_to_unfence && !self.channel.has_disk_shortage();
+        needs_klamm.then(|| BrokerHeartbeatRequest {
+            want_fence: false,
+            unknown_tagged_fields: UnknownTaggedFields::new(),
+            ..request.clone()
+        })
+    }
+
+    /// Returns whether this broker's metadata has stalled while it leads a partition that another replica could take over.
+    fn would_miss_demotion(&self) -> bool {
+        if self.io.clock.monotonic().since(self.metadata_updated_at) < METADATA_GAP_MAX {
+            return false;
         }
         let topics = self.metadata.image.topics.by_id.values();
-        let has_successor = topics
+        topics
             .flat_map(|topic| topic.partitions.values())
-            .any(|partition| partition.leader == self.config.node_id && partition.isr.len() > 1);
-        if has_successor {
-            warn!(target: TARGET, "{} Suspending heartbeats so that in-sync replicas take over.", self.prefix());
-            let silence = self.config.session.timeout() + self.config.heartbeat_interval;
-            self.silent_until = self.io.clock.monotonic().plus(silence);
-        }
+            .any(|partition| partition.leader == self.config.node_id && partition.isr.len() > 1)
     }
 
     /// Returns the cordoned directories, or `None` while they cannot be reported.
@@ -66,11 +76,18 @@ impl Lifecycle {
         if is_stale && self.stale_metadata_warnings.is_due(now) {
             warn!(
                 target: TARGET,
-                "{} Requesting to be fenced until there is disk space for the metadata log.", self.prefix()
+                "{} Requesting to be fenced while the disk of the metadata log is full or stalled.", self.prefix()
             );
         }
         is_stale
     }
+}
+
+/// Returns the controller's session timeout, or `None` if the response has none.
+pub(super) fn read_session_timeout_ms(response: &BrokerHeartbeatResponse) -> Option<u64> {
+    let mut fields = response.unknown_tagged_fields.iter();
+    let (_, field) = fields.find(|(tag, _)| *tag == SESSION_TIMEOUT_TAG)?;
+    u64::try_from(i64::from_be_bytes(*field.first_chunk::<8>()?)).ok()
 }
 
 /// Three times the default `metadata.max.idle.interval.ms`.
