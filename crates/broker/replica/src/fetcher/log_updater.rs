@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_log::{EpochEndOffset, LogError, TruncationReason};
+use klamm_log::{EpochEndOffset, LogError, PartitionLog, TruncationReason};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
@@ -64,6 +64,11 @@ impl LogUpdater<'_> {
         };
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
+        if needs_roll_flush(partition, &fetched) {
+            let (flusher, partition) = (self.fetchers.flusher.clone(), partition.clone());
+            let flush = move || flusher.flush_for_roll(&partition);
+            self.fetchers.context.io.disk_threads.run(flush).await;
+        }
         match partition.append_fetched(&fetched, &*self.fetchers.context.io.clock) {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
@@ -196,4 +201,14 @@ impl LogUpdater<'_> {
         }
         Outcome::Pause
     }
+}
+
+/// Returns whether appending `fetched` may sync under the partition lock. A stalled disk rejects the append instead.
+fn needs_roll_flush(partition: &Partition, fetched: &FetchedRecords<'_>) -> bool {
+    let may_sync = |log: &PartitionLog| {
+        log.log_end_offset() == fetched.position.offset && log.follower_append_may_sync(fetched.records)
+    };
+    !fetched.records.is_empty()
+        && partition.inspect_log(may_sync) == Some(true)
+        && partition.disk().latency().healthy_period().is_some()
 }

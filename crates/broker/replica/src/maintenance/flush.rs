@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{Monotonic, TaskKind, Tasks, time};
-use klamm_log::PartitionLog;
+use klamm_log::{FlushPlan, LogError, PartitionLog};
 use klamm_types::Offset;
 
 use super::Checkpointer;
@@ -65,8 +65,17 @@ impl Flusher {
 
     /// Flushes a log without blocking appends. Anything left unflushed is retried later.
     pub(crate) fn flush(&self, partition: &Partition) {
+        self.run_plan(partition, PartitionLog::start_flush);
+    }
+
+    /// Runs the syncs of the next segment roll without the partition lock.
+    pub(crate) fn flush_for_roll(&self, partition: &Partition) {
+        self.run_plan(partition, PartitionLog::start_roll_flush);
+    }
+
+    fn run_plan(&self, partition: &Partition, start: fn(&mut PartitionLog) -> Result<FlushPlan, LogError>) {
         let _files = partition.disk_work.hold_files();
-        let plan = match partition.with_log(PartitionLog::start_flush) {
+        let plan = match partition.with_log(start) {
             Some(Ok(plan)) => plan,
             Some(Err(error)) => return self.failures.log_failed(partition, &error),
             None => return,
