@@ -70,8 +70,8 @@ fn listener_key(endpoint: &Endpoint) -> String {
 pub(crate) fn invalid_listener_counts(config: &NodeConfig) -> Vec<ConfigError> {
     let check = |name: String| {
         let value = config.properties().get(&name)?;
-        let message = format!("Invalid value {value} for configuration {name}: Value must be a number of at least 1");
-        (!matches!(value.trim().parse::<i32>(), Ok(1..))).then(|| ConfigError::new(message))
+        let is_valid = matches!(value.trim().parse::<i32>(), Ok(1..));
+        (!is_valid).then(|| ConfigError::invalid(&name, value, "Value must be a number of at least 1"))
     };
     config
         .listeners()
