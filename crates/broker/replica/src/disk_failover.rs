@@ -50,6 +50,8 @@ struct Suspension {
     /// Whether the metadata may have replicas under the alias.
     has_aliases: bool,
     scan: Option<Scan>,
+    /// The number of consecutive checks during a hang at which this broker led a partition whose log it had not opened.
+    unopened_checks: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +69,7 @@ struct Scan {
     hosted_count: usize,
     phase: Phase,
     pending: Vec<Arc<Partition>>,
+    leads_unopened: bool,
 }
 
 impl Scan {
@@ -152,10 +155,20 @@ impl DiskFailover {
                 (true, false) => Phase::Recovering,
                 (false, _) => Phase::Resumed,
             };
-            let mut pending = match suspension.scan.take() {
-                Some(scan) if scan.is_current(image, hosted_count, phase) => scan.pending,
-                _ => self.table.all(),
+            let (mut pending, leads_unopened) = match suspension.scan.take() {
+                Some(scan) if scan.is_current(image, hosted_count, phase) => (scan.pending, scan.leads_unopened),
+                _ => (
+                    self.table.all(),
+                    phase == Phase::Hung && self.leads_unopened_partition(image),
+                ),
             };
+            // An assignment cannot move such a partition, because its replica has no directory yet.
+            suspension.unopened_checks = if leads_unopened {
+                suspension.unopened_checks + 1
+            } else {
+                0
+            };
+            actions.needs_fencing |= suspension.unopened_checks > UNOPENED_CHECKS_MAX;
             actions.checked_count += pending.len();
             pending.retain(|partition| {
                 partition.disk().directory_id() == directory.id()
@@ -167,10 +180,21 @@ impl DiskFailover {
                 hosted_count,
                 phase,
                 pending,
+                leads_unopened,
             });
         }
         self.disks = disks;
         actions
+    }
+
+    fn leads_unopened_partition(&self, image: &MetadataImage) -> bool {
+        image.topics.iter().any(|topic| {
+            topic.partitions.iter().any(|(id, registration)| {
+                registration.leader == self.context.node_id
+                    && registration.isr.len() > 1
+                    && self.table.identified(topic.id, *id).is_none()
+            })
+        })
     }
 
     /// Adds a replica's actions. Returns `false` if it needs none until the metadata or the state of its disk changes.
@@ -254,6 +278,7 @@ fn assignment(partition: &Partition, directory: Uuid) -> DirectoryAssignment {
 }
 
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(4);
+const UNOPENED_CHECKS_MAX: u32 = 3;
 const HOLD_CHECKS_MIN: u32 = 3;
 const HOLD_CHECKS_MAX: u32 = 24;
 

@@ -132,3 +132,30 @@ fn a_follower_keeps_a_configured_lag_time_and_returns_early_only_to_a_small_isr(
     };
     klamm_io::block_on(test).unwrap();
 }
+
+#[test]
+fn a_broker_that_cannot_open_a_new_partition_during_a_hang_hands_over() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
+        let appending = broker.start_hung_append().await;
+        wait_until(|| failover.lock().check_disks()).await;
+        let mut records = fixture::topic_records("new", topic_id(2), 1);
+        records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
+            topic_id: topic_id(2),
+            partition_id: 0,
+            replicas: Some(vec![NODE.0, 98]),
+            isr: Some(vec![NODE.0, 98]),
+            directories: Some(vec![Uuid::UNASSIGNED_DIRECTORY; 2]),
+            ..Default::default()
+        }));
+        let mut delta = MetadataDelta::new(broker.image.clone());
+        records.iter().for_each(|record| delta.replay(record).unwrap());
+        for expected in [false, false, false, true] {
+            assert_eq!(failover.lock().plan(delta.image()).needs_fencing, expected);
+        }
+        broker.disk.release();
+        appending.join().unwrap();
+    };
+    klamm_io::block_on(test).unwrap();
+}
