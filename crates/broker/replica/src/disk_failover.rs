@@ -217,7 +217,9 @@ impl DiskFailover {
             let (_, config) = self.context.settings(&partition.name().topic, image);
             registration.isr.len() < config.in_sync_min.min(registration.replicas.len())
         };
-        let must_return = has_alias && (phase == Phase::Resumed || is_below_min_isr());
+        // An in-sync replica under the alias would be skipped in an election.
+        let is_in_isr = registration.isr.contains(&self.context.node_id);
+        let must_return = has_alias && (phase == Phase::Resumed || is_in_isr || is_below_min_isr());
         if must_return {
             let directory = self.move_table.reported_directory(partition);
             actions.assignments.push(assignment(partition, directory));

@@ -105,6 +105,9 @@ impl Fetcher {
     async fn step(&mut self, current_backoff: &mut Backoff) -> Result<(), ()> {
         if self.fetchers.is_suspended(self.id) {
             time::sleep(super::DISK_POLL_INTERVAL).await;
+            if !self.fetchers.is_suspended(self.id) {
+                self.refresh_all();
+            }
             return Ok(());
         }
         let inbox = self.inbox.clone();
@@ -276,6 +279,10 @@ impl Fetcher {
             state
                 .paused_until
                 .get_or_insert(now.plus(super::reconciler::POLL_INTERVAL));
+        }
+        if next.is_some_and(|next| next.is_suspended) {
+            let now = self.context.io.clock.monotonic();
+            state.paused_until.get_or_insert(now.plus(SUSPENSION_BACKOFF));
         }
         let is_paused = state.paused_until.is_some();
         self.paused.extend(state.paused_until.map(|until| (until, replica)));
@@ -506,3 +513,5 @@ const INTERRUPTED_PARTITIONS_MAX: usize = 4000;
 /// The initial time allowed for opening a connection. It doubles each time that it is exceeded.
 const CONNECT_GRACE: Duration = Duration::from_millis(500);
 const CONNECT_GRACE_MAX: Duration = Duration::from_secs(30);
+/// The interval at which a replica under an offline alias checks whether it may fetch again.
+const SUSPENSION_BACKOFF: Duration = Duration::from_millis(500);

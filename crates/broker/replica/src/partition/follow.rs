@@ -36,6 +36,8 @@ pub(crate) struct NextFetch {
     pub(crate) fetcher: FetcherKind,
     /// Whether the fetch must wait, because it could add a log with compaction gaps to the ISR.
     pub(crate) awaits_reconciliation: bool,
+    /// Whether the replica is under an offline alias, or may be because it has missed a metadata change.
+    pub(crate) is_suspended: bool,
 }
 
 /// The data for one partition in a fetch response, if the partition has no error.
@@ -97,6 +99,7 @@ impl Partition {
         Some(NextFetch {
             position,
             fetcher: follower.choose_fetcher(caller, is_throttled, position.offset),
+            is_suspended: follower.is_suspended || self.is_outdated(),
             awaits_reconciliation: has_gaps && follower.could_join_isr_at(position.offset),
         })
     }
@@ -382,6 +385,8 @@ mod tests {
 
     use klamm_io::sim::{SimClock, SimDisk, SimRandom};
     use klamm_log::{LogDir, LogEnv, OpenState};
+    use klamm_metadata::PartitionRegistration;
+    use klamm_protocol::messages::PartitionRecord;
     use klamm_records::{BatchBuilder, BatchSpec};
     use klamm_types::{Timestamp, Uuid};
 
@@ -465,6 +470,29 @@ mod tests {
             );
         };
         assert_eq!(checkpointed_after(append), 1);
+    }
+
+    #[test]
+    fn a_follower_under_the_offline_alias_does_not_fetch() {
+        let partition = empty_follower();
+        for (partition_epoch, directory, is_suspended) in
+            [(0, Uuid::ZERO.offline_alias(), true), (1, Uuid::ZERO, false)]
+        {
+            let record = PartitionRecord {
+                partition_id: 0,
+                replicas: vec![1, LEADER.0],
+                isr: vec![LEADER.0],
+                directories: vec![directory, Uuid::ZERO],
+                leader: LEADER.0,
+                leader_epoch: EPOCH.0,
+                partition_epoch,
+                ..PartitionRecord::default()
+            };
+            let registration = PartitionRegistration::from_record(&record).unwrap();
+            assert!(partition.assume_role(&registration, klamm_io::Monotonic(0)));
+            let next = partition.next_fetch(LEADER, FetcherKind::Regular, false).unwrap();
+            assert_eq!(next.is_suspended, is_suspended);
+        }
     }
 
     #[test]

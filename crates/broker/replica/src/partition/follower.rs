@@ -22,6 +22,9 @@ pub struct Follower {
     high_watermark: Offset,
     /// Whether this replica is in the ISR of the latest registration.
     is_in_isr: bool,
+    /// Whether the replica is outside the ISR and assigned to its directory's offline alias. It must not fetch then, because a
+    /// Kafka controller would add it to the ISR but never elect it.
+    pub(super) is_suspended: bool,
     /// Whether the log has reached the high watermark in this leader epoch, and since it last left the ISR.
     has_caught_up: bool,
     /// The kind of fetcher that owns this replica.
@@ -76,6 +79,7 @@ impl Follower {
             must_truncate: true,
             high_watermark: Offset::UNKNOWN,
             is_in_isr: false,
+            is_suspended: false,
             has_caught_up: false,
             fetcher: FetcherKind::Regular,
             fetch_limit: Offset::ZERO,

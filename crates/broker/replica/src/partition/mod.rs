@@ -166,7 +166,7 @@ impl Partition {
     /// Assumes the role that `registration` specifies. A new leader starts its epoch in the log. An offline partition
     /// keeps its role and serves nothing until the node restarts.
     ///
-    /// Returns `true` if the partition is a follower with a new leader or leader epoch.
+    /// Returns `true` if the partition is a follower with a new leader, leader epoch or suspension state.
     pub(crate) fn assume_role(&self, registration: &PartitionRegistration, now: Monotonic) -> bool {
         let mut state = self.state.lock();
         let Some(end) = state.log.as_ref().map(PartitionLog::log_end_offset) else {
@@ -197,20 +197,7 @@ impl Partition {
             Role::Follower(follower) if follower.epoch() == registration.leader_epoch => {}
             role => *role = Role::Follower(Follower::new(registration.leader, registration.leader_epoch)),
         }
-        if let State {
-            role: Role::Follower(follower),
-            log: Some(log),
-            ..
-        } = &mut *state
-        {
-            if log.is_empty() && follower.epoch() != old_epoch {
-                follower.start_copy(
-                    now,
-                    Duration::from_millis(log.config().delete_retention_ms.unsigned_abs()),
-                );
-            }
-            follower.set_in_isr(registration.isr.contains(&self.node_id));
-        }
+        let has_suspension_changed = state.update_follower(self.node_id, registration, old_epoch, now);
         if let Role::Leader(leader) = &state.role
             && leader.epoch() != old_epoch
         {
@@ -230,7 +217,7 @@ impl Partition {
         self.disk_work.queue(&state);
         drop(state);
         self.waiting.wake(Events::of(&[Event::Role, Event::HighWatermark]));
-        has_new_leader_epoch
+        has_new_leader_epoch || has_suspension_changed
     }
 
     /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline or stuck.

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use klamm_io::Monotonic;
 use klamm_log::{LogError, PartitionLog};
-use klamm_types::{LeaderEpoch, Offset, PartitionEpoch};
+use klamm_metadata::PartitionRegistration;
+use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::work_queues::{Count, Tracking, Work};
@@ -80,6 +82,27 @@ impl State {
             Count::UnderMinInSync => leader.any(|leader| leader.in_sync_count() < self.in_sync_min(leader)),
             Count::Offline => self.log.is_none(),
         }
+    }
+
+    /// Applies `registration` to a follower, and returns whether that starts or ends its suspension.
+    pub(super) fn update_follower(
+        &mut self,
+        node: NodeId,
+        registration: &PartitionRegistration,
+        old_epoch: LeaderEpoch,
+        now: Monotonic,
+    ) -> bool {
+        let (Role::Follower(follower), Some(log)) = (&mut self.role, &self.log) else {
+            return false;
+        };
+        if log.is_empty() && follower.epoch() != old_epoch {
+            let delete_retention_ms = log.config().delete_retention_ms.unsigned_abs();
+            follower.start_copy(now, std::time::Duration::from_millis(delete_retention_ms));
+        }
+        let is_in_isr = registration.isr.contains(&node);
+        follower.set_in_isr(is_in_isr);
+        let is_suspended = !is_in_isr && registration.directory(node) == Some(self.disk.directory_id().offline_alias());
+        std::mem::replace(&mut follower.is_suspended, is_suspended) != is_suspended
     }
 
     /// Returns the number of committed records that a follower has not fetched yet.

@@ -129,6 +129,7 @@ fn a_follower_keeps_a_configured_lag_time_and_returns_early_only_to_a_small_isr(
         let alias = directory_id(1).offline_alias();
         wait_until(|| plan(&[98], alias).assignments.len() == 1).await;
         assert!(plan(&[98, 99], alias).assignments.is_empty());
+        assert_eq!(plan(&[98, NODE.0], alias).assignments.len(), 1);
     };
     klamm_io::block_on(test).unwrap();
 }
