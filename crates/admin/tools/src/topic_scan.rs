@@ -31,6 +31,7 @@ pub(crate) struct PartitionState {
     pub(crate) leader: Option<i32>,
     pub(crate) replicas: Vec<i32>,
     pub(crate) isr: Vec<i32>,
+    pub(crate) offline_replicas: Vec<i32>,
 }
 
 /// Converts a topic of a Metadata or DescribeTopicPartitions response. The two types have the same field names.
@@ -41,6 +42,7 @@ macro_rules! topic_slice {
             leader: (partition.leader_id >= 0).then_some(partition.leader_id),
             replicas: partition.replica_nodes,
             isr: partition.isr_nodes,
+            offline_replicas: partition.offline_replicas,
         });
         ClientError::check($topic.error_code, None).map(|()| TopicSlice {
             name: $topic.name.unwrap_or_default(),

@@ -200,7 +200,9 @@ impl PartitionGroup {
 
 impl PartitionContext {
     fn is_in_sync(&self, partition: &PartitionState, replica: i32) -> bool {
-        partition.isr.contains(&replica) && self.live_brokers.contains(&replica)
+        partition.isr.contains(&replica)
+            && self.live_brokers.contains(&replica)
+            && !partition.offline_replicas.contains(&replica)
     }
 
     fn is_affected_by_stop(&self, partition: &PartitionState) -> bool {
@@ -230,7 +232,7 @@ mod tests {
     use super::*;
 
     /// Evaluates one partition for a stop of broker 1. Brokers 1 to 3 respond, broker 6 is impaired, and
-    /// a reassignment adds broker 5.
+    /// a reassignment adds broker 5. Broker 7 responds, but its replica is offline.
     #[track_caller]
     fn check(replicas: &[i32], isr: &[i32], min_isr: usize, expected: &[&str]) {
         check_stop(1, replicas, isr, min_isr, expected);
@@ -243,7 +245,7 @@ mod tests {
             ..Reassignment::default()
         };
         let context = PartitionContext {
-            live_brokers: [1, 2, 3, 6].into(),
+            live_brokers: [1, 2, 3, 6, 7].into(),
             impaired_brokers: [6].into(),
             reassignments: [(TopicPartition::new("t", 0), reassignment)].into(),
             node_to_stop: Some(node),
@@ -253,6 +255,7 @@ mod tests {
             leader: isr.first().copied(),
             replicas: replicas.to_vec(),
             isr: isr.to_vec(),
+            offline_replicas: vec![7],
         };
         let mut summary = PartitionSummary::default();
         summary.add("t", &partition, min_isr, &context);
@@ -291,6 +294,11 @@ mod tests {
     fn a_broker_that_does_not_respond_is_not_in_sync() {
         check(&[1, 2, 4], &[1, 2, 4], 2, &["under-replicated", "stop: under min ISR"]);
         check(&[4], &[4], 1, &["offline", "under-replicated"]);
+    }
+
+    #[test]
+    fn a_stop_does_not_rely_on_an_offline_replica_in_the_isr() {
+        check(&[1, 7], &[1, 7], 1, &["under-replicated", "stop: offline"]);
     }
 
     #[test]
