@@ -11,7 +11,7 @@ use super::{FlushQueue, State};
 
 /// Serializes a partition's file operations, and lists the partition at most once for a flush and once for a group commit.
 #[derive(Debug)]
-pub(crate) struct DiskWork {
+pub(crate) struct PartitionDiskWork {
     topic_id: Uuid,
     partition: PartitionId,
     /// Held during file operations that run outside the state lock, and while the log is replaced by a future log.
@@ -21,7 +21,7 @@ pub(crate) struct DiskWork {
     is_group_commit_queued: AtomicBool,
 }
 
-impl DiskWork {
+impl PartitionDiskWork {
     pub(super) fn new(topic_id: Uuid, partition: PartitionId, flush_queue: Arc<FlushQueue>) -> Self {
         Self {
             topic_id,

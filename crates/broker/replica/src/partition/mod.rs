@@ -35,7 +35,7 @@ use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
 pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
-use disk_work::DiskWork;
+use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
@@ -64,7 +64,7 @@ pub struct Partition {
     state: StateLock,
     waiting: LazyWaitQueue,
     traffic: TrafficCounters,
-    pub(crate) disk_work: DiskWork,
+    pub(crate) disk_work: PartitionDiskWork,
 }
 
 /// The topic settings that a leader needs in addition to the log configuration.
@@ -102,7 +102,7 @@ impl Partition {
             tracking: None,
         };
         Self {
-            disk_work: DiskWork::new(topic_id, name.partition, flush_queue),
+            disk_work: PartitionDiskWork::new(topic_id, name.partition, flush_queue),
             name,
             topic_id,
             node_id,
