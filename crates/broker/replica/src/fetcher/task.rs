@@ -104,10 +104,7 @@ impl Fetcher {
     /// Fetches once, or waits until there is something to fetch. Backs off before returning an error.
     async fn step(&mut self, current_backoff: &mut Backoff) -> Result<(), ()> {
         if self.fetchers.is_suspended(self.id) {
-            time::sleep(super::DISK_POLL_INTERVAL).await;
-            if !self.fetchers.is_suspended(self.id) {
-                self.refresh_all();
-            }
+            self.poll_hung_disk().await;
             return Ok(());
         }
         let inbox = self.inbox.clone();
@@ -171,6 +168,14 @@ impl Fetcher {
                 }
                 Err(())
             }
+        }
+    }
+
+    /// Waits briefly. Once the disk responds, pauses the replicas that were assigned to its offline alias in the meantime.
+    async fn poll_hung_disk(&mut self) {
+        time::sleep(super::DISK_POLL_INTERVAL).await;
+        if !self.fetchers.is_suspended(self.id) {
+            self.refresh_all();
         }
     }
 
