@@ -36,7 +36,7 @@ use crate::disk_guard::{DiskGuard, Writer};
 use crate::waiting::{Event, Events, LazyWaitQueue, ParkGuard, WaitQueue, Wake};
 
 pub use append::{Append, AppendResult, AppendResults, Commit, Submission};
-use disk_work::DiskWork;
+use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
@@ -68,7 +68,7 @@ pub struct Partition {
     state: StateLock,
     waiting: LazyWaitQueue,
     traffic: TrafficCounters,
-    pub(crate) disk_work: DiskWork,
+    pub(crate) disk_work: PartitionDiskWork,
 }
 
 /// The topic settings that a leader needs in addition to the log configuration.
@@ -106,7 +106,7 @@ impl Partition {
             tracking: None,
         };
         Self {
-            disk_work: DiskWork::new(topic_id, name.partition, flush_queue),
+            disk_work: PartitionDiskWork::new(topic_id, name.partition, flush_queue),
             name,
             topic_id,
             pending_truncations: TruncationCount::default(),
@@ -171,7 +171,7 @@ impl Partition {
     /// Assumes the role that `registration` specifies. A new leader starts its epoch in the log. An offline partition
     /// keeps its role and serves nothing until the node restarts.
     ///
-    /// Returns `true` if the partition is a follower with a new leader or leader epoch.
+    /// Returns `true` if the partition is a follower with a new leader, leader epoch or suspension state.
     pub(crate) fn assume_role(&self, registration: &PartitionRegistration, now: Monotonic) -> bool {
         let mut state = self.state.lock();
         let Some(end) = state.log.as_ref().map(PartitionLog::log_end_offset) else {
@@ -202,20 +202,7 @@ impl Partition {
             Role::Follower(follower) if follower.epoch() == registration.leader_epoch => {}
             role => *role = Role::Follower(Follower::new(registration.leader, registration.leader_epoch)),
         }
-        if let State {
-            role: Role::Follower(follower),
-            log: Some(log),
-            ..
-        } = &mut *state
-        {
-            if log.is_empty() && follower.epoch() != old_epoch {
-                follower.start_copy(
-                    now,
-                    Duration::from_millis(log.config().delete_retention_ms.unsigned_abs()),
-                );
-            }
-            follower.set_in_isr(registration.isr.contains(&self.node_id));
-        }
+        let has_suspension_changed = state.update_follower(self.node_id, registration, old_epoch, now);
         if let Role::Leader(leader) = &state.role
             && leader.epoch() != old_epoch
         {
@@ -235,7 +222,7 @@ impl Partition {
         self.disk_work.queue(&state);
         drop(state);
         self.waiting.wake(Events::of(&[Event::Role, Event::HighWatermark]));
-        has_new_leader_epoch
+        has_new_leader_epoch || has_suspension_changed
     }
 
     /// Returns the log's size in bytes and its lag behind the high watermark, or `None` while it is offline or stuck.
