@@ -241,12 +241,6 @@ impl Partition {
         self.replicas.iter().find(|replica| replica.broker == broker)
     }
 
-    /// Returns the replicas that remain when an ongoing reassignment completes.
-    pub fn target_replicas(&self) -> impl Iterator<Item = &Replica> {
-        let replicas = self.replicas.iter();
-        replicas.filter(|replica| replica.change != ReplicaChange::Removing)
-    }
-
     pub fn adding_replicas(&self) -> impl Iterator<Item = &Replica> {
         let replicas = self.replicas.iter();
         replicas.filter(|replica| replica.change == ReplicaChange::Adding)
