@@ -9,25 +9,17 @@ use klamm_client::{
     PartitionConsumer, StartOffset,
 };
 use klamm_io::{sim, time};
-use klamm_protocol::header::{decode_request_header, encode_response_header};
-use klamm_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use klamm_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
 use klamm_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
-use klamm_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
-use klamm_protocol::messages::metadata_response::{
-    MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
 use klamm_protocol::messages::{ConsumerGroupHeartbeatRequest, FetchRequest, OffsetFetchResponse};
-use klamm_protocol::{ApiKey, Decoder, Encoder, Message, Records};
+use klamm_protocol::{ApiKey, Records};
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_types::{ErrorCode, Offset, Timestamp, TopicPartition, Uuid};
+use klamm_types::{ErrorCode, Offset, Timestamp, TopicPartition};
 
-const HOST: &str = "broker";
-const PORT: u16 = 9092;
-const TOPIC: &str = "t";
-const TOPIC_ID: Uuid = Uuid::from_u64_pair(7, 7);
+use crate::mock::{HOST, PORT, ReceivedRequest, TOPIC, TOPIC_ID, api_versions, coordinator, metadata};
+
 const END_OFFSET: i64 = 100;
 const FETCH_DELAY: Duration = Duration::from_secs(2);
 
@@ -53,82 +45,22 @@ fn with_broker<F: Future>(scenario: impl FnOnce(Client, Arc<AtomicBool>) -> F) -
 }
 
 fn respond(frame: &[u8], is_topic_visible: bool) -> (ApiKey, Vec<u8>) {
-    let mut d = Decoder::new(frame);
-    let (api, header) = decode_request_header(&mut d).unwrap();
-    let (version, mut e) = (header.request_api_version, Encoder::new());
-    e.i32(0);
-    encode_response_header(&mut e, api, version, header.correlation_id).unwrap();
-    match api {
-        ApiKey::ApiVersions => api_versions().encode(&mut e, version),
-        ApiKey::Metadata => metadata(is_topic_visible).encode(&mut e, version),
-        ApiKey::FindCoordinator => coordinator().encode(&mut e, version),
-        ApiKey::OffsetFetch => OffsetFetchResponse::default().encode(&mut e, version),
-        ApiKey::Fetch => fetch(&FetchRequest::decode(&mut d, version).unwrap()).encode(&mut e, version),
-        ApiKey::ConsumerGroupHeartbeat => {
-            heartbeat(&ConsumerGroupHeartbeatRequest::decode(&mut d, version).unwrap()).encode(&mut e, version)
-        }
+    let request = ReceivedRequest::parse(frame);
+    let response = match request.api {
+        ApiKey::ApiVersions => request.respond(&api_versions(&[
+            (ApiKey::FindCoordinator, 6),
+            (ApiKey::OffsetFetch, 9),
+            (ApiKey::Fetch, 13),
+            (ApiKey::ConsumerGroupHeartbeat, 1),
+        ])),
+        ApiKey::Metadata => request.respond(&metadata(is_topic_visible)),
+        ApiKey::FindCoordinator => request.respond(&coordinator()),
+        ApiKey::OffsetFetch => request.respond(&OffsetFetchResponse::default()),
+        ApiKey::Fetch => request.respond(&fetch(&request.body())),
+        ApiKey::ConsumerGroupHeartbeat => request.respond(&heartbeat(&request.body())),
         api => panic!("unexpected {api} request"),
-    }
-    .unwrap();
-    e.set_i32(0, i32::try_from(e.size() - 4).unwrap());
-    (api, e.into_vec())
-}
-
-fn api_versions() -> ApiVersionsResponse {
-    let supported = [
-        (ApiKey::ApiVersions, 4),
-        (ApiKey::Metadata, 12),
-        (ApiKey::FindCoordinator, 6),
-        (ApiKey::OffsetFetch, 9),
-        (ApiKey::Fetch, 13),
-        (ApiKey::ConsumerGroupHeartbeat, 1),
-    ];
-    let api = |(key, max_version)| ApiVersion {
-        api_key: key as i16,
-        max_version,
-        ..Default::default()
     };
-    ApiVersionsResponse {
-        api_keys: supported.map(api).to_vec(),
-        ..Default::default()
-    }
-}
-
-fn metadata(is_topic_visible: bool) -> MetadataResponse {
-    let topic = MetadataResponseTopic {
-        name: Some(TOPIC.to_owned()),
-        topic_id: TOPIC_ID,
-        partitions: vec![MetadataResponsePartition {
-            leader_id: 1,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let broker = MetadataResponseBroker {
-        node_id: 1,
-        host: HOST.to_owned(),
-        port: i32::from(PORT),
-        ..Default::default()
-    };
-    MetadataResponse {
-        brokers: vec![broker],
-        controller_id: 1,
-        topics: is_topic_visible.then_some(topic).into_iter().collect(),
-        ..Default::default()
-    }
-}
-
-fn coordinator() -> FindCoordinatorResponse {
-    let coordinator = Coordinator {
-        node_id: 1,
-        host: HOST.to_owned(),
-        port: i32::from(PORT),
-        ..Default::default()
-    };
-    FindCoordinatorResponse {
-        coordinators: vec![coordinator],
-        ..Default::default()
-    }
+    (request.api, response)
 }
 
 /// Handles a heartbeat. Like a real coordinator, the mock sends the assignment only when the member joins.

@@ -3,37 +3,30 @@
 
 use klamm_client::{Connection, ConnectionConfig};
 use klamm_io::sim;
-use klamm_protocol::header::{decode_request_header, encode_response_header};
 use klamm_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use klamm_protocol::messages::{ApiVersionsResponse, FetchRequest, FetchResponse};
-use klamm_protocol::{ApiKey, Decoder, Encoder, Message, Records};
+use klamm_protocol::{ApiKey, Records};
+
+use crate::mock::ReceivedRequest;
 
 /// Responds to a fetch with `max_bytes` bytes of records.
 fn respond(frame: &[u8]) -> Vec<u8> {
-    let mut d = Decoder::new(frame);
-    let (api, header) = decode_request_header(&mut d).unwrap();
-    let (version, mut e) = (header.request_api_version, Encoder::new());
-    e.i32(0);
-    encode_response_header(&mut e, api, version, header.correlation_id).unwrap();
-    if api == ApiKey::ApiVersions {
-        ApiVersionsResponse::default().encode(&mut e, version).unwrap();
-    } else {
-        let size = FetchRequest::decode(&mut d, version).unwrap().max_bytes;
-        let partition = PartitionData {
-            records: Some(Records::Bytes(vec![0; size as usize].into())),
-            ..Default::default()
-        };
-        let response = FetchResponse {
-            responses: vec![FetchableTopicResponse {
-                partitions: vec![partition],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        response.encode(&mut e, version).unwrap();
+    let request = ReceivedRequest::parse(frame);
+    if request.api == ApiKey::ApiVersions {
+        return request.respond(&ApiVersionsResponse::default());
     }
-    e.set_i32(0, i32::try_from(e.size() - 4).unwrap());
-    e.into_vec()
+    let size = request.body::<FetchRequest>().max_bytes;
+    let partition = PartitionData {
+        records: Some(Records::Bytes(vec![0; size as usize].into())),
+        ..Default::default()
+    };
+    request.respond(&FetchResponse {
+        responses: vec![FetchableTopicResponse {
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        ..Default::default()
+    })
 }
 
 #[test]

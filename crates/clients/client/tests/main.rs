@@ -2,6 +2,7 @@
 
 mod consumers;
 mod large_responses;
+mod mock;
 mod other_protocols;
 mod share_consumer;
 mod simulated_broker;

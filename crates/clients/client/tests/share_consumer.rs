@@ -5,18 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use klamm_client::AcknowledgementMode::{Explicit, Implicit};
 use klamm_client::{
     AcknowledgeType, AcknowledgementMode, AcquiredRecord, Client, ClientConfig, Endpoint, EndpointKind, ShareConfig,
     ShareConsumer,
 };
-use klamm_io::{Io, ListenOptions, Part, Stream, TaskKind, sim};
-use klamm_protocol::header::{decode_request_header, encode_response_header};
-use klamm_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
-use klamm_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
-use klamm_protocol::messages::metadata_response::{
-    MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
+use klamm_io::{TaskKind, sim};
+use klamm_protocol::ApiKey;
 use klamm_protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use klamm_protocol::messages::share_acknowledge_response as acknowledge;
 use klamm_protocol::messages::share_fetch_request::ShareFetchRequest;
@@ -25,12 +20,13 @@ use klamm_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 use klamm_protocol::messages::share_group_heartbeat_response::{
     Assignment, ShareGroupHeartbeatResponse, TopicPartitions,
 };
-use klamm_protocol::{ApiKey, Decoder, Encoder, Message};
 use klamm_records::{BatchBuilder, BatchMut, BatchSpec};
-use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
+use klamm_types::{ErrorCode, Offset, Timestamp};
 
-const PORT: u16 = 9092;
-const TOPIC_ID: Uuid = Uuid::from_u64_pair(7, 7);
+use crate::mock::{
+    HOST, PORT, ReceivedRequest, Responder, TOPIC, TOPIC_ID, api_versions, coordinator, metadata, serve,
+};
+
 /// Each batch has five records, followed by five offsets without records.
 const BATCH: i64 = 5;
 const STRIDE: i64 = 10;
@@ -66,36 +62,23 @@ struct Leader {
 
 type Shared = Arc<Mutex<Leader>>;
 
-async fn serve(io: Io, leader: Shared) {
-    let address = "0.0.0.0:9092".parse().unwrap();
-    let listener = io.net.bind(address, &ListenOptions::default()).unwrap();
-    while let Ok(accepted) = listener.accept().await {
-        let stream = accepted.into_stream().unwrap();
-        io.tasks
-            .spawn(TaskKind::Workload, serve_connection(stream, leader.clone()));
-    }
-}
-
-async fn serve_connection(mut stream: Stream, leader: Shared) {
-    let mut buffer = BytesMut::new();
-    loop {
-        while buffer.len() >= 4 {
-            let length = i32::from_be_bytes(buffer[..4].try_into().unwrap()) as usize;
-            if buffer.len() < 4 + length {
-                break;
-            }
-            buffer.advance(4);
-            let Some(response) = leader.lock().unwrap().respond(&buffer.split_to(length).freeze()) else {
-                return;
-            };
-            if stream.send(&[Part::Bytes(&response)]).await.is_err() {
-                return;
-            }
-        }
-        buffer.reserve(4096);
-        if !matches!(stream.read_buf(&mut buffer).await, Ok(1..)) {
-            return;
-        }
+impl Responder for Leader {
+    fn respond(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+        let request = ReceivedRequest::parse(frame);
+        Some(match request.api {
+            ApiKey::ApiVersions => request.respond(&api_versions(&[
+                (ApiKey::FindCoordinator, 6),
+                (ApiKey::ShareGroupHeartbeat, 1),
+                (ApiKey::ShareFetch, 2),
+                (ApiKey::ShareAcknowledge, 2),
+            ])),
+            ApiKey::Metadata => request.respond(&metadata(self.is_topic_visible)),
+            ApiKey::FindCoordinator => request.respond(&coordinator()),
+            ApiKey::ShareGroupHeartbeat => request.respond(&self.heartbeat(&request.body())),
+            ApiKey::ShareFetch => request.respond(&self.fetch(&request.body())?),
+            ApiKey::ShareAcknowledge => request.respond(&self.acknowledge(&request.body())),
+            _ => return None,
+        })
     }
 }
 
@@ -111,37 +94,6 @@ impl Leader {
             has_left: false,
             is_topic_visible: true,
         }
-    }
-
-    /// Returns the response frame, or `None` to close the connection.
-    fn respond(&mut self, frame: &Bytes) -> Option<Vec<u8>> {
-        let mut d = Decoder::shared(frame);
-        let (api, header) = decode_request_header(&mut d).unwrap();
-        let version = header.request_api_version;
-        let mut e = Encoder::new();
-        e.i32(0);
-        encode_response_header(&mut e, api, version, header.correlation_id).unwrap();
-        match api {
-            ApiKey::ApiVersions => api_versions().encode(&mut e, version),
-            ApiKey::Metadata => metadata(self.is_topic_visible).encode(&mut e, version),
-            ApiKey::FindCoordinator => coordinator().encode(&mut e, version),
-            ApiKey::ShareGroupHeartbeat => {
-                let request = ShareGroupHeartbeatRequest::decode(&mut d, version).unwrap();
-                self.heartbeat(&request).encode(&mut e, version)
-            }
-            ApiKey::ShareFetch => {
-                let request = ShareFetchRequest::decode(&mut d, version).unwrap();
-                self.fetch(&request)?.encode(&mut e, version)
-            }
-            ApiKey::ShareAcknowledge => {
-                let request = ShareAcknowledgeRequest::decode(&mut d, version).unwrap();
-                self.acknowledge(&request).encode(&mut e, version)
-            }
-            _ => return None,
-        }
-        .unwrap();
-        e.set_i32(0, e.size() as i32 - 4);
-        Some(e.into_vec())
     }
 
     fn heartbeat(&mut self, request: &ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
@@ -306,64 +258,6 @@ fn batch(base_offset: i64) -> Vec<u8> {
     bytes
 }
 
-fn api_versions() -> ApiVersionsResponse {
-    let supported = [
-        (ApiKey::ApiVersions, 4),
-        (ApiKey::Metadata, 12),
-        (ApiKey::FindCoordinator, 6),
-        (ApiKey::ShareGroupHeartbeat, 1),
-        (ApiKey::ShareFetch, 2),
-        (ApiKey::ShareAcknowledge, 2),
-    ];
-    let api = |(key, max_version)| ApiVersion {
-        api_key: key as i16,
-        max_version,
-        ..ApiVersion::default()
-    };
-    ApiVersionsResponse {
-        api_keys: supported.map(api).to_vec(),
-        ..ApiVersionsResponse::default()
-    }
-}
-
-fn metadata(is_topic_visible: bool) -> MetadataResponse {
-    let partition = MetadataResponsePartition {
-        leader_id: 1,
-        ..Default::default()
-    };
-    let topic = MetadataResponseTopic {
-        name: Some("t".to_owned()),
-        topic_id: TOPIC_ID,
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let broker = MetadataResponseBroker {
-        node_id: 1,
-        host: "leader".to_owned(),
-        port: i32::from(PORT),
-        ..Default::default()
-    };
-    MetadataResponse {
-        brokers: vec![broker],
-        controller_id: 1,
-        topics: is_topic_visible.then_some(topic).into_iter().collect(),
-        ..Default::default()
-    }
-}
-
-fn coordinator() -> FindCoordinatorResponse {
-    let coordinator = Coordinator {
-        node_id: 1,
-        host: "leader".to_owned(),
-        port: i32::from(PORT),
-        ..Default::default()
-    };
-    FindCoordinatorResponse {
-        coordinators: vec![coordinator],
-        ..Default::default()
-    }
-}
-
 fn with_leader<F: Future>(
     seed: u64,
     leader: Leader,
@@ -371,21 +265,17 @@ fn with_leader<F: Future>(
     scenario: impl FnOnce(ShareConsumer, Shared) -> F,
 ) -> F::Output {
     sim::run(seed, |simulation| async move {
-        let (server, client_host) = (simulation.host("leader"), simulation.host("client"));
+        let (server, client_host) = (simulation.host(HOST), simulation.host("client"));
         let leader = Arc::new(Mutex::new(leader));
         let io = server.io();
         io.tasks.spawn(TaskKind::Workload, serve(server.io(), leader.clone()));
         klamm_io::time::sleep(Duration::from_millis(1)).await;
-        let config = ClientConfig::new(vec![Endpoint::new("leader", PORT)], EndpointKind::Brokers);
-        let config = (Client::new(client_host.io(), config), ShareConfig::new("g"));
-        let mut consumer = ShareConsumer::new(
-            &config.0,
-            ShareConfig {
-                acknowledgement: mode,
-                ..config.1
-            },
-        );
-        consumer.subscribe(vec!["t".to_owned()]);
+        let config = ClientConfig::new(vec![Endpoint::new(HOST, PORT)], EndpointKind::Brokers);
+        let client = Client::new(client_host.io(), config);
+        let mut config = ShareConfig::new("g");
+        config.acknowledgement = mode;
+        let mut consumer = ShareConsumer::new(&client, config);
+        consumer.subscribe(vec![TOPIC.to_owned()]);
         scenario(consumer, leader).await
     })
 }
@@ -404,31 +294,26 @@ fn are_done(leader: &Shared) -> bool {
 fn all_records_are_accepted() {
     let check = |seed: u64, drop_every: Option<u32>, evict_session_every: Option<u32>| {
         let leader = Leader::new(drop_every, evict_session_every);
-        with_leader(
-            seed,
-            leader,
-            AcknowledgementMode::Implicit,
-            |mut consumer, leader| async move {
-                let mut delivery_counts = BTreeMap::new();
-                for _ in 0..200 {
-                    for AcquiredRecord {
-                        record, delivery_count, ..
-                    } in consumer.poll(Duration::from_millis(300)).await.unwrap()
-                    {
-                        assert_eq!(record.value.as_deref(), Some(record.offset.to_string().as_bytes()));
-                        let before = delivery_counts.insert(record.offset, delivery_count);
-                        assert!(before < Some(delivery_count), "seed {seed}, offset {}", record.offset);
-                    }
-                    if are_done(&leader) {
-                        break;
-                    }
+        with_leader(seed, leader, Implicit, |mut consumer, leader| async move {
+            let mut delivery_counts = BTreeMap::new();
+            for _ in 0..200 {
+                for AcquiredRecord {
+                    record, delivery_count, ..
+                } in consumer.poll(Duration::from_millis(300)).await.unwrap()
+                {
+                    assert_eq!(record.value.as_deref(), Some(record.offset.to_string().as_bytes()));
+                    let before = delivery_counts.insert(record.offset, delivery_count);
+                    assert!(before < Some(delivery_count), "seed {seed}, offset {}", record.offset);
                 }
-                assert!(are_done(&leader), "seed {seed}: {:?}", leader.lock().unwrap());
-                assert_eq!(delivery_counts.len() as i64, END / STRIDE * BATCH, "seed {seed}");
-                consumer.close().await.unwrap();
-                assert!(leader.lock().unwrap().has_left);
-            },
-        );
+                if are_done(&leader) {
+                    break;
+                }
+            }
+            assert!(are_done(&leader), "seed {seed}: {:?}", leader.lock().unwrap());
+            assert_eq!(delivery_counts.len() as i64, END / STRIDE * BATCH, "seed {seed}");
+            consumer.close().await.unwrap();
+            assert!(leader.lock().unwrap().has_left);
+        });
     };
     check(1, None, None);
     check(2, Some(3), None);
@@ -441,40 +326,35 @@ fn all_records_are_accepted() {
 #[test]
 fn explicit_acknowledgements_determine_the_record_states() {
     let leader = Leader::new(None, None);
-    with_leader(
-        1,
-        leader,
-        AcknowledgementMode::Explicit,
-        |mut consumer, leader| async move {
-            let offsets = |records: &[AcquiredRecord]| -> Vec<(i64, i16)> {
-                records.iter().map(|r| (r.record.offset, r.delivery_count)).collect()
-            };
-            let poll = Duration::from_secs(1);
-            let records = consumer.poll(poll).await.unwrap();
-            assert_eq!(offsets(&records)[..3], [(0, 1), (1, 1), (2, 1)]);
-            consumer.acknowledge(&records[0], AcknowledgeType::Release);
-            consumer.acknowledge(&records[1], AcknowledgeType::Renew);
-            consumer.acknowledge(&records[2], AcknowledgeType::Reject);
-            consumer.commit().await.unwrap();
-            let results = consumer.take_acknowledgement_results();
-            assert_eq!(
-                (results[0].offsets.as_slice(), results[0].error_code),
-                (&[0, 1, 2][..], ErrorCode::NONE)
-            );
-            let renewed = consumer.poll(poll).await.unwrap();
-            assert_eq!(offsets(&renewed), [(1, 1)]);
-            consumer.acknowledge(&renewed[0], AcknowledgeType::Accept);
-            let redelivered = consumer.poll(poll).await.unwrap();
-            assert_eq!(offsets(&redelivered)[0], (0, 2));
-            consumer.close().await.unwrap();
-            let leader = leader.lock().unwrap();
-            let states: Vec<State> = (0..4).map(|offset| leader.offsets[&offset].0).collect();
-            assert_eq!(
-                states,
-                [State::Available, State::Done(1), State::Done(3), State::Available]
-            );
-        },
-    );
+    with_leader(1, leader, Explicit, |mut consumer, leader| async move {
+        let offsets = |records: &[AcquiredRecord]| -> Vec<(i64, i16)> {
+            records.iter().map(|r| (r.record.offset, r.delivery_count)).collect()
+        };
+        let poll = Duration::from_secs(1);
+        let records = consumer.poll(poll).await.unwrap();
+        assert_eq!(offsets(&records)[..3], [(0, 1), (1, 1), (2, 1)]);
+        consumer.acknowledge(&records[0], AcknowledgeType::Release);
+        consumer.acknowledge(&records[1], AcknowledgeType::Renew);
+        consumer.acknowledge(&records[2], AcknowledgeType::Reject);
+        consumer.commit().await.unwrap();
+        let results = consumer.take_acknowledgement_results();
+        assert_eq!(
+            (results[0].offsets.as_slice(), results[0].error_code),
+            (&[0, 1, 2][..], ErrorCode::NONE)
+        );
+        let renewed = consumer.poll(poll).await.unwrap();
+        assert_eq!(offsets(&renewed), [(1, 1)]);
+        consumer.acknowledge(&renewed[0], AcknowledgeType::Accept);
+        let redelivered = consumer.poll(poll).await.unwrap();
+        assert_eq!(offsets(&redelivered)[0], (0, 2));
+        consumer.close().await.unwrap();
+        let leader = leader.lock().unwrap();
+        let states: Vec<State> = (0..4).map(|offset| leader.offsets[&offset].0).collect();
+        assert_eq!(
+            states,
+            [State::Available, State::Done(1), State::Done(3), State::Available]
+        );
+    });
 }
 
 #[test]
@@ -483,14 +363,9 @@ fn an_assigned_topic_is_consumed_once_it_is_in_the_metadata() {
         is_topic_visible: false,
         ..Leader::new(None, None)
     };
-    with_leader(
-        1,
-        leader,
-        AcknowledgementMode::Implicit,
-        |mut consumer, leader| async move {
-            assert!(consumer.poll(Duration::from_secs(3)).await.unwrap().is_empty());
-            leader.lock().unwrap().is_topic_visible = true;
-            assert!(!consumer.poll(Duration::from_secs(10)).await.unwrap().is_empty());
-        },
-    );
+    with_leader(1, leader, Implicit, |mut consumer, leader| async move {
+        assert!(consumer.poll(Duration::from_secs(3)).await.unwrap().is_empty());
+        leader.lock().unwrap().is_topic_visible = true;
+        assert!(!consumer.poll(Duration::from_secs(10)).await.unwrap().is_empty());
+    });
 }

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use klamm_client::{
     Client, ClientConfig, ClientError, Connection, ConnectionConfig, Endpoint, EndpointKind, Producer, ProducerConfig,
     ProducerRecord, Target,
 };
-use klamm_io::{Io, ListenOptions, Part, Stream, TaskKind, sim};
-use klamm_protocol::header::{decode_request_header, encode_response_header};
+use klamm_io::{Io, ListenOptions, TaskKind, sim};
+use klamm_protocol::ApiKey;
 use klamm_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use klamm_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use klamm_protocol::messages::metadata_request::MetadataRequest;
@@ -21,11 +21,11 @@ use klamm_protocol::messages::metadata_response::{
 };
 use klamm_protocol::messages::produce_request::ProduceRequest;
 use klamm_protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
-use klamm_protocol::{ApiKey, Decoder, Encoder, Message};
 use klamm_records::{Batches, DecompressionLimits};
 use klamm_types::{ErrorCode, Uuid};
 
-const PORT: u16 = 9092;
+use crate::mock::{PORT, ReceivedRequest, Responder, serve};
+
 /// The only topic that the broker does not have.
 const MISSING: &str = "missing";
 const PARTITIONS: i32 = 2;
@@ -64,89 +64,44 @@ struct BrokerState {
 
 type Broker = Arc<Mutex<BrokerState>>;
 
-async fn serve(io: Io, broker: Broker) {
-    let address = "0.0.0.0:9092".parse().unwrap();
-    let listener = io.net.bind(address, &ListenOptions::default()).unwrap();
-    while let Ok(accepted) = listener.accept().await {
-        let stream = accepted.into_stream().unwrap();
-        io.tasks
-            .spawn(TaskKind::Workload, serve_connection(stream, broker.clone()));
-    }
-}
-
-async fn serve_connection(mut stream: Stream, broker: Broker) {
-    let mut buffer = BytesMut::new();
-    loop {
-        while buffer.len() >= 4 {
-            let length = i32::from_be_bytes(buffer[..4].try_into().unwrap()) as usize;
-            if buffer.len() < 4 + length {
-                break;
+impl Responder for BrokerState {
+    fn respond(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+        let mut request = ReceivedRequest::parse(frame);
+        Some(match request.api {
+            ApiKey::ApiVersions if request.version > self.api_versions_max => {
+                request.version = 0;
+                request.respond(&self.api_versions(ErrorCode::UNSUPPORTED_VERSION))
             }
-            buffer.advance(4);
-            let Some(response) = broker.lock().unwrap().respond(&buffer.split_to(length).freeze()) else {
-                return;
-            };
-            if !response.is_empty() && stream.send(&[Part::Bytes(&response)]).await.is_err() {
-                return;
+            ApiKey::ApiVersions => request.respond(&self.api_versions(ErrorCode::NONE)),
+            _ if self.is_unresponsive => Vec::new(),
+            ApiKey::Metadata => {
+                self.metadata_requests += 1;
+                request.respond(&metadata(&request.body()))
             }
-        }
-        buffer.reserve(4096);
-        if !matches!(stream.read_buf(&mut buffer).await, Ok(1..)) {
-            return;
-        }
+            ApiKey::InitProducerId if self.truncates_producer_ids => request.respond_with(|_| ()),
+            ApiKey::InitProducerId => {
+                self.producers += 1;
+                request.respond(&InitProducerIdResponse {
+                    producer_id: self.producers,
+                    ..Default::default()
+                })
+            }
+            ApiKey::Produce => request.respond(&self.produce(&request.body())?),
+            _ => return None,
+        })
     }
 }
 
 impl BrokerState {
-    /// Returns the response frame, an empty frame for no response, or `None` to close the connection.
-    fn respond(&mut self, frame: &Bytes) -> Option<Vec<u8>> {
-        let mut d = Decoder::shared(frame);
-        let (api, header) = decode_request_header(&mut d).unwrap();
-        if self.is_unresponsive && api != ApiKey::ApiVersions {
-            return Some(Vec::new());
-        }
-        let version = header.request_api_version;
-        let respond = |version, body: &dyn Fn(&mut Encoder)| {
-            let mut e = Encoder::new();
-            e.i32(0);
-            encode_response_header(&mut e, api, version, header.correlation_id).unwrap();
-            body(&mut e);
-            e.set_i32(0, e.size() as i32 - 4);
-            Some(e.into_vec())
-        };
-        match api {
-            ApiKey::ApiVersions => {
-                let is_supported = version <= self.api_versions_max;
-                let (version, response) = (if is_supported { version } else { 0 }, self.api_versions(is_supported));
-                respond(version, &|e| response.encode(e, version).unwrap())
-            }
-            ApiKey::Metadata => {
-                self.metadata_requests += 1;
-                let request = MetadataRequest::decode(&mut d, version).unwrap();
-                let response = metadata(&request);
-                respond(version, &|e| response.encode(e, version).unwrap())
-            }
-            ApiKey::InitProducerId => {
-                if self.truncates_producer_ids {
-                    return respond(version, &|_| ());
-                }
-                self.producers += 1;
-                let response = InitProducerIdResponse {
-                    producer_id: self.producers,
-                    ..Default::default()
-                };
-                respond(version, &|e| response.encode(e, version).unwrap())
-            }
-            ApiKey::Produce => {
-                let request = ProduceRequest::decode(&mut d, version).unwrap();
-                let response = self.produce(&request)?;
-                respond(version, &|e| response.encode(e, version).unwrap())
-            }
-            _ => None,
+    /// Returns a broker without faults that supports version 4 of ApiVersions.
+    fn current() -> Self {
+        Self {
+            api_versions_max: 4,
+            ..Self::default()
         }
     }
 
-    fn api_versions(&self, is_supported: bool) -> ApiVersionsResponse {
+    fn api_versions(&self, error: ErrorCode) -> ApiVersionsResponse {
         let supported = [
             (ApiKey::Produce, 3, 12),
             (ApiKey::Metadata, 0, 12),
@@ -160,11 +115,7 @@ impl BrokerState {
             ..ApiVersion::default()
         };
         ApiVersionsResponse {
-            error_code: if is_supported {
-                0
-            } else {
-                ErrorCode::UNSUPPORTED_VERSION.0
-            },
+            error_code: error.0,
             api_keys: supported.map(api).to_vec(),
             ..ApiVersionsResponse::default()
         }
@@ -281,6 +232,20 @@ fn with_broker<F: Future>(seed: u64, state: BrokerState, scenario: impl FnOnce(I
     })
 }
 
+fn record(topic: &str, partition: Option<i32>) -> ProducerRecord {
+    ProducerRecord {
+        topic: topic.to_owned(),
+        partition,
+        value: Some(Bytes::from_static(b"x")),
+        ..ProducerRecord::default()
+    }
+}
+
+async fn connect(io: &Io) -> Connection {
+    let opened = Connection::open(io, "broker", PORT, ConnectionConfig::default()).await;
+    opened.unwrap()
+}
+
 fn client(io: &Io) -> Client {
     let mut config = ClientConfig::new(vec![Endpoint::new("broker", PORT)], EndpointKind::Brokers);
     config.connection.request_timeout = Duration::from_secs(5);
@@ -295,9 +260,7 @@ fn versions_are_negotiated() {
             ..BrokerState::default()
         };
         with_broker(1, state, |io, _| async move {
-            let connection = Connection::open(&io, "broker", PORT, ConnectionConfig::default())
-                .await
-                .unwrap();
+            let connection = connect(&io).await;
             assert_eq!(connection.versions().get(&(ApiKey::Produce as i16)), Some(&(3, 12)));
             assert_eq!(connection.negotiated_version::<ProduceRequest>().unwrap(), 12);
             assert_eq!(connection.negotiated_version::<MetadataRequest>().unwrap(), 12);
@@ -308,11 +271,7 @@ fn versions_are_negotiated() {
 
 #[test]
 fn requests_share_a_connection() {
-    let state = BrokerState {
-        api_versions_max: 4,
-        ..BrokerState::default()
-    };
-    with_broker(2, state, |io, _| async move {
+    with_broker(2, BrokerState::current(), |io, _| async move {
         let client = client(&io);
         let connection = client.connection(Target::Any).await.unwrap();
         let mut responses = Vec::new();
@@ -341,14 +300,11 @@ fn requests_share_a_connection() {
 #[test]
 fn a_request_timeout_closes_the_connection() {
     let state = BrokerState {
-        api_versions_max: 4,
         is_unresponsive: true,
-        ..BrokerState::default()
+        ..BrokerState::current()
     };
     with_broker(3, state, |io, _| async move {
-        let connection = Connection::open(&io, "broker", PORT, ConnectionConfig::default())
-            .await
-            .unwrap();
+        let connection = connect(&io).await;
         let start = io.clock.monotonic();
         let outcome = connection.send(&MetadataRequest::default()).await;
         assert!(
@@ -375,10 +331,9 @@ fn an_unreachable_cluster_causes_a_timeout() {
 fn records_arrive_once_and_in_order() {
     let check = |seed: u64, drop_every: Option<u32>, reject_every: Option<u32>| {
         let state = BrokerState {
-            api_versions_max: 4,
             drop_every,
             reject_every,
-            ..BrokerState::default()
+            ..BrokerState::current()
         };
         with_broker(seed, state, |io, broker| async move {
             let config = ProducerConfig {
@@ -426,11 +381,7 @@ fn records_arrive_once_and_in_order() {
 
 #[test]
 fn a_busy_partition_does_not_starve_the_others() {
-    let state = BrokerState {
-        api_versions_max: 4,
-        ..BrokerState::default()
-    };
-    with_broker(24, state, |io, broker| async move {
+    with_broker(24, BrokerState::current(), |io, broker| async move {
         // Limit each request to one record.
         let config = ProducerConfig {
             batch_bytes: 1,
@@ -442,13 +393,7 @@ fn a_busy_partition_does_not_starve_the_others() {
         let mut deliveries = Vec::new();
         for (partition, count) in [(0, 50), (1, 1), (0, 500)] {
             for _ in 0..count {
-                let record = ProducerRecord {
-                    topic: "t".to_owned(),
-                    partition: Some(partition),
-                    value: Some(Bytes::from_static(b"x")),
-                    ..ProducerRecord::default()
-                };
-                deliveries.push(producer.send(record, 0).await.unwrap());
+                deliveries.push(producer.send(record("t", Some(partition)), 0).await.unwrap());
             }
             klamm_io::time::sleep(Duration::from_micros(10)).await;
         }
@@ -461,9 +406,8 @@ fn a_busy_partition_does_not_starve_the_others() {
 #[test]
 fn a_producer_without_retries_still_refreshes_the_leader() {
     let state = BrokerState {
-        api_versions_max: 4,
         reject_every: Some(1),
-        ..BrokerState::default()
+        ..BrokerState::current()
     };
     with_broker(22, state, |io, broker| async move {
         let config = ProducerConfig {
@@ -473,12 +417,7 @@ fn a_producer_without_retries_still_refreshes_the_leader() {
         let producer = Producer::new(client(&io), config);
         let mut metadata_requests = Vec::new();
         for _ in 0..3 {
-            let record = ProducerRecord {
-                topic: "t".to_owned(),
-                value: Some(Bytes::from_static(b"x")),
-                ..Default::default()
-            };
-            let rejected = producer.send(record, 0).await.unwrap().await.unwrap_err();
+            let rejected = producer.send(record("t", None), 0).await.unwrap().await.unwrap_err();
             assert_eq!(rejected.code(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             metadata_requests.push(broker.lock().unwrap().metadata_requests);
         }
@@ -493,11 +432,7 @@ fn a_producer_without_retries_still_refreshes_the_leader() {
 /// sequence number.
 #[test]
 fn a_producer_continues_after_a_delivery_timeout() {
-    let state = BrokerState {
-        api_versions_max: 4,
-        ..BrokerState::default()
-    };
-    with_broker(25, state, |io, broker| async move {
+    with_broker(25, BrokerState::current(), |io, broker| async move {
         let config = ProducerConfig {
             delivery_timeout: Duration::from_secs(5),
             ..ProducerConfig::default()
@@ -505,13 +440,7 @@ fn a_producer_continues_after_a_delivery_timeout() {
         let producer = Producer::new(client(&io), config);
         for (reject_every, is_delivered) in [(None, true), (Some(1), false), (None, true)] {
             broker.lock().unwrap().reject_every = reject_every;
-            let record = ProducerRecord {
-                topic: "t".to_owned(),
-                partition: Some(0),
-                value: Some(Bytes::from_static(b"x")),
-                ..Default::default()
-            };
-            let outcome = producer.send(record, 0).await.unwrap().await;
+            let outcome = producer.send(record("t", Some(0)), 0).await.unwrap().await;
             assert_eq!(outcome.is_ok(), is_delivered, "{outcome:?}");
         }
     });
@@ -522,19 +451,12 @@ fn a_producer_continues_after_a_delivery_timeout() {
 #[test]
 fn a_record_waits_while_no_producer_id_is_available() {
     let state = BrokerState {
-        api_versions_max: 4,
         truncates_producer_ids: true,
-        ..BrokerState::default()
+        ..BrokerState::current()
     };
     with_broker(27, state, |io, broker| async move {
         let producer = Producer::new(client(&io), ProducerConfig::default());
-        let record = ProducerRecord {
-            topic: "t".to_owned(),
-            partition: Some(0),
-            value: Some(Bytes::from_static(b"x")),
-            ..Default::default()
-        };
-        let outcome = producer.send(record, 0).await.unwrap();
+        let outcome = producer.send(record("t", Some(0)), 0).await.unwrap();
         klamm_io::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(broker.lock().unwrap().producers, 0);
         broker.lock().unwrap().truncates_producer_ids = false;
@@ -546,30 +468,25 @@ fn a_record_waits_while_no_producer_id_is_available() {
 /// the record as a duplicate under a new ID.
 #[test]
 fn a_delivery_timeout_does_not_duplicate_another_record() {
-    let state = BrokerState {
-        api_versions_max: 4,
-        ..BrokerState::default()
-    };
-    with_broker(26, state, |io, broker| async move {
+    with_broker(26, BrokerState::current(), |io, broker| async move {
         let config = ProducerConfig {
             delivery_timeout: Duration::from_secs(5),
             ..ProducerConfig::default()
         };
         let producer = Producer::new(client(&io), config);
-        let record = |partition| ProducerRecord {
-            topic: "t".to_owned(),
-            partition: Some(partition),
-            value: Some(Bytes::from_static(b"x")),
-            ..Default::default()
-        };
         for partition in 0..PARTITIONS {
-            producer.send(record(partition), 0).await.unwrap().await.unwrap();
+            producer
+                .send(record("t", Some(partition)), 0)
+                .await
+                .unwrap()
+                .await
+                .unwrap();
         }
         broker.lock().unwrap().rejected = Some(0);
-        let late = producer.send(record(0), 0).await.unwrap();
+        let late = producer.send(record("t", Some(0)), 0).await.unwrap();
         klamm_io::time::sleep(Duration::from_millis(4900)).await;
         broker.lock().unwrap().loses_responses = true;
-        let in_doubt = producer.send(record(1), 0).await.unwrap();
+        let in_doubt = producer.send(record("t", Some(1)), 0).await.unwrap();
         late.await.unwrap_err();
         broker.lock().unwrap().loses_responses = false;
         in_doubt.await.unwrap();
@@ -581,11 +498,7 @@ fn a_delivery_timeout_does_not_duplicate_another_record() {
 /// record.
 #[test]
 fn records_wait_for_a_missing_topic_concurrently() {
-    let state = BrokerState {
-        api_versions_max: 4,
-        ..BrokerState::default()
-    };
-    with_broker(23, state, |io, _| async move {
+    with_broker(23, BrokerState::current(), |io, _| async move {
         let config = ProducerConfig {
             block_max: Duration::from_secs(9),
             ..ProducerConfig::default()
@@ -594,12 +507,7 @@ fn records_wait_for_a_missing_topic_concurrently() {
         let start = io.clock.monotonic();
         let mut deliveries = Vec::new();
         for _ in 0..20 {
-            let record = ProducerRecord {
-                topic: MISSING.to_owned(),
-                value: Some(Bytes::from_static(b"x")),
-                ..Default::default()
-            };
-            deliveries.push(producer.send(record, 0).await.unwrap());
+            deliveries.push(producer.send(record(MISSING, None), 0).await.unwrap());
         }
         for delivery in deliveries {
             let outcome = delivery.await;
@@ -617,18 +525,9 @@ fn records_wait_for_a_missing_topic_concurrently() {
 
 #[test]
 fn a_producer_that_is_dropped_still_sends() {
-    let state = BrokerState {
-        api_versions_max: 4,
-        ..BrokerState::default()
-    };
-    with_broker(21, state, |io, broker| async move {
+    with_broker(21, BrokerState::current(), |io, broker| async move {
         let producer = Producer::new(client(&io), ProducerConfig::default());
-        let record = ProducerRecord {
-            topic: "t".to_owned(),
-            value: Some(Bytes::from_static(b"x")),
-            ..Default::default()
-        };
-        let delivery = producer.send(record, 0).await.unwrap();
+        let delivery = producer.send(record("t", None), 0).await.unwrap();
         drop(producer);
         assert_eq!(delivery.await.unwrap().offset, 0);
         assert_eq!(broker.lock().unwrap().logs.values().map(Vec::len).sum::<usize>(), 1);
@@ -701,14 +600,8 @@ fn a_frozen_bootstrap_server_does_not_block_the_others() {
 /// Tests that a connection closes when its tasks are aborted, which happens when their network thread is removed.
 #[test]
 fn a_connection_closes_when_its_tasks_are_aborted() {
-    let state = BrokerState {
-        api_versions_max: 4,
-        ..BrokerState::default()
-    };
-    with_broker(27, state, |io, _| async move {
-        let connection = Connection::open(&io, "broker", PORT, ConnectionConfig::default())
-            .await
-            .unwrap();
+    with_broker(27, BrokerState::current(), |io, _| async move {
+        let connection = connect(&io).await;
         assert!(!connection.is_closed());
         io.tasks.abort_all();
         klamm_io::time::sleep(Duration::from_millis(1)).await;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use klamm_client::{Client, ClientConfig, CurrentBroker, Endpoint, EndpointKind, LeaderCheck, UnknownView};
 use klamm_io::sim::{self, Simulation};
-use klamm_protocol::header::{decode_request_header, encode_response_header};
-use klamm_protocol::messages::api_versions_response::ApiVersion;
+use klamm_protocol::ApiKey;
 use klamm_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use klamm_protocol::messages::describe_log_dirs_response::{DescribeLogDirsResult, DescribeLogDirsTopic};
 use klamm_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
@@ -15,10 +14,11 @@ use klamm_protocol::messages::{
     ApiVersionsResponse, DescribeAclsResponse, DescribeClusterResponse, DescribeLogDirsResponse,
     DescribeQuorumResponse, ListConfigResourcesResponse, MetadataRequest, MetadataResponse,
 };
-use klamm_protocol::{ApiKey, Decoder, Encoder, Message};
 use klamm_types::ErrorCode;
 
 use Condition::*;
+
+use crate::mock::{ReceivedRequest, api_versions};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
@@ -52,63 +52,43 @@ impl MockBroker {
     }
 
     fn respond(self, frame: &[u8], now_ms: i64) -> Option<Vec<u8>> {
-        let mut d = Decoder::new(frame);
-        let (api, header) = decode_request_header(&mut d).unwrap();
-        let (version, mut e) = (header.request_api_version, Encoder::new());
-        e.i32(0);
-        encode_response_header(&mut e, api, version, header.correlation_id).unwrap();
-        let error_code = self.code_if(Denies(api), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        let encoded = match api {
-            ApiKey::ApiVersions => self.api_versions().encode(&mut e, version),
-            ApiKey::Metadata => {
-                let request = MetadataRequest::decode(&mut d, version).unwrap();
-                self.metadata(request).encode(&mut e, version)
-            }
+        let request = ReceivedRequest::parse(frame);
+        let error_code = self.code_if(Denies(request.api), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        Some(match request.api {
+            ApiKey::ApiVersions => request.respond(&self.api_versions()),
+            ApiKey::Metadata => request.respond(&self.metadata(request.body())),
             ApiKey::DescribeQuorum if self.is(NoLeader) => return None,
-            ApiKey::DescribeQuorum => self.quorum(error_code, now_ms).encode(&mut e, version),
-            ApiKey::DescribeCluster => self.cluster().encode(&mut e, version),
-            ApiKey::DescribeLogDirs => self.log_dirs().encode(&mut e, version),
-            ApiKey::DescribeAcls => DescribeAclsResponse {
+            ApiKey::DescribeQuorum => request.respond(&self.quorum(error_code, now_ms)),
+            ApiKey::DescribeCluster => request.respond(&self.cluster()),
+            ApiKey::DescribeLogDirs => request.respond(&self.log_dirs()),
+            ApiKey::DescribeAcls => request.respond(&DescribeAclsResponse {
                 error_code: self.code_if(NoAuthorizer, ErrorCode::SECURITY_DISABLED),
                 ..Default::default()
-            }
-            .encode(&mut e, version),
-            ApiKey::ListConfigResources => ListConfigResourcesResponse {
+            }),
+            ApiKey::ListConfigResources => request.respond(&ListConfigResourcesResponse {
                 error_code,
                 config_resources: vec![ConfigResource {
                     resource_name: "late".to_owned(),
                     ..Default::default()
                 }],
                 ..Default::default()
-            }
-            .encode(&mut e, version),
+            }),
             api => panic!("unexpected {api} request"),
-        };
-        encoded.unwrap();
-        e.set_i32(0, i32::try_from(e.size() - 4).unwrap());
-        Some(e.into_vec())
+        })
     }
 
     fn api_versions(self) -> ApiVersionsResponse {
         let newer = i16::from(!self.is(Old));
         let apis = [
-            (ApiKey::ApiVersions, 4),
-            (ApiKey::Metadata, 12),
             (ApiKey::DescribeQuorum, 2),
             (ApiKey::DescribeCluster, 1 + newer),
             (ApiKey::DescribeLogDirs, 4),
             (ApiKey::DescribeAcls, 3),
             (ApiKey::ListConfigResources, newer),
         ];
-        let apis = apis.map(|(api, max_version)| ApiVersion {
-            api_key: api as i16,
-            max_version,
-            ..Default::default()
-        });
         ApiVersionsResponse {
-            api_keys: apis.into(),
             finalized_features_epoch: if self.is(Stale) { 98 } else { 99 },
-            ..Default::default()
+            ..api_versions(&apis)
         }
     }
 
