@@ -3,23 +3,18 @@
 //! `tests/dump_log` holds a partition with transactions, a cluster metadata snapshot and a partition of
 //! `__consumer_offsets`, all written by Kafka 4.3.1, along with the output of its `kafka-dump-log`.
 
-use klamm_io::Io;
-use klamm_tools::{Terminal, execute};
+use crate::runner::run_tool;
 
 /// Runs the tool on files in `tests/dump_log`. Returns its exit code, standard output and standard error. Paths in the
 /// output are rewritten to match the paths in the recorded output of Kafka's tool.
 fn dump(files: &[&str], options: &[&str]) -> (u8, String, String) {
     let root = format!("{}/tests/dump_log/", env!("CARGO_MANIFEST_DIR"));
     let paths: Vec<String> = files.iter().map(|file| format!("{root}{file}")).collect();
-    let mut args = vec!["--files".to_owned(), paths.join(",")];
-    args.extend(options.iter().map(|option| (*option).to_owned()));
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = klamm_io::block_on(async {
-        let mut terminal = Terminal::in_memory(&mut out, &mut err, Io::real(1).unwrap());
-        execute("dump-log", &args, &mut terminal).await
-    });
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap().replace(&root, "");
-    (code.unwrap(), text(out), text(err))
+    let paths = paths.join(",");
+    let mut args = vec!["--files", paths.as_str()];
+    args.extend_from_slice(options);
+    let (code, out, err) = run_tool("dump-log", &args, "");
+    (code, out.replace(&root, ""), err.replace(&root, ""))
 }
 
 #[test]

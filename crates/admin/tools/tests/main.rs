@@ -2,4 +2,5 @@
 
 mod dump_log;
 mod metadata_shell;
+mod runner;
 mod storage;

@@ -2,26 +2,12 @@
 //! `metadata_shell/` directory holds a snapshot that a broker of that release wrote, the commands to run, and Kafka's
 //! output for those commands.
 
-use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
-use klamm_io::Io;
-use klamm_tools::{Terminal, execute};
+use crate::runner::run_tool;
 
-/// Runs the tool and returns its exit code, standard output and standard error.
 fn shell(args: &[&str], input: &str) -> (u8, String, String) {
-    let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let input = Cursor::new(input.as_bytes().to_vec());
-    let code = klamm_io::block_on(async {
-        let mut terminal = Terminal {
-            input: Box::new(input),
-            ..Terminal::in_memory(&mut out, &mut err, Io::real(1).unwrap())
-        };
-        execute("metadata-shell", &args, &mut terminal).await
-    });
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (code.unwrap(), text(out), text(err))
+    run_tool("metadata-shell", args, input)
 }
 
 fn fixture(name: &str) -> PathBuf {

@@ -2,19 +2,13 @@
 
 use std::path::Path;
 
-use klamm_io::Io;
-use klamm_tools::{Terminal, execute};
+use crate::runner::run_tool;
 
-/// Runs the tool and returns its exit code, standard output and standard error.
-fn storage(args: &[&str]) -> (u8, String, String) {
-    let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = klamm_io::block_on(async {
-        let mut terminal = Terminal::in_memory(&mut out, &mut err, Io::real(1).unwrap());
-        execute("storage", &args, &mut terminal).await
-    });
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (code.unwrap(), text(out), text(err))
+/// Runs `storage format` with the space-separated `options`.
+fn format_storage(config: &str, options: &str) -> (u8, String, String) {
+    let mut args = vec!["format", "-t", "NRKYJUxCS0SPNH2sUVRQLg", "-c", config];
+    args.extend(options.split(' '));
+    run_tool("storage", &args, "")
 }
 
 fn properties(root: &Path, log_dirs: &str) -> String {
@@ -44,20 +38,11 @@ fn scram_credentials_match_kafka() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
     let config = properties(root.path(), &data.display().to_string());
-    let (code, out, err) = storage(&[
-        "format",
-        "-t",
-        "NRKYJUxCS0SPNH2sUVRQLg",
-        "-c",
+    let (code, out, err) = format_storage(
         &config,
-        "-r",
-        "4.3-IV0",
-        "--standalone",
-        "--add-scram",
-        "SCRAM-SHA-256=[name=alice,password=secret,salt=c2FsdHNhbHQ=]",
-        "--add-scram",
-        "SCRAM-SHA-512=[name=\"bob\",iterations=5000,salt=c2FsdHNhbHQ=,saltedpassword=AAECAwQFBgc=]",
-    ]);
+        "-r 4.3-IV0 --standalone --add-scram SCRAM-SHA-256=[name=alice,password=secret,salt=c2FsdHNhbHQ=] \
+         --add-scram SCRAM-SHA-512=[name=\"bob\",iterations=5000,salt=c2FsdHNhbHQ=,saltedpassword=AAECAwQFBgc=]",
+    );
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     let bob = "ApiMessageAndVersion(UserScramCredentialRecord(name='bob', mechanism=2, salt=(redacted), \
                storedKey=(redacted), serverKey=(redacted), iterations=5000) at version 0)], metadataVersionLevel=30, \
@@ -72,18 +57,7 @@ fn scram_credentials_match_kafka() {
 fn scram_credentials_require_a_release_that_supports_them() {
     let root = tempfile::tempdir().unwrap();
     let config = properties(root.path(), &root.path().join("data").display().to_string());
-    let (code, _, err) = storage(&[
-        "format",
-        "-t",
-        "NRKYJUxCS0SPNH2sUVRQLg",
-        "-c",
-        &config,
-        "-r",
-        "3.4",
-        "--standalone",
-        "-S",
-        "SCRAM-SHA-256=[name=a,password=x]",
-    ]);
+    let (code, _, err) = format_storage(&config, "-r 3.4 --standalone -S SCRAM-SHA-256=[name=a,password=x]");
     let expected = "SCRAM is only supported in metadata.version 3.5-IV2 or later.\n";
     assert_eq!((code, err.as_str()), (1, expected));
 }
@@ -95,17 +69,7 @@ fn every_directory_is_reported_as_it_is_formatted() {
         .map(|number| root.path().join(format!("d{number:02}")).display().to_string())
         .collect();
     let config = properties(root.path(), &dirs.join(","));
-    let format = [
-        "format",
-        "-t",
-        "NRKYJUxCS0SPNH2sUVRQLg",
-        "-c",
-        &config,
-        "-r",
-        "4.2",
-        "--standalone",
-    ];
-    let (code, out, _) = storage(&format);
+    let (code, out, _) = format_storage(&config, "-r 4.2 --standalone");
     assert_eq!(code, 0);
     let lines: Vec<&str> = out.lines().filter(|line| line.starts_with("Formatting ")).collect();
     let expected = format!(
@@ -114,8 +78,7 @@ fn every_directory_is_reported_as_it_is_formatted() {
     );
     assert_eq!(lines.len(), 20);
     assert_eq!(lines[0], expected);
-    let again: Vec<&str> = format.iter().copied().chain(["--ignore-formatted"]).collect();
-    let (code, out, _) = storage(&again);
+    let (code, out, _) = format_storage(&config, "-r 4.2 --standalone --ignore-formatted");
     assert_eq!(
         (code, out.as_str()),
         (0, "All of the log directories are already formatted.\n")
@@ -126,15 +89,10 @@ fn every_directory_is_reported_as_it_is_formatted() {
 fn duplicate_initial_controller_is_rejected() {
     let root = tempfile::tempdir().unwrap();
     let config = properties(root.path(), &root.path().join("data").display().to_string());
-    let (code, _, err) = storage(&[
-        "format",
-        "-t",
-        "NRKYJUxCS0SPNH2sUVRQLg",
-        "-c",
+    let (code, _, err) = format_storage(
         &config,
-        "--initial-controllers",
-        "1@a:9093:5L6g3nShT-eMCtK--X86sw,1@b:9093:NRKYJUxCS0SPNH2sUVRQLg",
-    ]);
+        "--initial-controllers 1@a:9093:5L6g3nShT-eMCtK--X86sw,1@b:9093:NRKYJUxCS0SPNH2sUVRQLg",
+    );
     assert_eq!(code, 1);
     assert!(err.contains("Node id 1 was specified more than once."), "{err}");
 }
@@ -144,11 +102,11 @@ fn info_is_printed_as_json() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data").display().to_string();
     let config = properties(root.path(), &data);
-    let info = || storage(&["info", "-c", &config, "--json"]);
+    let info = || run_tool("storage", &["info", "-c", &config, "--json"], "");
     let missing =
         format!(r#"{{"directories":[],"clusterId":null,"nodeId":null,"problems":["{data} does not exist"]}}"#);
     assert_eq!(info(), (1, missing + "\n", String::new()));
-    storage(&["format", "--standalone", "-t", "NRKYJUxCS0SPNH2sUVRQLg", "-c", &config]);
+    format_storage(&config, "--standalone");
     let formatted =
         format!(r#"{{"directories":["{data}"],"clusterId":"NRKYJUxCS0SPNH2sUVRQLg","nodeId":1,"problems":[]}}"#);
     assert_eq!(info(), (0, formatted + "\n", String::new()));
