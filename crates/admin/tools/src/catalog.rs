@@ -1,6 +1,12 @@
 //! The catalog of tools: all tools that Apache Kafka 4.4 has a script for, some tools that older guides mention, and
 //! Klamm's own tools. Each entry has a description, or names an alternative if Klamm does not include the tool.
 
+use crate::balance::Action;
+use crate::failure::{Failure, Outcome};
+use crate::options::Opt;
+use crate::subcommands::Program;
+use crate::terminal::Terminal;
+
 /// One of Kafka's tools.
 #[derive(Clone, Copy, Debug)]
 pub struct Tool {
@@ -39,218 +45,136 @@ impl Tool {
     }
 }
 
-const fn included(name: &'static str, class: &'static str, about: &'static str) -> Tool {
-    Tool {
-        name,
-        class,
-        about,
-        is_included: true,
-    }
+/// The definition of a tool's command line.
+pub(crate) enum CommandLine {
+    Options(&'static [Opt]),
+    Actions(&'static [Opt], &'static [Action]),
+    Program(&'static Program),
+    /// The options depend on whether the first argument is `explain`.
+    Acls,
+    /// The tool parses its arguments by itself.
+    MetadataShell,
 }
 
-const fn unavailable(name: &'static str, class: &'static str, about: &'static str) -> Tool {
-    Tool {
-        name,
-        class,
-        about,
-        is_included: false,
-    }
+/// Builds a [`CommandLine`] from the constants of a tool's module.
+macro_rules! command_line {
+    (Options, $($module:tt)+) => { CommandLine::Options($($module)+::OPTIONS) };
+    (Actions, $($module:tt)+) => { CommandLine::Actions($($module)+::OPTIONS, $($module)+::ACTIONS) };
+    (Program, $($module:tt)+) => { CommandLine::Program(&$($module)+::PROGRAM) };
+    ($kind:ident, $($module:tt)+) => { CommandLine::$kind };
 }
 
-pub const TOOLS: &[Tool] = &[
-    included(
-        "topics",
-        "TopicCommand",
-        "Create, list, describe, alter and delete topics",
-    ),
-    included(
-        "console-producer",
-        "ConsoleProducer",
-        "Produce records from lines of standard input",
-    ),
-    included("console-consumer", "ConsoleConsumer", "Consume records and print them"),
-    included(
-        "console-share-consumer",
-        "ConsoleShareConsumer",
-        "Consume records in a share group and print them",
-    ),
-    included(
-        "consumer-groups",
-        "ConsumerGroupCommand",
-        "List, describe and delete consumer groups, and reset their offsets",
-    ),
-    included(
-        "share-groups",
-        "ShareGroupCommand",
-        "List, describe and delete share groups, and reset their offsets",
-    ),
-    included(
-        "streams-groups",
-        "StreamsGroupCommand",
-        "List, describe and delete streams groups, and reset their offsets",
-    ),
-    included(
-        "streams-application-reset",
-        "StreamsResetter",
-        "Reset a Kafka Streams application to reprocess its input",
-    ),
-    included("groups", "GroupsCommand", "List groups of all types"),
-    included("lag", "", "Show consumer lag in records and in seconds"),
-    included("status", "", "Show the health of the cluster, or wait for it"),
-    included(
-        "balance",
-        "",
-        "Spread replicas and leaders evenly over the brokers and their disks",
-    ),
-    included(
-        "brokers",
-        "",
-        "Decommission a broker or a log directory, or put a broker into maintenance",
-    ),
-    included("export", "", "Back up topics, configs, ACLs, quotas and offsets"),
-    included("import", "", "Restore a backup that export wrote"),
-    included("configs", "ConfigCommand", "Describe and alter configurations"),
-    included(
-        "acls",
-        "AclCommand",
-        "Add, remove and list ACLs, and explain authorization decisions",
-    ),
-    included(
-        "delegation-tokens",
-        "DelegationTokenCommand",
-        "Create, renew, expire and describe delegation tokens",
-    ),
-    included("get-offsets", "GetOffsetShell", "Print the offsets of partitions"),
-    included(
-        "delete-records",
-        "DeleteRecordsCommand",
-        "Delete records up to an offset",
-    ),
-    included(
-        "reassign-partitions",
-        "ReassignPartitionsCommand",
-        "Move replicas to other brokers or log directories",
-    ),
-    included(
-        "leader-election",
-        "LeaderElectionCommand",
-        "Trigger a preferred or unclean leader election",
-    ),
-    included(
-        "replica-verification",
-        "ReplicaVerificationTool",
-        "Verify that the replicas of partitions have the same data",
-    ),
-    included(
-        "transactions",
-        "TransactionsCommand",
-        "Describe transactions and producers, and abort hanging transactions",
-    ),
-    included(
-        "log-dirs",
-        "LogDirsCommand",
-        "Describe log directories and their disk usage",
-    ),
-    included(
-        "dump-log",
-        "DumpLogSegments",
-        "Print the contents of segments, indexes and snapshots",
-    ),
-    included(
-        "storage",
-        "StorageTool",
-        "Format log directories and generate cluster IDs",
-    ),
-    included(
-        "cluster",
-        "ClusterTool",
-        "Show the cluster ID and endpoints, or unregister a node",
-    ),
-    included(
-        "metadata-quorum",
-        "MetadataQuorumCommand",
-        "Describe the metadata quorum, and add or remove controllers",
-    ),
-    included(
-        "metadata-shell",
-        "MetadataShell",
-        "Browse a metadata snapshot interactively",
-    ),
-    included(
-        "features",
-        "FeatureCommand",
-        "Describe, upgrade and downgrade feature levels",
-    ),
-    included(
-        "broker-api-versions",
-        "BrokerApiVersionsCommand",
-        "Show the API versions that each broker supports",
-    ),
-    included(
-        "producer-perf-test",
-        "ProducerPerformance",
-        "Measure producer throughput and latency",
-    ),
-    included(
-        "verifiable-producer",
-        "VerifiableProducer",
-        "Produce records and report each result as JSON",
-    ),
-    included(
-        "share-consumer-perf-test",
-        "ShareConsumerPerformance",
-        "Measure share consumer throughput",
-    ),
-    included(
-        "verifiable-share-consumer",
-        "VerifiableShareConsumer",
-        "Consume in a share group and report each event as JSON",
-    ),
-    included(
-        "consumer-perf-test",
-        "ConsumerPerformance",
-        "Measure consumer throughput",
-    ),
-    included(
-        "verifiable-consumer",
-        "VerifiableConsumer",
-        "Consume in a consumer group and report each event as JSON",
-    ),
-    included(
-        "e2e-latency",
-        "EndToEndLatency",
-        "Measure the latency from producer to consumer",
-    ),
-    included(
-        "client-metrics",
-        "ClientMetricsCommand",
-        "List, describe, alter and delete client metrics subscriptions",
-    ),
-    unavailable(
-        "jmx",
-        "JmxTool",
-        "Klamm does not run on a JVM and has no JMX. Set klamm.metrics.listeners=:9404 and read the metrics at \
-         http://localhost:9404/metrics.",
-    ),
-    unavailable("connect-standalone", "ConnectStandalone", CONNECT),
-    unavailable("connect-distributed", "ConnectDistributed", CONNECT),
-    unavailable("connect-mirror-maker", "MirrorMaker", CONNECT),
-    unavailable("connect-plugin-path", "ConnectPluginPath", CONNECT),
-    unavailable("trogdor", "Trogdor", USE_KAFKA_TOOL),
-    unavailable("zookeeper-server-start", "QuorumPeerMain", ZOOKEEPER),
-    unavailable("zookeeper-server-stop", "", ZOOKEEPER),
-    unavailable("zookeeper-shell", "ZooKeeperMainWithTlsSupportForKafka", ZOOKEEPER),
-    unavailable(
-        "mirror-maker",
-        "",
-        "Kafka 4.0 replaced it with connect-mirror-maker.sh, which works with this broker.",
-    ),
-    unavailable(
-        "preferred-replica-election",
-        "PreferredReplicaLeaderElectionCommand",
-        "Kafka 3.0 replaced it with kafka-leader-election.sh, which works with this broker.",
-    ),
-];
+/// Derives the list of tools, their command lines and their entry points from one table.
+macro_rules! tools {
+    (
+        included { $($name:literal, $class:literal, $kind:ident($($module:tt)+), $about:literal;)+ }
+        unavailable { $($other_name:literal, $other_class:literal, $advice:expr;)+ }
+    ) => {
+        pub const TOOLS: &[Tool] = &[
+            $(Tool { name: $name, class: $class, about: $about, is_included: true },)+
+            $(Tool { name: $other_name, class: $other_class, about: $advice, is_included: false },)+
+        ];
+
+        /// Returns `None` if Klamm does not include the tool.
+        pub(crate) fn command_line_of(tool: &str) -> Option<CommandLine> {
+            match tool {
+                $($name => Some(command_line!($kind, crate::$($module)+)),)+
+                _ => None,
+            }
+        }
+
+        /// Runs a tool by name.
+        pub(crate) async fn dispatch(tool: &str, args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
+            match tool {
+                $($name => Box::pin(crate::$($module)+::run(args, terminal)).await,)+
+                _ => {
+                    let message = Tool::find(tool).map(Tool::unavailable_message);
+                    Err(Failure::message(message.unwrap_or_else(|| format!("unknown tool {tool}"))))
+                }
+            }
+        }
+    };
+}
+
+tools! {
+    included {
+        "topics", "TopicCommand", Options(topics), "Create, list, describe, alter and delete topics";
+        "console-producer", "ConsoleProducer", Options(console_producer),
+            "Produce records from lines of standard input";
+        "console-consumer", "ConsoleConsumer", Options(console_consumer), "Consume records and print them";
+        "console-share-consumer", "ConsoleShareConsumer", Options(console_share_consumer),
+            "Consume records in a share group and print them";
+        "consumer-groups", "ConsumerGroupCommand", Options(consumer_groups),
+            "List, describe and delete consumer groups, and reset their offsets";
+        "share-groups", "ShareGroupCommand", Options(share_groups),
+            "List, describe and delete share groups, and reset their offsets";
+        "streams-groups", "StreamsGroupCommand", Options(streams_groups),
+            "List, describe and delete streams groups, and reset their offsets";
+        "streams-application-reset", "StreamsResetter", Options(streams_application_reset),
+            "Reset a Kafka Streams application to reprocess its input";
+        "groups", "GroupsCommand", Options(groups), "List groups of all types";
+        "lag", "", Options(lag), "Show consumer lag in records and in seconds";
+        "status", "", Options(status), "Show the health of the cluster, or wait for it";
+        "balance", "", Actions(balance), "Spread replicas and leaders evenly over the brokers and their disks";
+        "brokers", "", Actions(brokers), "Decommission a broker or a log directory, or put a broker into maintenance";
+        "export", "", Options(backup::export), "Back up topics, configs, ACLs, quotas and offsets";
+        "import", "", Options(backup::import), "Restore a backup that export wrote";
+        "configs", "ConfigCommand", Options(configs), "Describe and alter configurations";
+        "acls", "AclCommand", Acls(acls), "Add, remove and list ACLs, and explain authorization decisions";
+        "delegation-tokens", "DelegationTokenCommand", Options(delegation_tokens),
+            "Create, renew, expire and describe delegation tokens";
+        "get-offsets", "GetOffsetShell", Options(get_offsets), "Print the offsets of partitions";
+        "delete-records", "DeleteRecordsCommand", Options(delete_records), "Delete records up to an offset";
+        "reassign-partitions", "ReassignPartitionsCommand", Options(reassign_partitions),
+            "Move replicas to other brokers or log directories";
+        "leader-election", "LeaderElectionCommand", Options(leader_election),
+            "Trigger a preferred or unclean leader election";
+        "replica-verification", "ReplicaVerificationTool", Options(replica_verification),
+            "Verify that the replicas of partitions have the same data";
+        "transactions", "TransactionsCommand", Program(transactions),
+            "Describe transactions and producers, and abort hanging transactions";
+        "log-dirs", "LogDirsCommand", Options(log_dirs), "Describe log directories and their disk usage";
+        "dump-log", "DumpLogSegments", Options(dump_log), "Print the contents of segments, indexes and snapshots";
+        "storage", "StorageTool", Program(storage), "Format log directories and generate cluster IDs";
+        "cluster", "ClusterTool", Program(cluster), "Show the cluster ID and endpoints, or unregister a node";
+        "metadata-quorum", "MetadataQuorumCommand", Program(metadata_quorum),
+            "Describe the metadata quorum, and add or remove controllers";
+        "metadata-shell", "MetadataShell", MetadataShell(metadata_shell), "Browse a metadata snapshot interactively";
+        "features", "FeatureCommand", Program(features), "Describe, upgrade and downgrade feature levels";
+        "broker-api-versions", "BrokerApiVersionsCommand", Options(broker_api_versions),
+            "Show the API versions that each broker supports";
+        "producer-perf-test", "ProducerPerformance", Program(producer_perf_test),
+            "Measure producer throughput and latency";
+        "verifiable-producer", "VerifiableProducer", Program(verifiable_producer),
+            "Produce records and report each result as JSON";
+        "share-consumer-perf-test", "ShareConsumerPerformance", Options(share_consumer_perf_test),
+            "Measure share consumer throughput";
+        "verifiable-share-consumer", "VerifiableShareConsumer", Program(verifiable_share_consumer),
+            "Consume in a share group and report each event as JSON";
+        "consumer-perf-test", "ConsumerPerformance", Options(consumer_perf_test), "Measure consumer throughput";
+        "verifiable-consumer", "VerifiableConsumer", Program(verifiable_consumer),
+            "Consume in a consumer group and report each event as JSON";
+        "e2e-latency", "EndToEndLatency", Options(e2e_latency), "Measure the latency from producer to consumer";
+        "client-metrics", "ClientMetricsCommand", Options(client_metrics),
+            "List, describe, alter and delete client metrics subscriptions";
+    }
+    unavailable {
+        "jmx", "JmxTool",
+            "Klamm does not run on a JVM and has no JMX. Set klamm.metrics.listeners=:9404 and read the metrics at \
+             http://localhost:9404/metrics.";
+        "connect-standalone", "ConnectStandalone", CONNECT;
+        "connect-distributed", "ConnectDistributed", CONNECT;
+        "connect-mirror-maker", "MirrorMaker", CONNECT;
+        "connect-plugin-path", "ConnectPluginPath", CONNECT;
+        "trogdor", "Trogdor", USE_KAFKA_TOOL;
+        "zookeeper-server-start", "QuorumPeerMain", ZOOKEEPER;
+        "zookeeper-server-stop", "", ZOOKEEPER;
+        "zookeeper-shell", "ZooKeeperMainWithTlsSupportForKafka", ZOOKEEPER;
+        "mirror-maker", "", "Kafka 4.0 replaced it with connect-mirror-maker.sh, which works with this broker.";
+        "preferred-replica-election", "PreferredReplicaLeaderElectionCommand",
+            "Kafka 3.0 replaced it with kafka-leader-election.sh, which works with this broker.";
+    }
+}
 
 const USE_KAFKA_TOOL: &str = "use the tool from an Apache Kafka distribution, which works with this broker.";
 const CONNECT: &str =

@@ -2,6 +2,7 @@
 
 use crate::acls;
 use crate::balance::Action;
+use crate::catalog::{CommandLine, command_line_of};
 use crate::options::{HELP, Opt, VERSION, ValueKind};
 use crate::subcommands::{Arg, Program, ValueCount, switch, valued};
 
@@ -26,57 +27,21 @@ pub struct OptionSyntax {
 impl Syntax {
     /// Returns the syntax of a tool, or `None` if Klamm does not include the tool.
     pub fn of_tool(name: &str) -> Option<Self> {
-        Some(match name {
-            "acls" => {
+        Some(match command_line_of(name)? {
+            CommandLine::Acls => {
                 let explain = Self::from_options(acls::options(&["explain".to_owned()]));
                 Self {
                     subcommands: vec![("explain", "Show which ACL allows or denies an operation", explain)],
                     ..Self::from_options(acls::options(&[]))
                 }
             }
-            "metadata-shell" => Self::from_args(&[
+            CommandLine::MetadataShell => Self::from_args(&[
                 valued("--snapshot", "The snapshot file to read."),
                 valued("--directory", "The metadata log directory to read."),
             ]),
-            "balance" => Self::from_actions(crate::balance::OPTIONS, crate::balance::ACTIONS),
-            "brokers" => Self::from_actions(crate::brokers::OPTIONS, crate::brokers::ACTIONS),
-            "broker-api-versions" => Self::from_options(crate::broker_api_versions::OPTIONS),
-            "client-metrics" => Self::from_options(crate::client_metrics::OPTIONS),
-            "cluster" => Self::from_program(&crate::cluster::PROGRAM),
-            "configs" => Self::from_options(crate::configs::OPTIONS),
-            "console-consumer" => Self::from_options(crate::console_consumer::OPTIONS),
-            "console-producer" => Self::from_options(crate::console_producer::OPTIONS),
-            "console-share-consumer" => Self::from_options(crate::console_share_consumer::OPTIONS),
-            "consumer-groups" => Self::from_options(crate::consumer_groups::OPTIONS),
-            "consumer-perf-test" => Self::from_options(crate::consumer_perf_test::OPTIONS),
-            "delegation-tokens" => Self::from_options(crate::delegation_tokens::OPTIONS),
-            "delete-records" => Self::from_options(crate::delete_records::OPTIONS),
-            "dump-log" => Self::from_options(crate::dump_log::OPTIONS),
-            "e2e-latency" => Self::from_options(crate::e2e_latency::OPTIONS),
-            "export" => Self::from_options(crate::backup::export::OPTIONS),
-            "features" => Self::from_program(&crate::features::PROGRAM),
-            "get-offsets" => Self::from_options(crate::get_offsets::OPTIONS),
-            "groups" => Self::from_options(crate::groups::OPTIONS),
-            "import" => Self::from_options(crate::backup::import::OPTIONS),
-            "lag" => Self::from_options(crate::lag::OPTIONS),
-            "leader-election" => Self::from_options(crate::leader_election::OPTIONS),
-            "log-dirs" => Self::from_options(crate::log_dirs::OPTIONS),
-            "metadata-quorum" => Self::from_program(&crate::metadata_quorum::PROGRAM),
-            "producer-perf-test" => Self::from_program(&crate::producer_perf_test::PROGRAM),
-            "reassign-partitions" => Self::from_options(crate::reassign_partitions::OPTIONS),
-            "replica-verification" => Self::from_options(crate::replica_verification::OPTIONS),
-            "share-consumer-perf-test" => Self::from_options(crate::share_consumer_perf_test::OPTIONS),
-            "share-groups" => Self::from_options(crate::share_groups::OPTIONS),
-            "status" => Self::from_options(crate::status::OPTIONS),
-            "storage" => Self::from_program(&crate::storage::PROGRAM),
-            "streams-application-reset" => Self::from_options(crate::streams_application_reset::OPTIONS),
-            "streams-groups" => Self::from_options(crate::streams_groups::OPTIONS),
-            "topics" => Self::from_options(crate::topics::OPTIONS),
-            "transactions" => Self::from_program(&crate::transactions::PROGRAM),
-            "verifiable-consumer" => Self::from_program(&crate::verifiable_consumer::PROGRAM),
-            "verifiable-producer" => Self::from_program(&crate::verifiable_producer::PROGRAM),
-            "verifiable-share-consumer" => Self::from_program(&crate::verifiable_share_consumer::PROGRAM),
-            _ => return None,
+            CommandLine::Options(table) => Self::from_options(table),
+            CommandLine::Actions(table, actions) => Self::from_actions(table, actions),
+            CommandLine::Program(program) => Self::from_program(program),
         })
     }
 
