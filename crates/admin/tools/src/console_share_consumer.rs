@@ -252,21 +252,12 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
-    use klamm_io::sim;
 
-    use super::*;
+    use crate::testing::check_failure;
 
     #[test]
     fn invalid_command_lines_fail_with_kafkas_messages() {
-        let check = |line: &str, expected: &str| {
-            let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let failure = sim::run(1, |simulation| async move {
-                let (mut out, mut err) = (Vec::new(), Vec::new());
-                let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
-                run(&args, &mut terminal).await.unwrap_err().to_string()
-            });
-            assert_eq!(failure, expected, "{line}");
-        };
+        let check = |line: &str, expected: &str| check_failure("console-share-consumer", line, expected);
         check("--bootstrap-server b:1", "--topic is a required argument");
         check("--topic t", "Missing required argument \"[bootstrap-server]\"");
         check(

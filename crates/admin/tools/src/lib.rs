@@ -77,6 +77,8 @@ mod subcommands;
 mod suggestion;
 mod syntax;
 mod terminal;
+#[cfg(test)]
+mod testing;
 mod text_file;
 mod topic_filter;
 mod topic_scan;

@@ -192,20 +192,10 @@ fn print_state(
 #[cfg(test)]
 mod tests {
     use klamm_client::Endpoint;
-    use klamm_io::sim;
     use klamm_protocol::messages::share_group_describe_response::{Member, TopicPartitions};
 
     use super::*;
-
-    /// Returns the standard output and standard error of `print`.
-    fn capture_output(print: impl Fn(&mut Terminal<'_>) -> Outcome + 'static) -> (String, String) {
-        sim::run(1, |simulation| async move {
-            let (mut out, mut err) = (Vec::new(), Vec::new());
-            let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
-            print(&mut terminal).unwrap();
-            (String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
-        })
-    }
+    use crate::testing::capture_output;
 
     /// Tests that the tables match the output of `kafka-share-groups` in Apache Kafka 4.4.0.
     #[test]

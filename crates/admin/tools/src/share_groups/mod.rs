@@ -191,18 +191,11 @@ fn check_reset(options: &Options) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use klamm_io::sim;
 
-    use super::*;
+    use crate::testing::check_failure;
 
     fn check(line: &str, expected: &str) {
-        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let failure = sim::run(1, |simulation| async move {
-            let (mut out, mut err) = (Vec::new(), Vec::new());
-            let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
-            run(&args, &mut terminal).await.unwrap_err().to_string()
-        });
-        assert_eq!(failure, expected, "{line}");
+        check_failure("share-groups", line, expected);
     }
 
     #[test]

@@ -283,18 +283,9 @@ fn print_state(
 #[cfg(test)]
 mod tests {
     use klamm_client::Endpoint;
-    use klamm_io::sim;
 
     use super::*;
-
-    fn capture_output(print: impl Fn(&mut Terminal<'_>) -> Outcome + 'static) -> String {
-        sim::run(1, |simulation| async move {
-            let (mut out, mut err) = (Vec::new(), Vec::new());
-            let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
-            print(&mut terminal).unwrap();
-            String::from_utf8(out).unwrap()
-        })
-    }
+    use crate::testing::capture_output;
 
     fn group() -> DescribedGroup {
         let tasks = |ids: [&str; 2]| {
@@ -337,14 +328,14 @@ mod tests {
             rack: None,
         };
         assert_eq!(
-            capture_output(move |terminal| print_state(&node, &group(), true, terminal)),
+            capture_output(move |terminal| print_state(&node, &group(), true, terminal)).0,
             "\
 GROUP           COORDINATOR (ID)          ASSIGNOR        STATE                     GROUP-EPOCH     TARGET-ASSIGNMENT-EPOCH   #MEMBERS
 app1            127.0.0.1:23092 (1)       sticky          Stable                    3               3                         1
 "
         );
         assert_eq!(
-            capture_output(|terminal| print_members(&group(), true, terminal)),
+            capture_output(|terminal| print_members(&group(), true, terminal)).0,
             "\
 GROUP           TARGET-ASSIGNMENT-EPOCH   TOPOLOGY-EPOCH MEMBER                 MEMBER-PROTOCOL MEMBER-EPOCH    PROCESS         CLIENT-ID       ASSIGNMENTS
 app1            3                         0              zUXTlk8KQJqI87BpAr7fAQ streams         3               9a2b650d        app1-consumer   ACTIVE: 0:[0,1]; 1:[0,1]; TARGET-ACTIVE: 0:[0,1]; 1:[0,1]; \n"
@@ -360,7 +351,7 @@ app1            3                         0              zUXTlk8KQJqI87BpAr7fAQ 
         };
         let rows = [row(0, None, 0), row(1, Some(6), 6)];
         assert_eq!(
-            capture_output(move |terminal| print_offsets("app1", &rows, true, terminal)),
+            capture_output(move |terminal| print_offsets("app1", &rows, true, terminal)).0,
             "\
 GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LEADER-EPOCH    LOG-END-OFFSET  OFFSET-LAG     \n\
 app1            in1             0          -               -               0               0              \n\

@@ -1,0 +1,28 @@
+//! Runs parts of a tool on a simulated host, for unit tests.
+
+use klamm_io::sim;
+
+use crate::failure::Outcome;
+use crate::terminal::Terminal;
+
+/// Returns the standard output and standard error of `print`.
+pub(crate) fn capture_output(print: impl Fn(&mut Terminal<'_>) -> Outcome + 'static) -> (String, String) {
+    sim::run(1, |simulation| async move {
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
+        print(&mut terminal).unwrap();
+        (String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
+    })
+}
+
+/// Checks that `tool` rejects the command line with the `expected` message.
+pub(crate) fn check_failure(tool: &str, line: &str, expected: &str) {
+    let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    let failure = sim::run(1, |simulation| async move {
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
+        let outcome = crate::catalog::dispatch(tool, &args, &mut terminal).await;
+        outcome.unwrap_err().to_string()
+    });
+    assert_eq!(failure, expected, "{line}");
+}
