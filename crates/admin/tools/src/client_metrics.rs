@@ -72,12 +72,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn check(options: &Options) -> Outcome {
-    if ["alter", "delete", "describe", "list"]
-        .iter()
-        .filter(|action| options.has(action))
-        .count()
-        != 1
-    {
+    if options.count(&["alter", "delete", "describe", "list"]) != 1 {
         return Err(Failure::usage(
             "Command must include exactly one action: --alter, --delete, --describe or --list.",
         ));

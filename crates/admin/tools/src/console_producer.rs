@@ -16,7 +16,7 @@ use crate::client_properties;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::line_reader::{LineReader, LineSplitter};
-use crate::options::{Opt, Options, ValueKind, flag, integer, long, text};
+use crate::options::{Opt, Options, flag, integer, long, optional_text, text};
 use crate::producer_config;
 use crate::properties;
 use crate::terminal::{Terminal, read_chunk};
@@ -29,11 +29,10 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "REQUIRED: The brokers to connect to: HOST1:PORT1,HOST2:PORT2.",
     ),
     flag("sync", "Send records synchronously, one at a time."),
-    Opt {
-        name: "compression-codec",
-        value_kind: ValueKind::OptionalText,
-        help: "The compression codec: none, gzip, snappy, lz4 or zstd. Without a value, gzip is used.",
-    },
+    optional_text(
+        "compression-codec",
+        "The compression codec: none, gzip, snappy, lz4 or zstd. Without a value, gzip is used.",
+    ),
     integer(
         "batch-size",
         "size",

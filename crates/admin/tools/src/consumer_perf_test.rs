@@ -8,7 +8,7 @@ use klamm_io::time;
 
 use crate::consumer_perf::{POLL_TIMEOUT, PerfSettings, megabytes, payload_bytes, print_metric_table};
 use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, ValueKind, flag, integer, long, text};
+use crate::options::{Opt, Options, flag, integer, long, optional_long, text};
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
 use crate::topic_filter::{TopicFilter, is_internal};
@@ -41,11 +41,10 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "show-detailed-stats",
         "Print statistics for each reporting interval instead of a summary.",
     ),
-    Opt {
-        name: "timeout",
-        value_kind: ValueKind::OptionalLong,
-        help: "Exit if no record arrives for this many milliseconds. (default: 10000)",
-    },
+    optional_long(
+        "timeout",
+        "Exit if no record arrives for this many milliseconds. (default: 10000)",
+    ),
     long("messages", "count", "Deprecated: use --num-records."),
     long("num-records", "count", "REQUIRED: The number of records to consume."),
     long(

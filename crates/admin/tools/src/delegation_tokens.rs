@@ -25,7 +25,7 @@ use crate::admin;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::json_output::{self, JSON};
-use crate::options::{Opt, Options, ValueKind, flag, text};
+use crate::options::{Opt, Options, flag, optional_long, optional_text, text};
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -69,22 +69,6 @@ pub(crate) const OPTIONS: &[Opt] = &[
 
 const ACTIONS: [&str; 4] = ["create", "renew", "expire", "describe"];
 
-const fn optional_text(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalText,
-        help,
-    }
-}
-
-const fn optional_long(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalLong,
-        help,
-    }
-}
-
 /// A principal's type and name, as in `User:alice`.
 type Principal = (String, String);
 
@@ -114,7 +98,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn check(options: &Options) -> Outcome {
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if options.count(&ACTIONS) != 1 {
         let message = "Command must include exactly one action: --create, --renew, --expire or --describe";
         return Err(Failure::usage(message));
     }

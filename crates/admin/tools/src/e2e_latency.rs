@@ -15,7 +15,7 @@ use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_types::ErrorCode;
 
 use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, ValueKind, integer, text};
+use crate::options::{Opt, Options, integer, optional_long, optional_text, text};
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
 use crate::{admin, client_properties, consumer_config, java, offset_reset, producer_config, properties};
@@ -38,27 +38,18 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "REQUIRED: The producer's acks: 1 or all.",
     ),
     integer("record-size", "bytes", "REQUIRED: The size of each record's value."),
-    optional_number("record-key-size", "The size of each record's key. (default: 0)"),
-    optional_number("record-header-key-size", "The size of each header's key. (default: 0)"),
-    optional_number(
+    optional_long("record-key-size", "The size of each record's key. (default: 0)"),
+    optional_long("record-header-key-size", "The size of each header's key. (default: 0)"),
+    optional_long(
         "record-header-size",
         "The size of each header's value, or -1 for null. (default: 0)",
     ),
-    optional_number("num-headers", "The number of headers in each record. (default: 0)"),
-    Opt {
-        name: "command-config",
-        value_kind: ValueKind::OptionalText,
-        help: "A properties file for the producer, the consumer and the admin client.",
-    },
+    optional_long("num-headers", "The number of headers in each record. (default: 0)"),
+    optional_text(
+        "command-config",
+        "A properties file for the producer, the consumer and the admin client.",
+    ),
 ];
-
-const fn optional_number(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalLong,
-        help,
-    }
-}
 
 const ABOUT: &str = "This tool measures end-to-end latency in Kafka by sending messages and timing their reception.";
 /// The options that the deprecated positional arguments stand for, in their order. All but the last are required.

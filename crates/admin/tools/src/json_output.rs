@@ -72,8 +72,18 @@ pub(crate) fn known(number: impl Into<i64>) -> Option<i64> {
     Some(number.into()).filter(|number| *number >= 0)
 }
 
-/// Prints an event of a verifiable consumer as one line of JSON.
+/// Like [`write_event`], and flushes the output.
 pub(crate) fn print_event(
+    terminal: &mut Terminal<'_>,
+    name: &str,
+    fields: impl IntoIterator<Item = (&'static str, Value)>,
+) -> Outcome {
+    write_event(terminal, name, fields)?;
+    Ok(terminal.out.flush()?)
+}
+
+/// Writes an event of a verifiable client as one line of JSON.
+pub(crate) fn write_event(
     terminal: &mut Terminal<'_>,
     name: &str,
     fields: impl IntoIterator<Item = (&'static str, Value)>,
@@ -82,6 +92,5 @@ pub(crate) fn print_event(
     line.insert("timestamp".to_owned(), json!(terminal.io.clock.wall().0));
     line.insert("name".to_owned(), json!(name));
     line.extend(fields.into_iter().map(|(field, value)| (field.to_owned(), value)));
-    terminal.line(Value::Object(line))?;
-    Ok(terminal.out.flush()?)
+    Ok(terminal.line(Value::Object(line))?)
 }

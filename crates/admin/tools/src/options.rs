@@ -34,35 +34,31 @@ pub(crate) enum ValueKind {
 }
 
 pub(crate) const fn flag(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::None,
-        help,
-    }
+    option(name, ValueKind::None, help)
 }
 
 pub(crate) const fn text(name: &'static str, description: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::Text(description),
-        help,
-    }
+    option(name, ValueKind::Text(description), help)
 }
 
 pub(crate) const fn integer(name: &'static str, description: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::Integer(description),
-        help,
-    }
+    option(name, ValueKind::Integer(description), help)
 }
 
 pub(crate) const fn long(name: &'static str, description: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::Long(description),
-        help,
-    }
+    option(name, ValueKind::Long(description), help)
+}
+
+pub(crate) const fn optional_text(name: &'static str, help: &'static str) -> Opt {
+    option(name, ValueKind::OptionalText, help)
+}
+
+pub(crate) const fn optional_long(name: &'static str, help: &'static str) -> Opt {
+    option(name, ValueKind::OptionalLong, help)
+}
+
+const fn option(name: &'static str, value_kind: ValueKind, help: &'static str) -> Opt {
+    Opt { name, value_kind, help }
 }
 
 /// The parsed options, in command line order.
@@ -171,6 +167,15 @@ impl Options {
     pub(crate) fn has(&self, name: &str) -> bool {
         debug_assert!(self.is_known(name), "option {name} is not in the table");
         self.given.iter().any(|(given, _)| *given == name)
+    }
+
+    /// Returns how many of the options in `names` are given.
+    pub(crate) fn count(&self, names: &[&str]) -> usize {
+        names.iter().filter(|name| self.has(name)).count()
+    }
+
+    pub(crate) fn has_any(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.has(name))
     }
 
     fn is_known(&self, name: &str) -> bool {
@@ -350,11 +355,7 @@ mod tests {
             "# of partitions",
             "How many partitions the topic is to have, all in all, in the end.",
         ),
-        Opt {
-            name: "decoder",
-            value_kind: ValueKind::OptionalText,
-            help: "Decoder.",
-        },
+        optional_text("decoder", "Decoder."),
     ];
 
     fn parse(line: &str) -> Result<Options, Failure> {

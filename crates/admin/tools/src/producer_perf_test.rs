@@ -109,15 +109,7 @@ struct InFlightRecord {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let parsed = match PROGRAM.parse(args) {
-        Ok(parsed) => parsed,
-        // Without arguments, print the help and exit with 0.
-        Err(_) if args.is_empty() => {
-            let help = PROGRAM.parse(&["--help".to_owned()]).err();
-            return Err(help.map_or(Failure::Done, |help| help.print(&PROGRAM, terminal, 0)));
-        }
-        Err(exit) => return Err(exit.print(&PROGRAM, terminal, 1)),
-    };
+    let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
     if let Some(text) = find_invalid_argument(&parsed) {
         let exit = EarlyExit::Error {
             usage: PROGRAM.usage,

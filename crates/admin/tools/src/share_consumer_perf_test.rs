@@ -14,7 +14,7 @@ use crate::consumer_perf::{POLL_TIMEOUT, PerfSettings, megabytes, payload_bytes,
 use crate::date_format::DateFormat;
 use crate::failure::{Failure, Outcome};
 use crate::java;
-use crate::options::{Opt, Options, ValueKind, flag, integer, long, text};
+use crate::options::{Opt, Options, flag, integer, long, optional_long, text};
 use crate::progress_bar::ProgressBar;
 use crate::properties;
 use crate::share_consumer_config;
@@ -31,11 +31,10 @@ pub(crate) const OPTIONS: &[Opt] = &[
     text("command-config", "config file", "A properties file for the consumers."),
     flag("print-metrics", "Print request metrics at the end of the test."),
     flag("show-detailed-stats", "Print progress in each reporting interval."),
-    Opt {
-        name: "timeout",
-        value_kind: ValueKind::OptionalLong,
-        help: "Exit if no record arrives for this many milliseconds. (default: 10000)",
-    },
+    optional_long(
+        "timeout",
+        "Exit if no record arrives for this many milliseconds. (default: 10000)",
+    ),
     long("messages", "count", "Deprecated: use --num-records."),
     long("num-records", "count", "REQUIRED: The number of records to consume."),
     long(

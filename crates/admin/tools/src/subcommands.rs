@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::justification::justify;
 use crate::options::KAFKA_VERSION;
 use crate::suggestion;
+use crate::terminal::Terminal;
 
 /// The command line definition of a tool, which may have subcommands.
 #[derive(Debug)]
@@ -200,7 +201,7 @@ impl ParsedArgs {
 impl EarlyExit {
     /// Prints the help to standard output. For an error, prints the usage followed by the message, as most of Kafka's
     /// argparse4j tools do.
-    pub(crate) fn print(self, program: &Program, terminal: &mut crate::Terminal<'_>, help_code: u8) -> Failure {
+    pub(crate) fn print(self, program: &Program, terminal: &mut Terminal<'_>, help_code: u8) -> Failure {
         let printed = match &self {
             Self::Help(text) => write!(terminal.out, "{text}"),
             Self::Version => writeln!(terminal.out, "{KAFKA_VERSION}"),
@@ -248,6 +249,23 @@ impl Program {
         }
         check(self.args, self.groups, &parsed).map_err(|text| self.error(text))?;
         Ok(parsed)
+    }
+
+    /// Parses `args`, and prints the reason if parsing stops. Without arguments, prints the help and exits with 0.
+    pub(crate) fn parse_or_print_help(
+        &self,
+        args: &[String],
+        terminal: &mut Terminal<'_>,
+    ) -> Result<ParsedArgs, Failure> {
+        if args.is_empty() {
+            return Err(EarlyExit::Help(self.help()).print(self, terminal, 0));
+        }
+        self.parse(args).map_err(|exit| exit.print(self, terminal, 1))
+    }
+
+    /// Prints the usage and an error for a command line that the parser accepted.
+    pub(crate) fn usage_error(&self, text: impl Into<String>, terminal: &mut Terminal<'_>) -> Failure {
+        self.error(text).print(self, terminal, 1)
     }
 
     fn error(&self, text: impl Into<String>) -> EarlyExit {
@@ -561,19 +579,9 @@ mod tests {
 
     #[test]
     fn abbreviated_and_repeated_options_are_parsed() {
-        let line = [
-            "--verb",
-            "cluster-id",
-            "--bootstrap-s=a",
-            "-i",
-            "-1",
-            "--feature",
-            "x",
-            "y",
-            "--feature",
-            "z",
-        ];
-        let parsed = PROGRAM.parse(&line.map(str::to_owned)).unwrap();
+        let line = "--verb cluster-id --bootstrap-s=a -i -1 --feature x y --feature z";
+        let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        let parsed = PROGRAM.parse(&args).unwrap();
         assert!(parsed.has("--verbose") && parsed.command == Some("cluster-id"));
         assert_eq!(
             (parsed.value("--bootstrap-server"), parsed.value("--id")),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
 use crate::json_output::{self, print_event};
-use crate::subcommands::{EarlyExit, Group, Number, ParsedArgs, Program, switch, valued};
+use crate::subcommands::{Group, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
 use crate::{admin, client_properties, consumer_config, java, properties};
 
@@ -82,15 +82,7 @@ pub(crate) const PROGRAM: Program = Program {
 };
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    // Without arguments, print the help and exit with 0.
-    let (args, help_code) = if args.is_empty() {
-        (&["--help".to_owned()][..], 0)
-    } else {
-        (args, 1)
-    };
-    let parsed = PROGRAM
-        .parse(args)
-        .map_err(|exit| exit.print(&PROGRAM, terminal, help_code))?;
+    let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
     let properties = consumer_properties(&parsed, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = parsed.value("--bootstrap-server").unwrap_or_default();
@@ -138,12 +130,8 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Result<Properties, Failure> {
     if parsed.has("--consumer.config") {
         if parsed.has("--command-config") {
-            let text = "Options --consumer.config and --command-config are mutually exclusive.".to_owned();
-            return Err(EarlyExit::Error {
-                usage: PROGRAM.usage,
-                text,
-            }
-            .print(&PROGRAM, terminal, 1));
+            let text = "Options --consumer.config and --command-config are mutually exclusive.";
+            return Err(PROGRAM.usage_error(text, terminal));
         }
         terminal.line(
             "Option --consumer.config has been deprecated and will be removed in a future version. Use --command-config \

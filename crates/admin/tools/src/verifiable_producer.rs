@@ -9,15 +9,16 @@ use bytes::Bytes;
 use klamm_client::{ClientError, Delivery, Producer, ProducerRecord, RecordMetadata};
 use klamm_config::Properties;
 use klamm_io::{Monotonic, time};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::admin;
 use crate::client_properties;
 use crate::failure::{Failure, Outcome};
 use crate::java;
+use crate::json_output::write_event;
 use crate::producer_config;
 use crate::properties;
-use crate::subcommands::{EarlyExit, Group, ParsedArgs, Program, valued};
+use crate::subcommands::{Group, ParsedArgs, Program, valued};
 use crate::terminal::Terminal;
 
 pub(crate) const PROGRAM: Program = Program {
@@ -81,16 +82,8 @@ struct Options {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let parsed = match PROGRAM.parse(args) {
-        Ok(parsed) => parsed,
-        // Without arguments, print the help and exit with 0.
-        Err(_) if args.is_empty() => {
-            let help = PROGRAM.parse(&["--help".to_owned()]).err();
-            return Err(help.map_or(Failure::Done, |help| help.print(&PROGRAM, terminal, 0)));
-        }
-        Err(exit) => return Err(exit.print(&PROGRAM, terminal, 1)),
-    };
-    let options = Options::from_args(&parsed).map_err(|text| usage_error(text, terminal))?;
+    let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
+    let options = Options::from_args(&parsed).map_err(|text| PROGRAM.usage_error(text, terminal))?;
     let properties = producer_properties(&parsed, options.acks, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = parsed.value("--bootstrap-server").unwrap_or_default();
@@ -107,11 +100,6 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         acked_count: 0,
     };
     run.produce(terminal).await
-}
-
-fn usage_error(text: String, terminal: &mut Terminal<'_>) -> Failure {
-    let usage = PROGRAM.usage;
-    EarlyExit::Error { usage, text }.print(&PROGRAM, terminal, 1)
 }
 
 impl Options {
@@ -167,7 +155,7 @@ fn producer_properties(parsed: &ParsedArgs, acks: i32, terminal: &mut Terminal<'
     let (old, new) = (parsed.value("--producer.config"), parsed.value("--command-config"));
     if old.is_some() && new.is_some() {
         let text = "Options --producer.config and --command-config are mutually exclusive.";
-        return Err(usage_error(text.to_owned(), terminal));
+        return Err(PROGRAM.usage_error(text, terminal));
     }
     if old.is_some() {
         terminal.line(
@@ -205,7 +193,7 @@ struct VerifiableProducer {
 impl VerifiableProducer {
     async fn produce(&mut self, terminal: &mut Terminal<'_>) -> Outcome {
         let mut signals = terminal.listen_for_signals()?;
-        print_event(terminal, "startup_complete", [])?;
+        write_event(terminal, "startup_complete", [])?;
         terminal.out.flush()?;
         let outcome = signals.run_until_signal(self.send_all(terminal)).await;
         if !matches!(outcome, Ok(()) | Err(Failure::Exit(_))) {
@@ -232,7 +220,7 @@ impl VerifiableProducer {
     async fn finish(&mut self, terminal: &mut Terminal<'_>) -> Outcome {
         self.producer.flush().await?;
         self.collect(0, terminal).await?;
-        print_event(terminal, "shutdown_complete", [])?;
+        write_event(terminal, "shutdown_complete", [])?;
         let seconds = terminal.io.clock.monotonic().since(self.started_at).as_secs_f64();
         let summary = [
             ("sent", json!(self.sent_count)),
@@ -240,7 +228,7 @@ impl VerifiableProducer {
             ("target_throughput", json!(self.options.throughput)),
             ("avg_throughput", json!(self.acked_count as f64 / seconds)),
         ];
-        print_event(terminal, "tool_data", summary)
+        write_event(terminal, "tool_data", summary)
     }
 
     async fn send(&mut self, number: u64, create_time: Option<i64>, terminal: &mut Terminal<'_>) -> Outcome {
@@ -313,7 +301,7 @@ impl VerifiableProducer {
             ("topic", json!(self.options.topic)),
             ("partition", json!(acked.partition)),
         ];
-        print_event(terminal, "producer_send_success", fields)
+        write_event(terminal, "producer_send_success", fields)
     }
 
     fn report_failure(
@@ -332,17 +320,8 @@ impl VerifiableProducer {
             ("exception", json!(format!("class {class}"))),
             ("message", json!(message)),
         ];
-        print_event(terminal, "producer_send_error", fields)
+        write_event(terminal, "producer_send_error", fields)
     }
-}
-
-/// Prints an event as one line of JSON.
-fn print_event<const COUNT: usize>(terminal: &mut Terminal<'_>, name: &str, fields: [(&str, Value); COUNT]) -> Outcome {
-    let mut line = serde_json::Map::new();
-    line.insert("timestamp".to_owned(), json!(terminal.io.clock.wall().0));
-    line.insert("name".to_owned(), json!(name));
-    line.extend(fields.map(|(field, value)| (field.to_owned(), value)));
-    Ok(terminal.line(Value::Object(line))?)
 }
 
 /// The maximum number of in-flight messages. The producer's buffer limits their total size.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::{
-    AcknowledgeType, AcknowledgementMode, AcknowledgementResult, AcquiredRecord, Admin, Client, ClientError,
-    EndpointKind, ShareConsumer, resource_type,
+    AcknowledgeType, AcknowledgementMode, AcknowledgementResult, AcquiredRecord, Admin, ClientError, ShareConsumer,
+    resource_type,
 };
 use klamm_io::time;
 use klamm_types::TopicPartition;
@@ -18,7 +18,7 @@ use crate::java;
 use crate::json_output::print_event;
 use crate::properties;
 use crate::share_consumer_config;
-use crate::subcommands::{EarlyExit, Group, Number, ParsedArgs, Program, switch, valued};
+use crate::subcommands::{Group, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
 
 pub(crate) const PROGRAM: Program = Program {
@@ -81,29 +81,17 @@ struct Options {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let parsed = match PROGRAM.parse(args) {
-        Ok(parsed) => parsed,
-        // Without arguments, print the help and exit with 0.
-        Err(_) if args.is_empty() => {
-            let help = PROGRAM.parse(&["--help".to_owned()]).err();
-            return Err(help.map_or(Failure::Done, |help| help.print(&PROGRAM, terminal, 0)));
-        }
-        Err(exit) => return Err(exit.print(&PROGRAM, terminal, 1)),
-    };
+    let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
     let options = match Options::from_args(&parsed) {
         Ok(options) => options,
-        Err(Failure::Usage(text)) => {
-            let usage = PROGRAM.usage;
-            return Err(EarlyExit::Error { usage, text }.print(&PROGRAM, terminal, 1));
-        }
+        Err(Failure::Usage(text)) => return Err(PROGRAM.usage_error(text, terminal)),
         Err(failure) => return Err(failure),
     };
     let mut properties = properties::load_optional(parsed.value("--command-config"), terminal)?;
     properties.set("group.id", options.group.clone());
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = parsed.value("--bootstrap-server").unwrap_or_default();
-    let client = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-    let admin = Admin::new(Client::new(terminal.io.clone(), client));
+    let admin = Admin::new(admin::broker_client(&terminal.io, servers, &properties)?);
     let mut config = share_consumer_config::from_properties(&properties)?;
     if !options.pattern.is_empty() {
         config.acknowledgement = AcknowledgementMode::Explicit;

@@ -10,7 +10,7 @@ use klamm_types::Uuid;
 use super::requested::{RESOURCE_OPTIONS, parse_principal};
 use super::{Entry, Pattern, connect, describe};
 use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, ValueKind, flag, text};
+use crate::options::{Opt, Options, flag, optional_text, text};
 use crate::terminal::Terminal;
 
 pub(super) const OPTIONS: &[Opt] = &[
@@ -20,11 +20,7 @@ pub(super) const OPTIONS: &[Opt] = &[
         "controller to connect to",
         "The controllers to connect to, instead of brokers.",
     ),
-    Opt {
-        name: "command-config",
-        value_kind: ValueKind::OptionalText,
-        help: "A properties file for the admin client.",
-    },
+    optional_text("command-config", "A properties file for the admin client."),
     text(
         "principal",
         "principal",

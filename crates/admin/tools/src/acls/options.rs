@@ -2,7 +2,7 @@
 
 use crate::failure::{Failure, Outcome};
 use crate::json_output::JSON;
-use crate::options::{Opt, Options, ValueKind, flag, text};
+use crate::options::{Opt, Options, flag, optional_text, text};
 
 pub(super) const OPTIONS: &[Opt] = &[
     text("bootstrap-server", "server to connect to", "The brokers to connect to."),
@@ -11,11 +11,7 @@ pub(super) const OPTIONS: &[Opt] = &[
         "controller to connect to",
         "The controllers to connect to, instead of brokers.",
     ),
-    Opt {
-        name: "command-config",
-        value_kind: ValueKind::OptionalText,
-        help: "A properties file for the admin client.",
-    },
+    optional_text("command-config", "A properties file for the admin client."),
     text("topic", "topic", "A topic; '*' means all."),
     flag("cluster", "The cluster."),
     text("group", "group", "A group; '*' means all."),

@@ -229,11 +229,7 @@ fn check(options: &Options, entities: &Entities) -> Outcome {
         return fail("Only 'users' and 'clients' entity types may be specified together");
     }
     let has_entity_flag = FLAGS.iter().chain(&DEFAULT_FLAGS).any(|(flag, _)| options.has(flag));
-    if has_entity_flag
-        && ["entity-name", "entity-type", "entity-default"]
-            .iter()
-            .any(|o| options.has(o))
-    {
+    if has_entity_flag && options.has_any(&["entity-name", "entity-type", "entity-default"]) {
         return fail("--entity-{type,name,default} should not be used in conjunction with specific entity flags");
     }
     if options.has("bootstrap-server") && options.has("bootstrap-controller") {
@@ -282,10 +278,7 @@ fn check_names(options: &Options, entities: &Entities) -> Outcome {
     if options.has("add-config") && options.has("add-config-file") {
         return fail("Only one of --add-config or --add-config-file must be specified");
     }
-    if !["add-config", "add-config-file", "delete-config"]
-        .iter()
-        .any(|o| options.has(o))
-    {
+    if !options.has_any(&["add-config", "add-config-file", "delete-config"]) {
         return fail(
             "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter",
         );

@@ -13,16 +13,8 @@ use crate::failure::{Failure, Outcome};
 use crate::group_command::{connect, exclude, report_failure};
 use crate::json_output::{self, JSON};
 use crate::offset_reset::SCENARIOS;
-use crate::options::{Opt, Options, ValueKind, flag, long, text};
+use crate::options::{Opt, Options, flag, long, optional_text, text};
 use crate::terminal::Terminal;
-
-const fn optional_text(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalText,
-        help,
-    }
-}
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text(
@@ -183,7 +175,7 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     }
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "topic", &["list", "describe"])?;
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if options.count(&ACTIONS) != 1 {
         return Err(Failure::usage(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, \
              --delete-offsets, --validate-regex",

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, ValueKind, flag, integer, text};
+use crate::options::{Opt, Options, flag, integer, optional_text, text};
 use crate::terminal::Terminal;
 use decoder::RecordDecoder;
 
@@ -41,16 +41,14 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "The maximum number of bytes to read from each log file. (default: 2147483647)",
     ),
     flag("deep-iteration", "Show each record of a batch."),
-    Opt {
-        name: "value-decoder-class",
-        value_kind: ValueKind::OptionalText,
-        help: "The decoder class for values. (default: org.apache.kafka.tools.api.StringDecoder)",
-    },
-    Opt {
-        name: "key-decoder-class",
-        value_kind: ValueKind::OptionalText,
-        help: "The decoder class for keys. (default: org.apache.kafka.tools.api.StringDecoder)",
-    },
+    optional_text(
+        "value-decoder-class",
+        "The decoder class for values. (default: org.apache.kafka.tools.api.StringDecoder)",
+    ),
+    optional_text(
+        "key-decoder-class",
+        "The decoder class for keys. (default: org.apache.kafka.tools.api.StringDecoder)",
+    ),
     flag("offsets-decoder", "Decode records as __consumer_offsets data."),
     flag("transaction-log-decoder", "Decode records as __transaction_state data."),
     flag("cluster-metadata-decoder", "Decode records as cluster metadata."),

@@ -16,7 +16,7 @@ use crate::group_command::{
 };
 use crate::group_listing::GroupKind;
 use crate::json_output::{self, JSON};
-use crate::options::{Opt, Options, ValueKind, flag, long, text};
+use crate::options::{Opt, Options, flag, long, optional_text, text};
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -58,12 +58,11 @@ pub(crate) const OPTIONS: &[Opt] = &[
     common_options::TO_CURRENT,
     flag("members", "Describe the members."),
     flag("offsets", "Describe the offsets. This is the default."),
-    Opt {
-        name: "state",
-        value_kind: ValueKind::OptionalText,
-        help: "Describe the group state. With --list, show the state of each group and optionally filter by these \
+    optional_text(
+        "state",
+        "Describe the group state. With --list, show the state of each group and optionally filter by these \
             states: Empty, Stable, Dead.",
-    },
+    ),
     flag("verbose", "Describe in more detail."),
     JSON,
 ];
@@ -163,7 +162,7 @@ fn check(options: &Options) -> Outcome {
     }
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "topic", &["list", "describe", "delete"])?;
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if options.count(&ACTIONS) != 1 {
         return Err(Failure::usage(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, \
              --dead-letters.",

@@ -51,7 +51,7 @@ pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Te
 }
 
 async fn print_json(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let has_offsets = !["members", "state", "topology"].iter().any(|view| options.has(view));
+    let has_offsets = !options.has_any(&["members", "state", "topology"]);
     let requested = BTreeSet::from_iter(GroupKind::Streams.requested_groups(admin, options).await?);
     let mut groups = Vec::new();
     let mut bar = ProgressBar::new("groups described", requested.len() as u64, terminal);

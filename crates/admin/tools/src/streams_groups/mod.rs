@@ -14,7 +14,7 @@ use crate::group_command::{check_available, check_describe, check_execution, con
 use crate::group_listing::GroupKind;
 use crate::json_output::{self, JSON};
 use crate::offset_reset::SCENARIOS;
-use crate::options::{Opt, Options, ValueKind, flag, long, text};
+use crate::options::{Opt, Options, flag, long, optional_text, text};
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -41,12 +41,11 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "The maximum time to wait for a response. (default: 30000)",
     ),
     common_options::ADMIN_CONFIG,
-    Opt {
-        name: "state",
-        value_kind: ValueKind::OptionalText,
-        help: "Describe the group state. With --list, show the state of each group and optionally filter by these \
+    optional_text(
+        "state",
+        "Describe the group state. With --list, show the state of each group and optionally filter by these \
             states: Empty, NotReady, Stable, Assigning, Reconciling, Dead.",
-    },
+    ),
     flag("members", "Describe the members."),
     flag("offsets", "Describe the offsets. This is the default."),
     flag(
@@ -165,7 +164,7 @@ fn check(options: &Options) -> Outcome {
     exclude(options, "list", &["members", "offsets"])?;
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "input-topic", &["list", "describe", "delete"])?;
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if options.count(&ACTIONS) != 1 {
         return reject(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, or --delete-offsets.",
         );

@@ -129,7 +129,7 @@ impl TopicFormatter<'_> {
     fn format_topic(&self, topic: &TopicDescription, configs: Vec<DescribeConfigsResourceResult>) -> String {
         let mut formatted = String::new();
         let overrides = format_overrides(&configs);
-        let is_filtered = PARTITION_FILTERS.iter().any(|filter| self.options.has(filter));
+        let is_filtered = self.options.has_any(&PARTITION_FILTERS);
         let only_overrides = self.options.has("topics-with-overrides");
         if !is_filtered && (!only_overrides || !overrides.is_empty()) {
             let first = topic.partitions.first();
@@ -163,7 +163,7 @@ impl TopicFormatter<'_> {
         let overrides: BTreeMap<&str, Option<&str>> = overrides
             .map(|config| (config.name.as_str(), config.value.as_deref()))
             .collect();
-        let is_filtered = PARTITION_FILTERS.iter().any(|filter| self.options.has(filter));
+        let is_filtered = self.options.has_any(&PARTITION_FILTERS);
         let partitions = topic
             .partitions
             .iter()

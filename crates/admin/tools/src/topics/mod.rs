@@ -149,7 +149,7 @@ fn print_names(names: &[String], is_json: bool, terminal: &mut Terminal<'_>) -> 
 }
 
 fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if options.count(&ACTIONS) != 1 {
         return Err(Failure::usage(
             "Command must include exactly one action: --list, --describe, --create, --alter or --delete",
         ));
