@@ -12,6 +12,7 @@ use klamm_tls::{ClientTls, SslSettings};
 
 use crate::failure::Failure;
 use crate::options::Options;
+use crate::subcommands::ParsedArgs;
 use crate::terminal::{self, Terminal};
 use crate::{client_properties, properties};
 
@@ -20,6 +21,24 @@ pub(crate) fn from_options(options: &Options, terminal: &Terminal<'_>) -> Result
     let properties = properties::from_option(options, "command-config", terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     connect(&terminal.io, servers, EndpointKind::Brokers, &properties)
+}
+
+/// Creates an admin client for `--bootstrap-controller`, or else for `--bootstrap-server`.
+pub(crate) fn connect_with_options(io: &Io, options: &Options, properties: &Properties) -> Result<Admin, Failure> {
+    if let Some(controllers) = options.value("bootstrap-controller")? {
+        return connect(io, controllers, EndpointKind::Controllers, properties);
+    }
+    let servers = options.value("bootstrap-server")?.unwrap_or_default();
+    connect(io, servers, EndpointKind::Brokers, properties)
+}
+
+/// Like [`connect_with_options`], for the tools with subcommands.
+pub(crate) fn connect_with_args(io: &Io, parsed: &ParsedArgs, properties: &Properties) -> Result<Admin, Failure> {
+    if let Some(controllers) = parsed.value("--bootstrap-controller") {
+        return connect(io, controllers, EndpointKind::Controllers, properties);
+    }
+    let servers = parsed.value("--bootstrap-server").unwrap_or_default();
+    connect(io, servers, EndpointKind::Brokers, properties)
 }
 
 /// Creates an admin client for the given servers, configured by the supported keys in `properties`.
@@ -49,13 +68,7 @@ pub(crate) fn client_config(
         .filter(|list| !list.is_empty())
         .ok_or_else(|| Failure::message(format!("Invalid url in bootstrap.servers: {servers}")))?;
     let mut config = ClientConfig::new(endpoints, kind);
-    let duration = |key: &str, default: Duration| match properties.get(key).map(str::trim).map(str::parse) {
-        None => Ok(default),
-        Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-        Some(Err(_)) => Err(Failure::message(format!(
-            "Invalid value for configuration {key}: Not a number of type INT"
-        ))),
-    };
+    let duration = |key: &str, default: Duration| properties::duration(properties, key, default);
     // The notice goes to the standard error of the process, which a simulated host does not own.
     if io.net.is_real() {
         config.on_outage = Some(terminal::report_outage);

@@ -35,9 +35,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.require(&["bootstrap-server"])?;
     let mut properties = properties::from_option(&options, "command-config", terminal)?;
     for (key, ms) in [("default.api.timeout.ms", "0"), ("request.timeout.ms", "5000")] {
-        if !properties.contains(key) {
-            properties.set(key, ms);
-        }
+        properties::set_default(&mut properties, key, ms);
     }
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();

@@ -144,14 +144,7 @@ async fn execute(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
         file = Some(path);
     }
     let properties = properties::load_optional(file, terminal)?;
-    let (servers, kind) = match parsed.value("--bootstrap-controller") {
-        Some(servers) => (servers, EndpointKind::Controllers),
-        None => (
-            parsed.value("--bootstrap-server").unwrap_or_default(),
-            EndpointKind::Brokers,
-        ),
-    };
-    let admin = admin::connect(&terminal.io, servers, kind, &properties)?;
+    let admin = admin::connect_with_args(&terminal.io, parsed, &properties)?;
     match parsed.command {
         Some("unregister") => unregister_broker(&admin, parsed, terminal).await,
         Some("unregister-controller") => unregister_controller(&admin, parsed, terminal).await,

@@ -192,9 +192,7 @@ fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result
     if let Some(level) = options.value("isolation-level")? {
         properties.set("isolation.level", level);
     }
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "console-consumer");
-    }
+    properties::set_default(&mut properties, "client.id", "console-consumer");
     match (
         properties.get("auto.offset.reset").map(str::to_owned),
         options.has("from-beginning"),
@@ -249,12 +247,7 @@ impl RecordSource {
 
 /// Returns the topics that `--include` currently matches, sorted.
 async fn matching_topics(client: &Client, settings: &Settings) -> Result<Vec<String>, Failure> {
-    let names = client
-        .metadata(None)
-        .await?
-        .topics
-        .into_iter()
-        .filter_map(|topic| topic.name);
+    let names = consumer_config::topic_names(client).await?.into_iter();
     let mut topics = settings
         .include
         .as_ref()

@@ -247,9 +247,7 @@ fn producer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Pro
         "none"
     };
     properties.set("compression.type", codec);
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "console-producer");
-    }
+    properties::set_default(&mut properties, "client.id", "console-producer");
     for (option, key, default) in CONFIGS {
         let default = match key {
             // Interactive input never fills a batch, so lingering would only delay each line by a second.

@@ -183,9 +183,7 @@ fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result
         "group.id",
         groups.pop().unwrap_or_else(|| "console-share-consumer".to_owned()),
     );
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "console-share-consumer");
-    }
+    properties::set_default(&mut properties, "client.id", "console-share-consumer");
     Ok(properties)
 }
 

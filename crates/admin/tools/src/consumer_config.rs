@@ -11,6 +11,7 @@ use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataReques
 use klamm_types::ErrorCode;
 
 use crate::failure::Failure;
+use crate::properties;
 
 /// Returns the fetch settings. Unsupported keys are ignored.
 pub(crate) fn from_properties(properties: &Properties) -> Result<ConsumerConfig, Failure> {
@@ -59,13 +60,8 @@ pub(crate) fn group_config(properties: &Properties, consumer: ConsumerConfig) ->
             )));
         }
     };
-    let duration = |key: &str, default_ms: u64| match properties.get(key).map(|text| text.trim().parse()) {
-        None => Ok(Duration::from_millis(default_ms)),
-        Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-        Some(Err(_)) => Err(Failure::message(format!(
-            "Invalid value for configuration {key}: Not a number of type INT"
-        ))),
-    };
+    let duration =
+        |key: &str, default_ms: u64| properties::duration(properties, key, Duration::from_millis(default_ms));
     let commits = properties
         .get("enable.auto.commit")
         .is_none_or(|text| text.trim() == "true");
@@ -130,6 +126,11 @@ pub(crate) async fn request_topic(client: &Client, topic: &str, properties: &Pro
         .iter()
         .filter(|topic| !ErrorCode(topic.error_code).is_retriable());
     fatal.try_for_each(|topic| ClientError::check(topic.error_code, None))
+}
+
+pub(crate) async fn topic_names(client: &Client) -> Result<Vec<String>, ClientError> {
+    let topics = client.metadata(None).await?.topics;
+    Ok(topics.into_iter().filter_map(|topic| topic.name).collect())
 }
 
 #[cfg(test)]

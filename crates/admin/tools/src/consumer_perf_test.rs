@@ -144,9 +144,7 @@ fn consumer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Pro
             "earliest"
         },
     );
-    if !properties.contains("client.id") {
-        properties.set("client.id", "perf-consumer-client");
-    }
+    properties::set_default(&mut properties, "client.id", "perf-consumer-client");
     Ok(properties)
 }
 
@@ -160,12 +158,7 @@ async fn topics(client: &Client, options: &Options, properties: &Properties) -> 
     let includes_internal = properties
         .get("exclude.internal.topics")
         .is_some_and(|text| text.trim() == "false");
-    let names = client
-        .metadata(None)
-        .await?
-        .topics
-        .into_iter()
-        .filter_map(|topic| topic.name);
+    let names = consumer_config::topic_names(client).await?.into_iter();
     filter.select(names.filter(|name| includes_internal || !is_internal(name)))
 }
 

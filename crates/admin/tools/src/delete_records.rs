@@ -6,7 +6,7 @@ use klamm_client::{Admin, ClientError, LeaderCache, Target};
 use klamm_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_types::TopicPartition;
 
 use crate::admin;
 use crate::failure::{Failure, Outcome};
@@ -49,9 +49,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let mut outcomes = delete(&admin, &offsets).await?;
     terminal.line("Records delete operation completed:")?;
     let count = outcomes.len();
-    java::sort_in_hash_order(&mut outcomes, count, |(tp, _)| {
-        java::hash_topic_partition(&tp.topic, tp.partition.0)
-    });
+    java::sort_in_hash_order(&mut outcomes, count, |(tp, _)| java::hash_partition(tp));
     for (tp, outcome) in outcomes {
         let (topic, partition) = (&tp.topic, tp.partition);
         match outcome {
@@ -142,14 +140,7 @@ async fn delete_once(
     let mut by_node: BTreeMap<i32, BTreeMap<String, Vec<DeleteRecordsPartition>>> = BTreeMap::new();
     for tp in pending {
         let Some(leader) = leaders.leader(&tp.topic, tp.partition.0) else {
-            let error = leaders
-                .topic(&tp.topic)
-                .map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |t| t.error);
-            let code = if error.is_none() {
-                ErrorCode::LEADER_NOT_AVAILABLE
-            } else {
-                error
-            };
+            let code = leaders.missing_leader_error(&tp.topic);
             outcomes.insert(tp.clone(), Err(ClientError::Code { code, message: None }));
             continue;
         };

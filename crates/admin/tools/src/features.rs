@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, ClientError, EndpointKind, Target};
+use klamm_client::{Admin, ClientError, Target};
 use klamm_metadata::{FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
 use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -126,18 +126,11 @@ fn command_line_error(text: &str, terminal: &mut Terminal<'_>) -> Failure {
 
 async fn run_cluster_command(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
     let properties = properties::load_optional(parsed.value("--command-config"), terminal)?;
-    let (servers, kind) = match (
-        parsed.value("--bootstrap-controller"),
-        parsed.value("--bootstrap-server"),
-    ) {
-        (Some(servers), _) => (servers, EndpointKind::Controllers),
-        (None, Some(servers)) => (servers, EndpointKind::Brokers),
-        (None, None) => {
-            let text = "You must specify either --bootstrap-controller or --bootstrap-server.";
-            return Err(command_line_error(text, terminal));
-        }
-    };
-    let admin = admin::connect(&terminal.io, servers, kind, &properties)?;
+    if !parsed.has("--bootstrap-controller") && !parsed.has("--bootstrap-server") {
+        let text = "You must specify either --bootstrap-controller or --bootstrap-server.";
+        return Err(command_line_error(text, terminal));
+    }
+    let admin = admin::connect_with_args(&terminal.io, parsed, &properties)?;
     match parsed.command {
         Some("describe") => describe(&admin, parsed, terminal).await,
         Some("disable") => {
@@ -335,31 +328,21 @@ async fn update(
             Some(result) if response.error_code == 0 => (result.error_code, result.error_message.as_deref()),
             _ => (response.error_code, response.error_message.as_deref()),
         };
+        let suffix = if operation == "disable" {
+            String::new()
+        } else {
+            format!(" to {level}")
+        };
         match ClientError::check(code, message) {
             Err(error) => {
                 failures += 1;
                 let verb = if is_dry_run { "Can not" } else { "Could not" };
-                let suffix = if operation == "disable" {
-                    String::new()
-                } else {
-                    format!(" to {level}")
-                };
                 let message = java::error_message(&error);
                 terminal.line(format!("{verb} {operation} {feature}{suffix}. {message}"))?;
             }
             Ok(()) => {
                 let verb = if is_dry_run { "can be" } else { "was" };
-                let suffix = if operation == "disable" {
-                    ".".to_owned()
-                } else {
-                    format!(" to {level}.")
-                };
-                let done = if operation == "disable" {
-                    "disabled".to_owned()
-                } else {
-                    format!("{operation}d")
-                };
-                terminal.line(format!("{feature} {verb} {done}{suffix}"))?;
+                terminal.line(format!("{feature} {verb} {operation}d{suffix}."))?;
             }
         }
     }

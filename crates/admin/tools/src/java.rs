@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use klamm_client::ClientError;
 use klamm_protocol::ApiKey;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, TopicPartition};
 
 /// Computes Java's `String.hashCode`.
 pub(crate) fn hash_text(text: &str) -> i32 {
@@ -19,6 +19,10 @@ pub(crate) fn hash_topic_partition(topic: &str, partition: i32) -> i32 {
     (31i32.wrapping_add(partition))
         .wrapping_mul(31)
         .wrapping_add(hash_text(topic))
+}
+
+pub(crate) fn hash_partition(tp: &TopicPartition) -> i32 {
+    hash_topic_partition(&tp.topic, tp.partition.0)
 }
 
 /// Sorts items into the iteration order of a `HashMap` that was created with capacity `expected` (16 by default) and

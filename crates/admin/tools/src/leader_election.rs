@@ -94,16 +94,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
              instead.",
         )?;
     }
-    let config = if options.has("admin.config") {
-        "admin.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(&options, config, terminal)?;
+    let mut properties = properties::from_command_config(&options, "admin.config", terminal)?;
     for (key, ms) in [("default.api.timeout.ms", "30000"), ("request.timeout.ms", "15000")] {
-        if properties.get(key).is_none() {
-            properties.set(key, ms);
-        }
+        properties::set_default(&mut properties, key, ms);
     }
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
@@ -216,9 +209,7 @@ async fn elect(
 fn print_results(election: ElectionType, mut results: ElectionResults, terminal: &mut Terminal<'_>) -> Outcome {
     // Sort first, so that partitions in the same Java hash bucket have a deterministic order.
     results.sort_by(|(a, _), (b, _)| a.cmp(b));
-    java::sort_in_hash_order(&mut results, 16, |(id, _)| {
-        java::hash_topic_partition(&id.topic, id.partition.0)
-    });
+    java::sort_in_hash_order(&mut results, 16, |(id, _)| java::hash_partition(id));
     let election = election.name();
     let (mut succeeded, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for (partition, outcome) in results {

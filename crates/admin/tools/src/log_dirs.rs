@@ -71,9 +71,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         &["bootstrap-server", "describe"]
     })?;
     let mut properties = properties::from_option(&options, "command-config", terminal)?;
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "log-dirs-tool");
-    }
+    properties::set_default(&mut properties, "client.id", "log-dirs-tool");
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
     let cluster = admin.describe_cluster(false).await?.brokers;

@@ -3,7 +3,7 @@
 mod add_controller;
 mod remove_controller;
 
-use klamm_client::{Admin, ClientError, Endpoint, EndpointKind, QuorumDescription};
+use klamm_client::{Admin, ClientError, Endpoint, QuorumDescription};
 use klamm_config::Properties;
 use klamm_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
 use klamm_types::{ErrorCode, Uuid};
@@ -89,18 +89,9 @@ pub(crate) const PROGRAM: Program = Program {
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let parsed = PROGRAM.parse(args).map_err(|exit| exit.print(&PROGRAM, terminal, 0))?;
-    let file = match parsed.value("--command-config") {
-        Some(path) => Some(load(path, terminal)?),
-        None => None,
-    };
-    let (servers, kind) = match parsed.value("--bootstrap-controller") {
-        Some(servers) => (servers, EndpointKind::Controllers),
-        None => (
-            parsed.value("--bootstrap-server").unwrap_or_default(),
-            EndpointKind::Brokers,
-        ),
-    };
-    let admin = admin::connect(&terminal.io, servers, kind, &file.clone().unwrap_or_default())?;
+    let file = parsed.value("--command-config");
+    let file = file.map(|path| load(path, terminal)).transpose()?;
+    let admin = admin::connect_with_args(&terminal.io, &parsed, &file.clone().unwrap_or_default())?;
     match parsed.command {
         Some("describe") => describe(&admin, &parsed, terminal).await,
         Some("remove-controller") => remove_controller::run(&admin, &parsed, terminal).await,

@@ -340,9 +340,7 @@ pub(crate) fn export(options: &Options, plans: &[(String, ResetPlan)], terminal:
 
 pub(crate) fn in_java_order(plan: &ResetPlan) -> Vec<(&TopicPartition, i64)> {
     let mut rows: Vec<_> = plan.iter().map(|(tp, offset)| (tp, *offset)).collect();
-    java::sort_in_hash_order(&mut rows, 16, |(tp, _)| {
-        java::hash_topic_partition(tp.topic.as_str(), tp.partition.0)
-    });
+    java::sort_in_hash_order(&mut rows, 16, |(tp, _)| java::hash_partition(tp));
     rows
 }
 

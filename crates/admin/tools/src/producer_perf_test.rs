@@ -300,9 +300,7 @@ fn producer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
     if let Some(servers) = parsed.value("--bootstrap-server") {
         properties.set("bootstrap.servers", servers);
     }
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "perf-producer-client");
-    }
+    properties::set_default(&mut properties, "client.id", "perf-producer-client");
     Ok(properties)
 }
 

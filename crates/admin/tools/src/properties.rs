@@ -1,6 +1,7 @@
 //! Property files and `key=value` lists that configure a tool's client, formatter or reader.
 
 use std::path::Path;
+use std::time::Duration;
 
 use klamm_config::Properties;
 
@@ -70,6 +71,26 @@ pub(crate) fn add_pairs<'a>(properties: &mut Properties, pairs: impl Iterator<It
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         properties.set(key, value);
     }
+}
+
+/// Sets a key unless the user has set it.
+pub(crate) fn set_default(properties: &mut Properties, key: &str, value: &str) {
+    if !properties.contains(key) {
+        properties.set(key, value);
+    }
+}
+
+/// Parses the value of `key` as milliseconds.
+pub(crate) fn duration(properties: &Properties, key: &str, default: Duration) -> Result<Duration, Failure> {
+    let Some(text) = properties.get(key) else {
+        return Ok(default);
+    };
+    let parsed = text.trim().parse().map(Duration::from_millis);
+    parsed.map_err(|_| {
+        Failure::message(format!(
+            "Invalid value for configuration {key}: Not a number of type INT"
+        ))
+    })
 }
 
 #[cfg(test)]

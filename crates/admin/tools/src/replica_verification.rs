@@ -177,9 +177,7 @@ impl Verification {
                 "No topics found. [topics-include] if specified, is either filtering out all topics or there is no topic.",
             ));
         }
-        java::sort_in_hash_order(&mut partitions, 16, |partition| {
-            java::hash_topic_partition(&partition.id.topic, partition.id.partition.0)
-        });
+        java::sort_in_hash_order(&mut partitions, 16, |partition| java::hash_partition(&partition.id));
         // Look up the end offsets first, so that a partition with no record at or after the start time starts at its end
         // offset.
         for timestamp in [LATEST_TIMESTAMP, start_timestamp] {

@@ -125,9 +125,7 @@ fn consumer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Pro
     properties.set("group.id", options.value("group")?.unwrap_or("perf-share-consumer"));
     let fetch_size: i32 = options.number("fetch-size")?.unwrap_or(1 << 20);
     properties.set("fetch.max.bytes", fetch_size.to_string());
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "perf-share-consumer-client");
-    }
+    properties::set_default(&mut properties, "client.id", "perf-share-consumer-client");
     Ok(properties)
 }
 

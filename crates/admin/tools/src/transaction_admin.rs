@@ -131,8 +131,7 @@ pub(crate) async fn describe_producers(
     loop {
         let error = match describe_producers_once(admin, partitions, broker).await {
             Ok(mut described) => {
-                let hash = |tp: &TopicPartition| java::hash_topic_partition(&tp.topic, tp.partition.0);
-                java::sort_in_hash_order(&mut described, partitions.len(), |(tp, _)| hash(tp));
+                java::sort_in_hash_order(&mut described, partitions.len(), |(tp, _)| java::hash_partition(tp));
                 return Ok(described);
             }
             // Do not look for the leader if a specific broker was requested.

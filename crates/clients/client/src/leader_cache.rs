@@ -59,6 +59,15 @@ impl LeaderCache {
             .and_then(|i| leaders.get(i).copied().flatten())
     }
 
+    /// Returns the reason that a partition of `topic` has no known leader.
+    pub fn missing_leader_error(&self, topic: &str) -> ErrorCode {
+        match self.topic(topic).map(|topic| topic.error) {
+            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            Some(ErrorCode::NONE) => ErrorCode::LEADER_NOT_AVAILABLE,
+            Some(error) => error,
+        }
+    }
+
     /// Returns the name for a topic ID. Fetch and Produce use topic IDs from version 13 on.
     pub fn topic_name(&self, id: Uuid) -> Option<&str> {
         self.topics

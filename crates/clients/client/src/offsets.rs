@@ -96,15 +96,7 @@ impl Client {
         let mut by_node: BTreeMap<i32, BTreeMap<String, Vec<ListOffsetsPartition>>> = BTreeMap::new();
         for tp in missing {
             let Some(leader) = leader_cache.leader(&tp.topic, tp.partition.0) else {
-                let error = leader_cache
-                    .topic(&tp.topic)
-                    .map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |t| t.error);
-                let error = if error.is_none() {
-                    ErrorCode::LEADER_NOT_AVAILABLE
-                } else {
-                    error
-                };
-                listed.insert(tp.clone(), Err(error));
+                listed.insert(tp.clone(), Err(leader_cache.missing_leader_error(&tp.topic)));
                 continue;
             };
             by_node

@@ -143,9 +143,7 @@ impl Session {
         let servers = options.value("bootstrap-server")?.unwrap_or("localhost:9092");
         let properties = properties::from_option(options, "command-config", terminal)?;
         let mut properties = client_properties::prepare(&terminal.io, &properties)?;
-        if !properties.contains("client.id") {
-            properties.set("client.id", "klamm-balance");
-        }
+        properties::set_default(&mut properties, "client.id", "klamm-balance");
         let client = admin::broker_client(&terminal.io, servers, &properties)?;
         let cluster = Cluster::for_client(client.clone());
         let Ok(settings) = time::timeout(timeout.unwrap_or(NO_LIMIT), Settings::of_cluster(&cluster)).await else {

@@ -7,7 +7,7 @@
 mod quotas;
 pub(crate) mod resources;
 
-use klamm_client::{Admin, ClientError, EndpointKind};
+use klamm_client::{Admin, ClientError};
 use klamm_config::{Properties, hide_secrets};
 
 use crate::admin;
@@ -126,14 +126,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         quotas::check_hosts(&entities, terminal).await?;
     }
     let properties = properties::from_option(&options, "command-config", terminal)?;
-    let (servers, kind) = match options.value("bootstrap-controller")? {
-        Some(servers) => (servers, EndpointKind::Controllers),
-        None => (
-            options.value("bootstrap-server")?.unwrap_or_default(),
-            EndpointKind::Brokers,
-        ),
-    };
-    let admin = admin::connect(&terminal.io, servers, kind, &properties)?;
+    let admin = admin::connect_with_options(&terminal.io, &options, &properties)?;
     if is_json {
         return print_json(&admin, &options, &entities, terminal).await;
     }

@@ -40,28 +40,15 @@ pub(super) async fn alter_users_and_clients(admin: &Admin, entities: &Entities, 
     let has_scram = added.iter().chain(&deleted).any(is_scram);
     let has_quotas = added.iter().chain(&deleted).any(is_quota);
     if entities.kind() == "clients" || entities.types.len() == 2 {
-        reject_unknown_keys(
-            &added,
-            |key| !is_quota(&key),
-            "Only quota configs can be added for 'clients'",
-        )?;
-        reject_unknown_keys(
-            &deleted,
-            |key| !is_quota(&key),
-            "Only quota configs can be deleted for 'clients'",
-        )?;
+        for (keys, change) in [(&added, "added"), (&deleted, "deleted")] {
+            let message = format!("Only quota configs can be {change} for 'clients'");
+            reject_unknown_keys(keys, |key| !is_quota(&key), &message)?;
+        }
     } else {
-        let is_unknown = |key: &str| !is_quota(&key) && !is_scram(&key);
-        reject_unknown_keys(
-            &added,
-            is_unknown,
-            "Only quota and SCRAM credential configs can be added for 'users'",
-        )?;
-        reject_unknown_keys(
-            &deleted,
-            is_unknown,
-            "Only quota and SCRAM credential configs can be deleted for 'users'",
-        )?;
+        for (keys, change) in [(&added, "added"), (&deleted, "deleted")] {
+            let message = format!("Only quota and SCRAM credential configs can be {change} for 'users'");
+            reject_unknown_keys(keys, |key| !is_quota(&key) && !is_scram(&key), &message)?;
+        }
         if has_scram && entities.names.iter().any(String::is_empty) {
             return Err(Failure::message(
                 "The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials using \

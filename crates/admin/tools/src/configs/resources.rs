@@ -6,8 +6,6 @@ use klamm_client::{Admin, ClientError, Target, resource_type};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use klamm_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use klamm_protocol::messages::list_config_resources_response::ListConfigResourcesResponse;
-use klamm_protocol::messages::list_groups_request::ListGroupsRequest;
-use klamm_protocol::messages::list_groups_response::ListGroupsResponse;
 use klamm_types::{ErrorCode, InvalidTopicName, validate_topic_name};
 use serde_json::{Value, json};
 
@@ -194,14 +192,8 @@ async fn list(admin: &Admin, kind: &str) -> Result<Vec<String>, Failure> {
         }
         "client-metrics" => list_resources(admin, resource_type::CLIENT_METRICS).await?,
         _ => {
-            let request = ListGroupsRequest::default();
-            let code = |r: &ListGroupsResponse| ErrorCode(r.error_code);
-            let mut names = BTreeSet::new();
-            for node in admin.client.nodes().await? {
-                let response = admin.call("listGroups", Target::Node(node.id), &request, code).await?;
-                ClientError::check(response.error_code, None)?;
-                names.extend(response.groups.into_iter().map(|group| group.group_id));
-            }
+            let groups = admin.list_groups(&[], &[]).await?;
+            let mut names: BTreeSet<String> = groups.into_iter().map(|group| group.group_id).collect();
             names.extend(list_resources(admin, resource_type::GROUP).await?);
             names.into_iter().collect()
         }

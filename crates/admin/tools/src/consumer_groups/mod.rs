@@ -10,7 +10,7 @@ mod reset;
 
 use crate::common_options;
 use crate::failure::{Failure, Outcome};
-use crate::group_command::{connect, exclude, report_failure};
+use crate::group_command::{check_describe, check_execution, connect, exclude, report_failure};
 use crate::json_output::{self, JSON};
 use crate::offset_reset::SCENARIOS;
 use crate::options::{Opt, Options, flag, long, optional_text, text};
@@ -139,15 +139,7 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
         if !has_scope {
             return Err(scope_missing("describe"));
         }
-        let parts = ["members", "offsets", "state"];
-        if parts.iter().filter(|part| options.has(part)).count() > 1 {
-            return Err(Failure::usage(
-                "Option [describe] takes at most one of these options: [members], [offsets], [state]",
-            ));
-        }
-        if options.value("state")?.is_some() {
-            return Err(Failure::usage("Option [describe] does not take a value for [state]"));
-        }
+        check_describe(options, &["members", "offsets", "state"])?;
     }
     if options.has("delete") {
         if !has_scope {
@@ -185,19 +177,14 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
 }
 
 fn check_reset(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    match (options.has("dry-run"), options.has("execute")) {
-        (true, true) => Err(Failure::usage(
-            "Option [reset-offsets] only accepts one of [execute] and [dry-run]",
-        )),
-        (false, false) => {
-            terminal.error_line(
-                "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command \
+    if options.has_any(&["dry-run", "execute"]) {
+        return check_execution(options, "reset-offsets");
+    }
+    terminal.error_line(
+        "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command \
                  will require either --dry-run or --execute to be specified. You should add the --dry-run option \
                  explicitly if you are scripting this command and want to keep the current default behavior without \
                  prompting.",
-            )?;
-            Ok(())
-        }
-        _ => Ok(()),
-    }
+    )?;
+    Ok(())
 }

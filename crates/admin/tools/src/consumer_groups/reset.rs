@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{Admin, ClientError};
+use klamm_client::Admin;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::failure::{Failure, Outcome};
@@ -18,10 +18,7 @@ pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Termi
     for group in GroupKind::Consumer.requested_groups(admin, options).await? {
         let state = match admin.describe_group(&group).await {
             Ok(description) => description.state,
-            Err(ClientError::Code {
-                code: ErrorCode::GROUP_ID_NOT_FOUND,
-                ..
-            }) => "Dead".to_owned(),
+            Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => "Dead".to_owned(),
             Err(error) => return Err(execution_failure(&error)),
         };
         let plan = match state.as_str() {

@@ -9,6 +9,7 @@
 //!             coordinator epoch i32 | first offset of the open transaction i64
 //! ```
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use klamm_protocol::{DecodeError, Decoder};
@@ -61,11 +62,7 @@ pub(super) fn dump_offsets(
             .ok_or_else(|| Failure::message("java.util.NoSuchElementException"))?;
         let last = parse(&bytes)?.last_offset().0;
         if last != offset {
-            inconsistencies
-                .index_mismatches
-                .entry(absolute_path(path))
-                .or_default()
-                .push((offset, last));
+            add_pair(&mut inconsistencies.index_mismatches, path, (offset, last));
         }
         if !dump_options.verifies_only {
             terminal.line(format!("offset: {offset} position: {position}"))?;
@@ -104,27 +101,19 @@ pub(super) fn dump_times(
         match find_batch(path, start_position, offset, terminal)? {
             Some((found, max_timestamp)) if found == offset => {
                 if max_timestamp != timestamp {
-                    inconsistencies
-                        .time_mismatches
-                        .entry(absolute_path(path))
-                        .or_default()
-                        .push((timestamp, max_timestamp));
+                    add_pair(&mut inconsistencies.time_mismatches, path, (timestamp, max_timestamp));
                 }
                 if previous_timestamp >= timestamp {
-                    inconsistencies
-                        .times_out_of_order
-                        .entry(absolute_path(path))
-                        .or_default()
-                        .push((timestamp, previous_timestamp));
+                    add_pair(
+                        &mut inconsistencies.times_out_of_order,
+                        path,
+                        (timestamp, previous_timestamp),
+                    );
                 }
             }
             found => {
                 let found = found.map_or(-1, |(found, _)| found);
-                inconsistencies
-                    .times_not_found
-                    .entry(absolute_path(path))
-                    .or_default()
-                    .push((offset, found));
+                add_pair(&mut inconsistencies.times_not_found, path, (offset, found));
             }
         }
         if !dump_options.verifies_only {
@@ -261,4 +250,8 @@ fn read(path: &Path, terminal: &Terminal<'_>) -> Result<Vec<u8>, Failure> {
 
 fn corruption_error(error: DecodeError) -> Failure {
     Failure::message(error.to_string())
+}
+
+fn add_pair(by_file: &mut BTreeMap<String, Vec<(i64, i64)>>, path: &Path, pair: (i64, i64)) {
+    by_file.entry(absolute_path(path)).or_default().push(pair);
 }

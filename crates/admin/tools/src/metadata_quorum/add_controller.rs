@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use klamm_client::{Admin, ClientError, Target};
+use klamm_client::{Admin, ClientError, Endpoint, Target};
 use klamm_config::Properties;
 use klamm_log::MetaProperties;
 use klamm_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
@@ -148,11 +148,7 @@ fn parse_listener(entry: &str) -> Option<Listener> {
 
 fn format_listener(listener: &Listener) -> String {
     let Listener { name, host, port, .. } = listener;
-    if host.contains(':') {
-        format!("{name}://[{host}]:{port}")
-    } else {
-        format!("{name}://{host}:{port}")
-    }
+    format!("{name}://{}", Endpoint::new(host, *port))
 }
 
 /// The default request timeout of Kafka's admin client.

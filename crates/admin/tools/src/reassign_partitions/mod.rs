@@ -9,8 +9,6 @@ mod moves;
 mod throttle;
 mod verify;
 
-use klamm_client::EndpointKind;
-
 use crate::admin;
 use crate::failure::{Failure, Outcome};
 use crate::json_output::JSON;
@@ -177,17 +175,8 @@ fn check(options: &Options) -> Result<&'static str, Failure> {
 
 async fn run_action(action: &str, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let mut properties = properties::from_option(options, "command-config", terminal)?;
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "reassign-partitions-tool");
-    }
-    let (servers, kind) = match options.value("bootstrap-controller")? {
-        Some(controllers) => (controllers, EndpointKind::Controllers),
-        None => (
-            options.value("bootstrap-server")?.unwrap_or_default(),
-            EndpointKind::Brokers,
-        ),
-    };
-    let admin = admin::connect(&terminal.io, servers, kind, &properties)?;
+    properties::set_default(&mut properties, "client.id", "reassign-partitions-tool");
+    let admin = admin::connect_with_options(&terminal.io, options, &properties)?;
     let mut file = |name| json_file::read(options.value(name)?.unwrap_or_default(), terminal);
     match action {
         "generate" => {

@@ -35,9 +35,7 @@ pub(super) async fn current_assignment(admin: &Admin, requested: &Assignment) ->
     current.retain(|partition, _| requested.contains_key(partition));
     let mut missing: Vec<&TopicPartition> = requested.keys().filter(|id| !current.contains_key(id)).collect();
     if !missing.is_empty() {
-        java::sort_in_hash_order(&mut missing, 16, |id| {
-            java::hash_topic_partition(&id.topic, id.partition.0)
-        });
+        java::sort_in_hash_order(&mut missing, 16, |id| java::hash_partition(id));
         let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
         return Err(unknown_partition_failure(format!(
             "Unable to find partition: {}",

@@ -165,9 +165,7 @@ async fn fetch_rows(admin: &Admin, described: &DescribedGroup) -> Result<Vec<Row
             lag: log_end_offset - committed.map_or(start, |committed| committed.offset),
         });
     }
-    java::sort_in_hash_order(&mut rows, 16, |row| {
-        java::hash_topic_partition(row.partition.topic.as_str(), row.partition.partition.0)
-    });
+    java::sort_in_hash_order(&mut rows, 16, |row| java::hash_partition(&row.partition));
     Ok(rows)
 }
 

@@ -241,9 +241,7 @@ async fn describe(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_
                 .map(|index| TopicPartition::new(&topic.topic, *index)),
         );
     }
-    java::sort_in_hash_order(&mut partitions, 16, |tp| {
-        java::hash_topic_partition(&tp.topic, tp.partition.0)
-    });
+    java::sort_in_hash_order(&mut partitions, 16, java::hash_partition);
     let start = (state.transaction_start_time_ms >= 0).then_some(state.transaction_start_time_ms);
     let duration = start.map(|start| terminal.io.clock.wall().0 - start);
     if parsed.has("--json") {
