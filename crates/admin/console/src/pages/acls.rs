@@ -1,15 +1,13 @@
 //! `/acls`: the ACLs in the cluster metadata, filtered by principal and by the resource that they apply to.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use klamm_authorizer::{Acl, AclFilter, PatternType, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, PageResult, Section, field, select_field};
+use super::{Page, PageResult, Section, Visit, field, select_field};
 use crate::cluster::Cluster;
 use crate::render::{Name, Paging, name, table};
-use crate::visitor::VisitorExtension;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -21,11 +19,7 @@ pub(crate) struct Params {
     page: String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     Section::Acls.require_access(&visitor)?;
     let published = console.cluster.published();
     let (all, principal) = (&published.image.acls, params.principal.trim().to_lowercase());

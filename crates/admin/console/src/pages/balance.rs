@@ -1,18 +1,17 @@
 //! `/balance`: the load of each broker now and after the balancer's plan, the moves in progress, and the planned moves.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use klamm_balancer::{Mode, OngoingMove, Report, Settings};
 use klamm_planner::{BlockedPartition, BrokerLoad, BrokerSummary, Move};
 use klamm_types::{NodeId, TopicPartition};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, PageResult, Section, acl_note};
+use super::{Page, PageResult, Section, Visit, acl_note};
 use crate::render::{
     Name, Paging, broker_link, bytes, count, duration, figure, freshness, name, or_dash, table, topic_link,
 };
-use crate::visitor::{Visitor, VisitorExtension};
+use crate::visitor::Visitor;
 
 /// The page numbers of the three lists.
 #[derive(Default, Deserialize)]
@@ -30,11 +29,7 @@ struct Measure {
     show: fn(u64) -> String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     Section::Balance.require_access(&visitor)?;
     let result = console.surveys.balance.get().await;
     let body = html! {

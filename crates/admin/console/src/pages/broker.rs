@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::Extension;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use klamm_metadata::{BrokerRegistration, MetadataImage, PartitionRegistration};
 use klamm_server::{ClientList, ClientSummary};
 use klamm_types::{NodeId, TopicPartition};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, PageResult, Section, Tab, TabbedPage, acl_note, field, overview, select_field};
+use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, acl_note, field, overview, select_field};
 use crate::cluster::Cluster;
 use crate::cluster::broker::{self, ReplicaStorage};
 use crate::cluster::disks::BrokerProblems;
@@ -20,7 +19,7 @@ use crate::failure::Failure;
 use crate::render::{
     Paging, bytes, count, endpoint_host, figure, freshness, list, name, or_dash, plural, table, topic_link,
 };
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -48,8 +47,7 @@ struct Replica<'a> {
 }
 
 pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(id): Path<i32>,
     Query(params): Query<Params>,
 ) -> PageResult {
@@ -109,8 +107,7 @@ pub(crate) async fn page(
 }
 
 pub(crate) async fn clients_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(id): Path<i32>,
     Query(params): Query<Params>,
 ) -> PageResult {

@@ -1,17 +1,15 @@
 //! `/changes`: the recent metadata changes, with their times and the clients that requested them.
 
-use axum::Extension;
-use axum::extract::State;
 use klamm_server::RecentChange;
 use maud::{Markup, html};
 
-use super::{ConsoleState, Page, PageResult, Section, overview};
+use super::{Page, PageResult, Section, Visit, overview};
 use crate::cluster::changes::{Change, TOPIC};
 use crate::cluster::is_internal;
 use crate::render::{Name, name, table, time, topic_link};
-use crate::visitor::{Permission, VisitorExtension};
+use crate::visitor::Permission;
 
-pub(crate) async fn page(State(console): ConsoleState, Extension(visitor): VisitorExtension) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit) -> PageResult {
     Section::Changes.require_access(&visitor)?;
     let (traffic, published) = (console.traffic(&visitor).await, console.cluster.published());
     let mut changes = console

@@ -1,8 +1,7 @@
 //! `/topics/NAME/configs`, `/brokers/ID/configs` and `/group/configs?id=ID`: each configuration key with its value, source,
 //! default and description. The keys can be searched by name, value and description.
 
-use axum::Extension;
-use axum::extract::{Form, Path, Query, State};
+use axum::extract::{Form, Path, Query};
 use klamm_config::{ConfigSource, DefaultValue, Scope, hide_secrets};
 use klamm_metadata::{ConfigResource, ResourceType, TopicImage};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
@@ -10,13 +9,13 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
-    ConsoleState, FormResult, Page, PageResult, broker, confirmation, field, finish_form, group, select_field, topic,
+    FormResult, Page, PageResult, Visit, broker, confirmation, field, finish_form, group, select_field, topic,
     topic_forms,
 };
 use crate::cluster::is_internal;
 use crate::failure::Failure;
 use crate::render::{Name, bytes, duration, name, table, topic_url};
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -33,8 +32,7 @@ pub(crate) struct Setting {
 }
 
 pub(crate) async fn topic_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Query(params): Query<Setting>,
 ) -> PageResult {
@@ -45,8 +43,7 @@ pub(crate) async fn topic_page(
 }
 
 pub(crate) async fn alter(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Form(form): Form<Setting>,
 ) -> FormResult {
@@ -76,8 +73,7 @@ pub(crate) async fn alter(
 }
 
 pub(crate) async fn broker_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(id): Path<i32>,
     Query(params): Query<Setting>,
 ) -> PageResult {
@@ -94,11 +90,7 @@ pub(crate) async fn broker_page(
     Ok(broker::broker_layout(&visitor, broker.id, "/configs", body))
 }
 
-pub(crate) async fn group_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Setting>,
-) -> PageResult {
+pub(crate) async fn group_page(Visit(console, visitor): Visit, Query(params): Query<Setting>) -> PageResult {
     visitor.require(Permission::DescribeGroupConfigs(&params.id))?;
     let entries = console
         .cluster

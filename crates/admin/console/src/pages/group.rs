@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use klamm_client::{GroupPosition, UnreadByPosition};
 use klamm_types::TopicPartition;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, PageResult, Section, Tab, TabbedPage, confirmation, groups, streams};
+use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, confirmation, groups, streams};
 use crate::cluster::Cluster;
 use crate::cluster::groups::{Group, Member};
 use crate::cluster::lags::{Lag, TREND_MS};
@@ -19,7 +18,7 @@ use crate::render::{
     Chart, Paging, Series, count, figure, first_few, freshness, lag_records, lag_time, list, name, or_dash, plural,
     table, topic_link, topic_url, url,
 };
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -39,11 +38,7 @@ struct Row<'a> {
     owners: Vec<&'a Member>,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     let (group, lags) = tokio::join!(load(&console.cluster, &visitor, &params.id), console.lags(&visitor));
     let mut group = group?;
     if group.has_hidden_members {

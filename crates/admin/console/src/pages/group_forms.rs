@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::html;
 use serde::Deserialize;
 
-use super::{ConsoleState, FormResult, Page, PageResult, finish_form, group};
+use super::{FormResult, Page, PageResult, Visit, finish_form, group};
 use crate::cluster::groups::Group;
 use crate::failure::Failure;
 use crate::render::{first_few, plural, topic_link, url};
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -19,21 +18,13 @@ pub(crate) struct Params {
     id: String,
 }
 
-pub(crate) async fn delete_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> PageResult {
+pub(crate) async fn delete_page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     visitor.require(Permission::DeleteGroup(&params.id))?;
     let group = group::load(&console.cluster, &visitor, &params.id).await?;
     Ok(deletion_form(&visitor, &group, None))
 }
 
-pub(crate) async fn delete(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> FormResult {
+pub(crate) async fn delete(Visit(console, visitor): Visit, Query(params): Query<Params>) -> FormResult {
     visitor.require(Permission::DeleteGroup(&params.id))?;
     let group = group::load(&console.cluster, &visitor, &params.id).await?;
     let deleted = console.cluster.on_behalf_of(&visitor).delete_group(&group).await;

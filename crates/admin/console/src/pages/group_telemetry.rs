@@ -1,16 +1,15 @@
 //! `/group/metrics?id=ID`: the latest values that a group's clients have pushed through client telemetry (KIP-714).
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use klamm_server::{ClientReport, GroupTelemetry, ReportedValue, TelemetryQuery};
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::group::{group_layout, load};
-use super::{ConsoleState, PageResult, field};
+use super::{PageResult, Visit, field};
 use crate::cluster::telemetry;
 use crate::render::{Paging, count, list, name, table};
-use crate::visitor::{Permission, VisitorExtension};
+use crate::visitor::Permission;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -20,11 +19,7 @@ pub(crate) struct Params {
     page: String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     visitor.require(Permission::ViewActivity)?;
     let group = load(&console.cluster, &visitor, &params.id).await?;
     let query = TelemetryQuery {

@@ -2,17 +2,15 @@
 
 use std::cmp::Reverse;
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, Section, acl_note, confirmation, field, sortable_header};
+use super::{Page, Section, Visit, acl_note, confirmation, field, sortable_header};
 use crate::cluster::lags::{Lag, Lags, Trend};
 use crate::render::{
     Paging, duration, freshness, group_link, lag_records, lag_time, name, or_dash, plural, rate, sparkline, table, url,
 };
-use crate::visitor::VisitorExtension;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -23,11 +21,7 @@ pub(crate) struct Params {
     done: String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> Page {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> Page {
     let lags = console.lags(&visitor).await;
     let body = html! {
         h1 { "Groups" }

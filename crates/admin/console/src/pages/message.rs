@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use axum::Extension;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, FormResult, PageResult, confirmation, topic};
+use super::{FormResult, PageResult, Visit, confirmation, topic};
 use crate::cluster::is_internal;
 use crate::cluster::message::{Kind, Message, RecordLimits};
 use crate::decoding::SchemaId;
 use crate::failure::Failure;
 use crate::render::{PayloadStyle, PayloadView, count, figure, name, or_dash, plural, table, time, topic_url};
-use crate::visitor::{Permission, VisitorExtension};
+use crate::visitor::Permission;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -26,8 +25,7 @@ pub(crate) struct Params {
 type MessagePath = Path<(String, i32, i64)>;
 
 pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path((name, partition, offset)): MessagePath,
     Query(params): Query<Params>,
 ) -> PageResult {
@@ -78,11 +76,7 @@ pub(crate) async fn page(
 }
 
 /// Serves the value as an attachment, so that a browser never renders or executes it.
-pub(crate) async fn value(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Path((name, partition, offset)): MessagePath,
-) -> FormResult {
+pub(crate) async fn value(Visit(console, visitor): Visit, Path((name, partition, offset)): MessagePath) -> FormResult {
     visitor.require(Permission::ReadMessages(&name))?;
     let topic = console.cluster.topic(&name)?;
     let whole = RecordLimits {

@@ -4,21 +4,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use axum::Extension;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Redirect};
 use klamm_metadata::TopicImage;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, FormResult, field, message, parse_number, select_field, topic};
+use super::{FormResult, Visit, field, message, parse_number, select_field, topic};
 use crate::cluster::filter::{RecordFilter, SearchScope, TEXT_BYTES_MAX};
 use crate::cluster::message::{Message, Payload};
 use crate::cluster::messages::{MessagePage, PAGE_PARTITIONS_MAX, PAGE_TIME_MAX, Search, Start};
 use crate::cluster::offsets::{ByPartition, all_partitions};
 use crate::failure::Failure;
 use crate::render::{Name, PayloadStyle, PayloadView, count, parse_time, plural, table, time, topic_url, url};
-use crate::visitor::{Permission, VisitorExtension};
+use crate::visitor::Permission;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -45,8 +44,7 @@ pub(crate) struct Params {
 }
 
 pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Query(params): Query<Params>,
 ) -> FormResult {

@@ -29,8 +29,11 @@ pub(crate) mod unhealthy;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::Extension;
+use axum::extract::rejection::ExtensionRejection;
+use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{DOCTYPE, Markup, html};
 
@@ -62,6 +65,18 @@ pub(crate) enum Section {
     Acls,
     Quotas,
     None,
+}
+
+/// Extracts the console and the visitor that the guard middleware has identified.
+pub(crate) struct Visit(Arc<Console>, Visitor);
+
+impl FromRequestParts<Arc<Console>> for Visit {
+    type Rejection = ExtensionRejection;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Self, Self::Rejection> {
+        let Extension(visitor) = Extension::<Visitor>::from_request_parts(parts, console).await?;
+        Ok(Self(console.clone(), visitor))
+    }
 }
 
 type ConsoleState = State<Arc<Console>>;

@@ -4,21 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use axum::Extension;
-use axum::extract::{Form, Query, State};
+use axum::extract::{Form, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect};
 use klamm_metadata::TopicImage;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, FormResult, Page, PageResult, field, group, parse_number, select_field};
+use super::{FormResult, Page, PageResult, Visit, field, group, parse_number, select_field};
 use crate::cluster::Cluster;
 use crate::cluster::groups::Group;
 use crate::cluster::offsets::{ByPartition, OffsetRange, all_partitions};
 use crate::failure::Failure;
 use crate::render::{Paging, count, name, or_dash, parse_time, plural, table, time, url};
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -52,11 +51,7 @@ struct OffsetChange {
     is_clamped: bool,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     let group = load_group(&console.cluster, &visitor, &params.id).await?;
     let topics: BTreeSet<&str> = group
         .positions
@@ -73,8 +68,7 @@ pub(crate) async fn page(
 }
 
 pub(crate) async fn preview(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Query(params): Query<Params>,
     Form(fields): Form<Fields>,
 ) -> PageResult {
@@ -88,8 +82,7 @@ pub(crate) async fn preview(
 }
 
 pub(crate) async fn set(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Query(params): Query<Params>,
     Form(fields): Form<Fields>,
 ) -> FormResult {

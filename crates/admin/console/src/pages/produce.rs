@@ -1,20 +1,18 @@
 //! `/topics/NAME/produce`: produces one message and redirects to the page that shows the message.
 
-use axum::Extension;
-use axum::extract::{Form, Path, State};
+use axum::extract::{Form, Path};
 use klamm_metadata::TopicImage;
 use klamm_records::RecordHeader;
 use maud::html;
 use serde::Deserialize;
 
 use super::{
-    ConsoleState, FormResult, Page, PageResult, field, finish_form, message, parse_number, text_area, topic,
-    topic_forms,
+    FormResult, Page, PageResult, Visit, field, finish_form, message, parse_number, text_area, topic, topic_forms,
 };
 use crate::cluster::admin::NewRecord;
 use crate::failure::Failure;
 use crate::render::topic_url;
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -26,11 +24,7 @@ pub(crate) struct RecordForm {
     partition: String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Path(name): Path<String>,
-) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
     visitor.require(Permission::Produce(&name))?;
     Ok(form(
         &visitor,
@@ -41,8 +35,7 @@ pub(crate) async fn page(
 }
 
 pub(crate) async fn submit(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Form(record_form): Form<RecordForm>,
 ) -> FormResult {

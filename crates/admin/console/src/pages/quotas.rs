@@ -1,15 +1,13 @@
 //! `/quotas`: the client quotas in the cluster metadata, by user, client ID and IP address.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use imbl::OrdMap;
 use klamm_metadata::{CLIENT_ID, ClientQuotaEntity, IP, USER};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, PageResult, Section, field};
+use super::{Page, PageResult, Section, Visit, field};
 use crate::render::{Paging, bytes, name, or_dash, table};
-use crate::visitor::VisitorExtension;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -18,11 +16,7 @@ pub(crate) struct Params {
     page: String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> PageResult {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> PageResult {
     Section::Quotas.require_access(&visitor)?;
     let (published, filter) = (console.cluster.published(), params.q.trim().to_lowercase());
     let all = &published.image.client_quotas;

@@ -1,7 +1,6 @@
 //! `/topics/NAME`: a topic's statistics, consumer groups and partitions, and the header shared by all its pages.
 
-use axum::Extension;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use klamm_config::keys;
 use klamm_metadata::TopicImage;
 use klamm_server::Tiering;
@@ -9,7 +8,7 @@ use klamm_types::PartitionId;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, PageResult, Section, Tab, TabbedPage, confirmation, groups, topics, unhealthy};
+use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, confirmation, groups, topics, unhealthy};
 use crate::cluster::disks::Disks;
 use crate::cluster::lags::Lags;
 use crate::cluster::offsets::{ByPartition, OffsetRange, all_partitions};
@@ -18,7 +17,7 @@ use crate::render::{
     Paging, bytes, count, duration, figure, freshness, group_link, lag_records, lag_time, list, or_dash, rate, table,
     topic_url, url,
 };
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -29,8 +28,7 @@ pub(crate) struct Params {
 }
 
 pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Query(params): Query<Params>,
 ) -> PageResult {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{Form, Path, State};
+use axum::extract::{Form, Path};
 use klamm_client::new_topic;
 use klamm_metadata::TopicImage;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
@@ -12,8 +12,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
-    ConsoleState, FormResult, Page, PageResult, Section, acl_note, field, finish_form, groups, parse_number, text_area,
-    topic,
+    FormResult, Page, PageResult, Section, Visit, acl_note, field, finish_form, groups, parse_number, text_area, topic,
 };
 use crate::cluster::{Cluster, is_internal};
 use crate::console::Console;
@@ -50,11 +49,7 @@ pub(crate) async fn create_page(Extension(visitor): VisitorExtension) -> PageRes
     Ok(creation_form(&CreateForm::default(), None))
 }
 
-pub(crate) async fn create(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Form(form): Form<CreateForm>,
-) -> FormResult {
+pub(crate) async fn create(Visit(console, visitor): Visit, Form(form): Form<CreateForm>) -> FormResult {
     let created = async {
         if !visitor.may(Permission::CreateAnyTopic) {
             visitor.require(Permission::CreateTopic(form.name.trim()))?;
@@ -99,11 +94,7 @@ fn creation_form(form: &CreateForm, failure: Option<&Failure>) -> Page {
     Page::new(Section::Topics, "Create a topic", body)
 }
 
-pub(crate) async fn extend_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Path(name): Path<String>,
-) -> PageResult {
+pub(crate) async fn extend_page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
     visitor.require(Permission::AddPartitions(&name))?;
     Ok(extension_form(
         &visitor,
@@ -114,8 +105,7 @@ pub(crate) async fn extend_page(
 }
 
 pub(crate) async fn extend(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Form(form): Form<ExtendForm>,
 ) -> FormResult {
@@ -150,18 +140,13 @@ fn extension_form(visitor: &Visitor, topic: &TopicImage, count: &str, failure: O
     topic::topic_layout(visitor, topic, "/extend", body)
 }
 
-pub(crate) async fn empty_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Path(name): Path<String>,
-) -> PageResult {
+pub(crate) async fn empty_page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
     visitor.require(Permission::EmptyTopic(&name))?;
     Ok(emptying_form(&console, &visitor, &*writable_topic(&console.cluster, &name)?, None).await)
 }
 
 pub(crate) async fn empty(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Form(form): Form<DeleteForm>,
 ) -> FormResult {
@@ -224,18 +209,13 @@ async fn emptying_form(console: &Console, visitor: &Visitor, topic: &TopicImage,
     topic::topic_layout(visitor, topic, "/empty", body)
 }
 
-pub(crate) async fn delete_page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Path(name): Path<String>,
-) -> PageResult {
+pub(crate) async fn delete_page(Visit(console, visitor): Visit, Path(name): Path<String>) -> PageResult {
     visitor.require(Permission::DeleteTopic(&name))?;
     Ok(deletion_form(&console, &visitor, &*writable_topic(&console.cluster, &name)?, None).await)
 }
 
 pub(crate) async fn delete(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
+    Visit(console, visitor): Visit,
     Path(name): Path<String>,
     Form(form): Form<DeleteForm>,
 ) -> FormResult {

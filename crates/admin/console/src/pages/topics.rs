@@ -2,20 +2,19 @@
 
 use std::cmp::Reverse;
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use klamm_config::{TopicConfig, keys};
 use klamm_metadata::{MetadataImage, TopicImage};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, Section, acl_note, confirmation, field, groups, overview, sortable_header, unhealthy};
+use super::{Page, Section, Visit, acl_note, confirmation, field, groups, overview, sortable_header, unhealthy};
 use crate::cluster::health::{self, PartitionProblem};
 use crate::cluster::{Cluster, is_internal};
 use crate::render::{
     Paging, bytes, count, duration, freshness, lag_records, lag_time, or_dash, rate, table, topic_link, url,
 };
-use crate::visitor::{Permission, Visitor, VisitorExtension};
+use crate::visitor::{Permission, Visitor};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -26,11 +25,7 @@ pub(crate) struct Params {
     done: String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> Page {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> Page {
     let cluster = &console.cluster;
     let (disks, traffic, lags) = tokio::join!(
         console.disks(&visitor),

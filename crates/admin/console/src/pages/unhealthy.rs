@@ -1,18 +1,17 @@
 //! `/unhealthy`: the offline and under-replicated partitions, by cause. Also renders their summary for the cluster page, whose
 //! length must not depend on the number of partitions.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use klamm_config::keys;
 use klamm_metadata::MetadataImage;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{ConsoleState, Page, Section, acl_note};
+use super::{Page, Section, Visit, acl_note};
 use crate::cluster::Cluster;
 use crate::cluster::health::{self, AffectedPartitions, Cause, PartitionProblem, UnhealthyPartition};
 use crate::render::{Paging, count, first_few, or_dash, plural, table, topic_link, url};
-use crate::visitor::{Visitor, VisitorExtension};
+use crate::visitor::Visitor;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -23,11 +22,7 @@ pub(crate) struct Params {
     page: String,
 }
 
-pub(crate) async fn page(
-    State(console): ConsoleState,
-    Extension(visitor): VisitorExtension,
-    Query(params): Query<Params>,
-) -> Page {
+pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Params>) -> Page {
     let is_current = console.has_current_metadata().await;
     let published = console.cluster.published();
     let image = &published.image;
