@@ -11,6 +11,7 @@ use klamm_protocol::messages::{
 use klamm_protocol::{Decoder, Message};
 use klamm_types::{ErrorCode, PartitionId, TopicName, TopicPartition};
 
+use crate::offset_commit::LAST_VERSION_BY_NAME;
 use crate::{BrokerSender, ClientError, UnreadRecords};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,8 +180,6 @@ fn check_retriable(code: i16) -> Result<(), ClientError> {
 
 /// The maximum number of groups per request.
 const GROUPS_MAX: usize = 100;
-/// The last version of OffsetFetch that identifies topics by name.
-const LAST_VERSION_BY_NAME: i16 = 9;
 
 #[cfg(test)]
 mod tests {

@@ -26,6 +26,7 @@ mod health_report;
 mod in_flight;
 mod leader_cache;
 mod load_report;
+mod offset_commit;
 mod offsets;
 mod outage;
 mod partition_client;

@@ -9,14 +9,11 @@ use klamm_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use klamm_protocol::messages::describe_groups_response as classic_response;
 use klamm_protocol::messages::list_groups_request::ListGroupsRequest;
 use klamm_protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
-use klamm_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use klamm_protocol::messages::offset_commit_request::OffsetCommitRequest;
 use klamm_protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use klamm_protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use klamm_protocol::messages::streams_group_describe_response as streams_response;
 use klamm_protocol::messages::{
     ConsumerGroupDescribeResponse, DeleteGroupsResponse, DescribeGroupsResponse, OffsetDeleteResponse,
@@ -25,6 +22,7 @@ use klamm_protocol::messages::{
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::{Admin, AdminTransport, first_error_code, single_result};
+use crate::offset_commit::{LAST_VERSION_BY_NAME, commit_error, commit_topics, fetch_error};
 use crate::{ClientError, ClusterNode, CoordinatorKey, Target, decode_assignment};
 
 /// A consumer group that uses either the classic or the consumer protocol.
@@ -175,13 +173,9 @@ impl<T: AdminTransport> Admin<T> {
             }],
             ..Default::default()
         };
-        let code = |r: &OffsetFetchResponse| {
-            let group_error = r.groups.first().map_or(r.error_code, |group| group.error_code);
-            ErrorCode(group_error)
-        };
         let response = self
             .client
-            .call_coordinator(group, &request, OFFSET_FETCH_VERSION, code)
+            .call_coordinator(group, &request, LAST_VERSION_BY_NAME, fetch_error)
             .await?;
         let fetched = single_result(response.groups)?;
         ClientError::check(fetched.error_code, None)?;
@@ -221,42 +215,19 @@ impl<T: AdminTransport> Admin<T> {
         offsets: Vec<(&TopicPartition, i64, String)>,
         retention_ms: Option<i64>,
     ) -> Result<(), ClientError> {
-        let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-        for (tp, offset, metadata) in offsets {
-            topics
-                .entry(tp.topic.as_str())
-                .or_default()
-                .push(OffsetCommitRequestPartition {
-                    partition_index: tp.partition.0,
-                    committed_offset: offset,
-                    committed_leader_epoch: -1,
-                    committed_metadata: Some(metadata),
-                    ..Default::default()
-                });
-        }
-        let topics = topics.into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
-            name: name.to_owned(),
-            partitions,
-            ..Default::default()
-        });
         let (retention_time_ms, version) = match retention_ms {
             Some(ms) => (ms, OFFSET_RETENTION_VERSION),
-            None => (-1, OFFSET_COMMIT_VERSION),
+            None => (-1, LAST_VERSION_BY_NAME),
         };
         let request = OffsetCommitRequest {
             group_id: group.to_owned(),
             retention_time_ms,
-            topics: topics.collect(),
+            topics: commit_topics(offsets),
             ..Default::default()
         };
         let response = self
             .client
-            .call_coordinator(group, &request, version, |r| {
-                let mut partitions = r.topics.iter().flat_map(|topic| &topic.partitions);
-                partitions
-                    .next()
-                    .map_or(ErrorCode::NONE, |partition| ErrorCode(partition.error_code))
-            })
+            .call_coordinator(group, &request, version, commit_error)
             .await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
@@ -268,18 +239,11 @@ impl<T: AdminTransport> Admin<T> {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, ErrorCode>, ClientError> {
-        let mut topics: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
-        for tp in partitions {
-            topics
-                .entry(tp.topic.as_str())
-                .or_default()
-                .push(OffsetDeleteRequestPartition {
-                    partition_index: tp.partition.0,
-                });
-        }
-        let topics = topics.into_iter().map(|(name, partitions)| OffsetDeleteRequestTopic {
-            name: name.to_owned(),
-            partitions,
+        let partition = |partition_index| OffsetDeleteRequestPartition { partition_index };
+        let topics = TopicPartition::by_topic(partitions).into_iter();
+        let topics = topics.map(|(name, indexes)| OffsetDeleteRequestTopic {
+            name: name.to_string(),
+            partitions: indexes.into_iter().map(partition).collect(),
         });
         let request = OffsetDeleteRequest {
             group_id: group.to_owned(),
@@ -367,10 +331,6 @@ fn consumer_group_description(coordinator: ClusterNode, group: consumer_response
     }
 }
 
-/// The last OffsetFetch version that supports multiple groups and identifies topics by name.
-const OFFSET_FETCH_VERSION: i16 = 9;
-/// The last OffsetCommit version that identifies topics by name.
-const OFFSET_COMMIT_VERSION: i16 = 9;
 /// The last OffsetCommit version with a retention time.
 const OFFSET_RETENTION_VERSION: i16 = 4;
 const CLASSIC_MEMBER: i8 = 0;

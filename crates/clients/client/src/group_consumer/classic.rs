@@ -10,11 +10,11 @@ use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRe
 use klamm_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
-use klamm_protocol::{Decoder, Encoder, Message};
+use klamm_protocol::{Decoder, Encoder, Message, Request};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::assignor::{Assignor, PartitionCounts, Subscriber, topic_partitions};
-use super::{GroupConsumer, Membership, is_membership_error};
+use super::{GroupConsumer, Membership, heartbeat_error, is_membership_error};
 use crate::{ClientError, CoordinatorKey, Target, decode_assignment};
 
 /// The outcome of a member's last completed rebalance.
@@ -63,14 +63,7 @@ impl GroupConsumer {
             assignments,
             ..Default::default()
         };
-        let node = self
-            .coordinator
-            .find_coordinator(CoordinatorKey::Group(&self.config.group))
-            .await?;
-        let connection = self.coordinator.connection(Target::Node(node.id)).await?;
-        let response = connection
-            .send_with_extra_timeout(&request, self.config.rebalance_timeout)
-            .await?;
+        let response = self.send_during_rebalance(&request).await?;
         ClientError::check(response.error_code, None)?;
         self.membership = Some(Membership {
             epoch: joined.generation_id,
@@ -83,6 +76,15 @@ impl GroupConsumer {
             self.start_rebalance().await?;
         }
         self.assign(self.generation.assignment.clone()).await
+    }
+
+    /// Sends a request once. The coordinator may delay the response until the rebalance times out.
+    async fn send_during_rebalance<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
+        let key = CoordinatorKey::Group(&self.config.group);
+        let node = self.coordinator.find_coordinator(key).await?;
+        let connection = self.coordinator.connection(Target::Node(node.id)).await?;
+        let timeout = self.config.rebalance_timeout;
+        connection.send_with_extra_timeout(request, timeout).await
     }
 
     fn subscription(&self) -> ConsumerProtocolSubscription {
@@ -123,14 +125,7 @@ impl GroupConsumer {
             }],
             ..Default::default()
         };
-        let node = self
-            .coordinator
-            .find_coordinator(CoordinatorKey::Group(&self.config.group))
-            .await?;
-        let connection = self.coordinator.connection(Target::Node(node.id)).await?;
-        let response = connection
-            .send_with_extra_timeout(&request, self.config.rebalance_timeout)
-            .await?;
+        let response = self.send_during_rebalance(&request).await?;
         if matches!(
             ErrorCode(response.error_code),
             ErrorCode::NONE | ErrorCode::MEMBER_ID_REQUIRED
@@ -212,17 +207,7 @@ impl GroupConsumer {
             group_instance_id: self.config.instance_id.clone(),
             ..Default::default()
         };
-        let group = self.config.group.clone();
-        // Membership errors, such as a rebalance, are handled below instead of being retried.
-        let response = self
-            .coordinator
-            .send_to_coordinator(CoordinatorKey::Group(&group), &request, |response| {
-                match ErrorCode(response.error_code) {
-                    code if is_membership_error(code) => ErrorCode::NONE,
-                    code => code,
-                }
-            })
-            .await?;
+        let response = self.send(&request, i16::MAX, |r| heartbeat_error(r.error_code)).await?;
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
                 if self.has_stale_assignment().await? {
@@ -250,10 +235,7 @@ impl GroupConsumer {
             }],
             ..Default::default()
         };
-        let group = self.config.group.clone();
-        self.coordinator
-            .send_to_coordinator(CoordinatorKey::Group(&group), &request, |_| ErrorCode::NONE)
-            .await?;
+        self.send(&request, i16::MAX, |_| ErrorCode::NONE).await?;
         Ok(())
     }
 }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
-use klamm_protocol::messages::consumer_group_heartbeat_response::{Assignment, ConsumerGroupHeartbeatResponse};
+use klamm_protocol::messages::consumer_group_heartbeat_response::Assignment;
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
-use super::{GroupConsumer, Membership, is_membership_error};
-use crate::{ClientError, CoordinatorKey};
+use super::{GroupConsumer, Membership, heartbeat_error, is_membership_error};
+use crate::ClientError;
 
 impl GroupConsumer {
     pub(super) async fn join_consumer(&mut self) -> Result<(), ClientError> {
@@ -41,12 +41,8 @@ impl GroupConsumer {
             Some(_) => STATIC_LEAVE_EPOCH,
             None => LEAVE_EPOCH,
         };
-        let group = self.config.group.clone();
-        self.coordinator
-            .send_to_coordinator(CoordinatorKey::Group(&group), &self.heartbeat_request(epoch), |_| {
-                ErrorCode::NONE
-            })
-            .await?;
+        let request = self.heartbeat_request(epoch);
+        self.send(&request, i16::MAX, |_| ErrorCode::NONE).await?;
         Ok(())
     }
 
@@ -62,8 +58,7 @@ impl GroupConsumer {
 
     /// Sends a heartbeat. If a response contains an assignment, sends a further heartbeat to acknowledge the assignment.
     async fn exchange_heartbeats(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<(), ClientError> {
-        let group = self.config.group.clone();
-        let mut response = self.send_heartbeat(&group, request).await?;
+        let mut response = self.send(request, i16::MAX, |r| heartbeat_error(r.error_code)).await?;
         let mut unresolved = self.unresolved_assignment.clone();
         loop {
             match ErrorCode(response.error_code) {
@@ -107,22 +102,8 @@ impl GroupConsumer {
                 topic_partitions: Some(ids),
                 ..self.heartbeat_request(epoch)
             };
-            response = self.send_heartbeat(&group, &owned).await?;
+            response = self.send(&owned, i16::MAX, |r| heartbeat_error(r.error_code)).await?;
         }
-    }
-
-    async fn send_heartbeat(
-        &self,
-        group: &str,
-        request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<ConsumerGroupHeartbeatResponse, ClientError> {
-        let error_code = |response: &ConsumerGroupHeartbeatResponse| match ErrorCode(response.error_code) {
-            code if is_membership_error(code) => ErrorCode::NONE,
-            code => code,
-        };
-        self.coordinator
-            .send_to_coordinator(CoordinatorKey::Group(group), request, error_code)
-            .await
     }
 
     /// Looks up the names of the topics in an assignment. Returns the assigned partitions twice: by topic name, and by

@@ -12,16 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_io::Monotonic;
+use klamm_protocol::Request;
 use klamm_protocol::messages::consumer_group_heartbeat_response::Assignment;
-use klamm_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use klamm_protocol::messages::offset_commit_request::OffsetCommitRequest;
 use klamm_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use klamm_protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use klamm_types::{ErrorCode, TopicPartition};
 
+use crate::offset_commit::{LAST_VERSION_BY_NAME, commit_error, commit_topics, fetch_error};
 use crate::{Client, ClientError, ConsumedRecord, ConsumerConfig, CoordinatorKey, PartitionConsumer, StartOffset};
 
 pub use assignor::Assignor;
@@ -199,50 +198,21 @@ impl GroupConsumer {
 
     /// Commits the marked offsets.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-        for (tp, position) in &self.positions {
-            if let Some(offset) = position {
-                topics
-                    .entry(tp.topic.as_str())
-                    .or_default()
-                    .push(OffsetCommitRequestPartition {
-                        partition_index: tp.partition.0,
-                        committed_offset: *offset,
-                        committed_leader_epoch: -1,
-                        committed_metadata: Some(String::new()),
-                        ..Default::default()
-                    });
-            }
-        }
+        let positions = self.positions.iter();
+        let offsets = positions.filter_map(|(tp, position)| Some((tp, (*position)?, String::new())));
+        let topics = commit_topics(offsets.collect());
         let (Some(membership), false) = (self.membership, topics.is_empty()) else {
             return Ok(());
         };
-        let topics = topics.into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
-            name: name.to_owned(),
-            partitions,
-            ..Default::default()
-        });
         let request = OffsetCommitRequest {
             group_id: self.config.group.clone(),
             generation_id_or_member_epoch: membership.epoch,
             member_id: self.member_id.clone(),
             group_instance_id: self.config.instance_id.clone(),
-            topics: topics.collect(),
+            topics,
             ..Default::default()
         };
-        let group = self.config.group.clone();
-        let response = self
-            .coordinator
-            .send_to_coordinator_with_max_version(
-                CoordinatorKey::Group(&group),
-                &request,
-                LAST_VERSION_BY_NAME,
-                |response| {
-                    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-                    partitions.next().map_or(ErrorCode::NONE, |p| ErrorCode(p.error_code))
-                },
-            )
-            .await?;
+        let response = self.send(&request, LAST_VERSION_BY_NAME, commit_error).await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
     }
@@ -267,6 +237,19 @@ impl GroupConsumer {
             GroupProtocol::Classic => self.leave_classic().await,
             GroupProtocol::Consumer => self.leave_consumer().await,
         }
+    }
+
+    /// Sends a request to the group's coordinator, and retries it while `error_code` returns a retriable code.
+    async fn send<R: Request>(
+        &self,
+        request: &R,
+        version_max: i16,
+        error_code: impl Fn(&R::Response) -> ErrorCode,
+    ) -> Result<R::Response, ClientError> {
+        let key = CoordinatorKey::Group(&self.config.group);
+        self.coordinator
+            .send_to_coordinator_with_max_version(key, request, version_max, error_code)
+            .await
     }
 
     async fn join(&mut self) -> Result<(), ClientError> {
@@ -362,23 +345,8 @@ impl GroupConsumer {
             return Ok(committed);
         }
         let request = offset_fetch_request(&self.config.group, partitions);
-        let code = |response: &OffsetFetchResponse| {
-            let group_error = response
-                .groups
-                .first()
-                .map_or(response.error_code, |group| group.error_code);
-            ErrorCode(group_error)
-        };
-        let response = self
-            .coordinator
-            .send_to_coordinator_with_max_version(
-                CoordinatorKey::Group(&self.config.group),
-                &request,
-                LAST_VERSION_BY_NAME,
-                code,
-            )
-            .await?;
-        ClientError::check(code(&response).0, None)?;
+        let response = self.send(&request, LAST_VERSION_BY_NAME, fetch_error).await?;
+        ClientError::check(fetch_error(&response).0, None)?;
         let groups = response.groups.iter().flat_map(|group| &group.topics);
         for topic in groups {
             for partition in &topic.partitions {
@@ -427,5 +395,10 @@ fn is_membership_error(code: ErrorCode) -> bool {
     )
 }
 
-/// The last version of OffsetCommit and OffsetFetch that identifies topics by name.
-const LAST_VERSION_BY_NAME: i16 = 9;
+/// Returns the code that decides on a retry. The member handles a membership error, such as a rebalance, by rejoining instead.
+fn heartbeat_error(code: i16) -> ErrorCode {
+    match ErrorCode(code) {
+        code if is_membership_error(code) => ErrorCode::NONE,
+        code => code,
+    }
+}
