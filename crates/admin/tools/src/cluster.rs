@@ -135,7 +135,7 @@ async fn execute(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
                 "--config and --command-config cannot be specified together.",
             ));
         }
-        let notice = "Option --config has been deprecated and will be removed in a future version. Use --command-config instead.";
+        let notice = properties::deprecation_notice("--config");
         if parsed.has("--json") {
             terminal.error_line(notice)?;
         } else {

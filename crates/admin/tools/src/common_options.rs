@@ -14,6 +14,12 @@ pub(crate) const ADMIN_CONFIG: Opt = text(
     "A properties file for the admin client.",
 );
 
+pub(crate) const COMMAND_CONFIG: Opt = text(
+    "command-config",
+    "config file",
+    "A properties file for the admin client.",
+);
+
 // Console consumers.
 pub(crate) const INCLUDE: Opt = text(
     "include",

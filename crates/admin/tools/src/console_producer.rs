@@ -136,9 +136,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         terminal,
     )?;
     options.require(&["topic"])?;
-    reject_both(&options, "command-config", "producer.config")?;
-    reject_both(&options, "command-property", "producer-property")?;
-    reject_both(&options, "reader-property", "property")?;
+    options.reject_both_names(&[
+        ("command-config", "producer.config"),
+        ("command-property", "producer-property"),
+        ("reader-property", "property"),
+    ])?;
     for (old, new) in [
         ("producer-property", "command-property"),
         ("producer.config", "command-config"),
@@ -205,17 +207,6 @@ async fn wait_until_topic_is_missing(client: &Client, topic: &str) {
     }
 }
 
-/// Rejects a command line that uses both the new and the old name of an option.
-fn reject_both(options: &Options, new: &str, old: &str) -> Outcome {
-    if options.has(new) && options.has(old) {
-        Err(Failure::usage(format!(
-            "Options --{new} and --{old} cannot be specified together."
-        )))
-    } else {
-        Ok(())
-    }
-}
-
 fn create_reader(options: &Options, topic: &str, terminal: &Terminal<'_>) -> Result<LineReader, Failure> {
     if let Some(class) = options.value("line-reader")?
         && class != "org.apache.kafka.tools.LineMessageReader"
@@ -231,12 +222,7 @@ fn create_reader(options: &Options, topic: &str, terminal: &Terminal<'_>) -> Res
 }
 
 fn producer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
-    let file = if options.has("producer.config") {
-        "producer.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    let mut properties = properties::from_command_config(options, "producer.config", terminal)?;
     let pairs = options
         .values("producer-property")
         .chain(options.values("command-property"));

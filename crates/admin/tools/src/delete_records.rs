@@ -51,17 +51,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let count = outcomes.len();
     java::sort_in_hash_order(&mut outcomes, count, |(tp, _)| java::hash_partition(tp));
     for (tp, outcome) in outcomes {
-        let (topic, partition) = (&tp.topic, tp.partition);
         match outcome {
-            Ok(low_watermark) => terminal.line(format!(
-                "partition: {topic}-{partition}\tlow_watermark: {low_watermark}"
-            ))?,
-            Err(error) => {
-                terminal.line(format!(
-                    "partition: {topic}-{partition}\terror: {}",
-                    java::format_exception(&error)
-                ))?;
-            }
+            Ok(low_watermark) => terminal.line(format!("partition: {tp}\tlow_watermark: {low_watermark}"))?,
+            Err(error) => terminal.line(format!("partition: {tp}\terror: {}", java::format_exception(&error)))?,
         }
     }
     Ok(())

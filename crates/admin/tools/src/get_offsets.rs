@@ -6,7 +6,6 @@ use klamm_client::{ClientError, EndpointKind, IsolationLevel, ListedOffsets};
 use klamm_types::TopicPartition;
 use serde_json::json;
 
-use crate::admin;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::json_output::{self, JSON};
@@ -14,6 +13,7 @@ use crate::options::{Opt, Options, flag, text};
 use crate::properties;
 use crate::terminal::Terminal;
 use crate::topic_filter::{TopicFilter, is_internal};
+use crate::{admin, common_options};
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text(
@@ -43,11 +43,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
          / -6 or earliest-pending-upload",
         "Get the first offset at or after this timestamp. (default: latest)",
     ),
-    text(
-        "command-config",
-        "config file",
-        "A properties file for the admin client.",
-    ),
+    common_options::COMMAND_CONFIG,
     flag("exclude-internal-topics", "Exclude internal topics."),
     JSON,
 ];

@@ -11,13 +11,13 @@ use klamm_io::time;
 use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::admin;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, flag, text};
 use crate::properties;
 use crate::terminal::{Terminal, format_table};
+use crate::{admin, common_options};
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text(
@@ -25,11 +25,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "HOST1:PORT1,...",
         "The brokers to connect to. (default: localhost:9092)",
     ),
-    text(
-        "command-config",
-        "config file",
-        "A properties file for the admin client.",
-    ),
+    common_options::COMMAND_CONFIG,
     text("group", "group", "Show only this group. Can be repeated."),
     flag("watch", "Refresh every two seconds until Ctrl-C."),
     JSON,

@@ -89,10 +89,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let election = ElectionType::parse(options.value("election-type")?.unwrap_or_default())?;
     let partitions = requested_partitions(&options, terminal)?;
     if options.has("admin.config") {
-        terminal.line(
-            "Option --admin.config has been deprecated and will be removed in a future version. Use --command-config \
-             instead.",
-        )?;
+        terminal.line(properties::deprecation_notice("--admin.config"))?;
     }
     let mut properties = properties::from_command_config(&options, "admin.config", terminal)?;
     for (key, ms) in [("default.api.timeout.ms", "30000"), ("request.timeout.ms", "15000")] {

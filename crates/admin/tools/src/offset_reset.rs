@@ -93,7 +93,7 @@ pub(crate) async fn check_partitions_exist(admin: &Admin, partitions: &BTreeSet<
     for (with_leader, problem) in [(false, "do not exist"), (true, "have no leader")] {
         let missing: Vec<String> = (partitions.iter())
             .filter(|tp| !exists(tp, with_leader))
-            .map(|tp| format!("{}-{}", tp.topic, tp.partition))
+            .map(ToString::to_string)
             .collect();
         if !missing.is_empty() {
             return Err(Failure::message(format!(
@@ -133,8 +133,7 @@ pub(crate) async fn build_plan(
         let shifted = partitions.into_iter().map(|tp| match current.get(&tp) {
             Some(offset) => Ok((tp, offset.saturating_add(count))),
             None => Err(Failure::usage(format!(
-                "Cannot shift offset for partition {}-{} since there is no current committed offset",
-                tp.topic, tp.partition
+                "Cannot shift offset for partition {tp} since there is no current committed offset"
             ))),
         });
         return clamp_to_log(admin, shifted.collect::<Result<_, _>>()?, terminal).await;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_client::{ClientError, Delivery, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Delivery, Producer, ProducerConfig, ProducerRecord};
 use klamm_config::Properties;
 use klamm_io::{Monotonic, time};
 
@@ -19,7 +19,7 @@ use crate::java;
 use crate::producer_config;
 use crate::progress_bar::ProgressBar;
 use crate::properties;
-use crate::subcommands::{EarlyExit, Group, Number, ParsedArgs, Program, switch, valued};
+use crate::subcommands::{Group, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
 use crate::text_file;
 
@@ -111,11 +111,7 @@ struct InFlightRecord {
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
     if let Some(text) = find_invalid_argument(&parsed) {
-        let exit = EarlyExit::Error {
-            usage: PROGRAM.usage,
-            text: text.to_owned(),
-        };
-        return Err(exit.print(&PROGRAM, terminal, 1));
+        return Err(PROGRAM.usage_error(text, terminal));
     }
     let payload = load_payload(&parsed, terminal)?;
     let properties = producer_properties(&parsed, terminal)?;
@@ -402,25 +398,20 @@ impl PerfTest {
         while self.in_flight.len() > in_flight_max
             || self.in_flight.front().is_some_and(|record| record.delivery.is_ready())
         {
-            let Some(InFlightRecord {
-                size,
-                sent_at,
-                delivery,
-            }) = self.in_flight.pop_front()
-            else {
+            let Some(record) = self.in_flight.pop_front() else {
                 break;
             };
-            match delivery.await {
+            match record.delivery.await {
                 Err(error) => {
                     self.bar.clear();
-                    report_error(&error, terminal)?;
+                    terminal.error_line(java::format_exception(&error))?;
                 }
                 Ok(acked) => {
-                    let latency = acked.acked_at.since(sent_at);
+                    let latency = acked.acked_at.since(record.sent_at);
                     if let Some(steady) = steady {
-                        steady.record(latency, size);
+                        steady.record(latency, record.size);
                     }
-                    all.record(latency, size);
+                    all.record(latency, record.size);
                 }
             }
             let now = terminal.io.clock.monotonic();
@@ -434,10 +425,6 @@ impl PerfTest {
         }
         Ok(())
     }
-}
-
-fn report_error(error: &ClientError, terminal: &mut Terminal<'_>) -> Outcome {
-    Ok(terminal.error_line(java::format_exception(error))?)
 }
 
 /// Counts and latencies since the start and for the current reporting window.

@@ -93,6 +93,13 @@ pub(crate) fn duration(properties: &Properties, key: &str, default: Duration) ->
     })
 }
 
+/// Returns the notice for an option that `--command-config` replaces.
+pub(crate) fn deprecation_notice(option: &str) -> String {
+    format!(
+        "Option {option} has been deprecated and will be removed in a future version. Use --command-config instead."
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -115,10 +115,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.exclude("config-file", &["command-config"])?;
     let error = match reset(&options, terminal).await {
         Err(Failure::Message(text)) => text,
-        Err(Failure::Client(error)) => format!(
-            "java.util.concurrent.ExecutionException: {}",
-            java::format_exception(&error)
-        ),
+        Err(Failure::Client(error)) => offset_reset::execution_failure(&error).to_string(),
         outcome => return outcome,
     };
     terminal.error_line(format!("ERROR: {error}"))?;
@@ -126,16 +123,10 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 async fn reset(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let file = if options.has("config-file") {
-        terminal.line(
-            "Option --config-file has been deprecated and will be removed in a future version. Use --command-config \
-             instead.",
-        )?;
-        "config-file"
-    } else {
-        "command-config"
-    };
-    let properties = properties::from_option(options, file, terminal)?;
+    if options.has("config-file") {
+        terminal.line(properties::deprecation_notice("--config-file"))?;
+    }
+    let properties = properties::from_command_config(options, "config-file", terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or("localhost:9092");
     let application = options.value("application-id")?.unwrap_or_default();
     let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
@@ -378,8 +369,7 @@ async fn input_plan(
         let planned = read_plan(path, terminal)?;
         let requested = partitions.iter().map(|tp| {
             let offset = planned.get(tp).copied();
-            let offset =
-                offset.ok_or_else(|| Failure::message(format!("{path} has no offset for {}", format_partition(tp))))?;
+            let offset = offset.ok_or_else(|| Failure::message(format!("{path} has no offset for {tp}")))?;
             Ok::<_, Failure>((tp.clone(), offset))
         });
         return clamp_to_log(admin, requested.collect::<Result<_, _>>()?, terminal).await;
@@ -441,10 +431,6 @@ fn read_plan(path: &str, terminal: &mut Terminal<'_>) -> Result<BTreeMap<TopicPa
     Err(Failure::message(
         "java.text.ParseException: Reset plan CSV file is not following the format `TOPIC,PARTITION,OFFSET`.",
     ))
-}
-
-fn format_partition(tp: &TopicPartition) -> String {
-    format!("{}-{}", tp.topic, tp.partition)
 }
 
 async fn delete_internal_topics(

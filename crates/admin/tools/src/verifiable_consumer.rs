@@ -133,10 +133,7 @@ fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
             let text = "Options --consumer.config and --command-config are mutually exclusive.";
             return Err(PROGRAM.usage_error(text, terminal));
         }
-        terminal.line(
-            "Option --consumer.config has been deprecated and will be removed in a future version. Use --command-config \
-             instead.",
-        )?;
+        terminal.line(properties::deprecation_notice("--consumer.config"))?;
     }
     let mut properties = properties::load_optional(
         parsed.value("--command-config").or(parsed.value("--consumer.config")),
@@ -166,6 +163,7 @@ fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
     let client_id = properties
         .get("client.id")
         .map_or_else(|| format!("consumer-{group}-1"), str::to_owned);
+    let auto_commit = parsed.has("--enable-autocommit").to_string();
     let settings = [
         ("group.id", Some(group)),
         ("client.id", Some(client_id.as_str())),
@@ -175,14 +173,7 @@ fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
         ("partition.assignment.strategy", Some(strategy.unwrap_or_default())),
         ("session.timeout.ms", parsed.value("--session-timeout")),
         ("auto.offset.reset", Some(policy)),
-        (
-            "enable.auto.commit",
-            Some(if parsed.has("--enable-autocommit") {
-                "true"
-            } else {
-                "false"
-            }),
-        ),
+        ("enable.auto.commit", Some(auto_commit.as_str())),
     ];
     for (key, value) in settings {
         if let Some(value) = value {

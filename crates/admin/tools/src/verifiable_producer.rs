@@ -158,10 +158,7 @@ fn producer_properties(parsed: &ParsedArgs, acks: i32, terminal: &mut Terminal<'
         return Err(PROGRAM.usage_error(text, terminal));
     }
     if old.is_some() {
-        terminal.line(
-            "Option --producer.config has been deprecated and will be removed in a future version. Use \
-             --command-config instead.",
-        )?;
+        terminal.line(properties::deprecation_notice("--producer.config"))?;
     }
     let mut properties = Properties::new();
     properties.set("acks", acks.to_string());

@@ -88,27 +88,22 @@ pub(super) const OPTIONS: &[Opt] = &[
 
 /// Validates the options, with the same messages in the same order as Kafka's tool.
 pub(super) fn check(options: &Options) -> Outcome {
-    let ensure = |condition: bool, message: &str| {
-        if condition {
-            Ok(())
-        } else {
-            Err(Failure::usage(message))
-        }
-    };
     let has = |name| options.has(name);
-    ensure(
-        !(has("bootstrap-server") && has("bootstrap-controller")),
-        "Only one of --bootstrap-server or --bootstrap-controller must be specified",
-    )?;
-    ensure(
-        has("bootstrap-server") || has("bootstrap-controller"),
-        "One of --bootstrap-server or --bootstrap-controller must be specified",
-    )?;
-    let actions = ["add", "remove", "list"].into_iter().filter(|action| has(action));
-    ensure(
-        actions.count() == 1,
-        "Command must include exactly one action: --list, --add, --remove. ",
-    )?;
+    if has("bootstrap-server") && has("bootstrap-controller") {
+        return Err(Failure::usage(
+            "Only one of --bootstrap-server or --bootstrap-controller must be specified",
+        ));
+    }
+    if !has("bootstrap-server") && !has("bootstrap-controller") {
+        return Err(Failure::usage(
+            "One of --bootstrap-server or --bootstrap-controller must be specified",
+        ));
+    }
+    if options.count(&["add", "remove", "list"]) != 1 {
+        return Err(Failure::usage(
+            "Command must include exactly one action: --list, --add, --remove. ",
+        ));
+    }
     let inferred = ["operation", "deny-principal", "deny-host"];
     let entries = [
         "producer",
@@ -121,22 +116,25 @@ pub(super) fn check(options: &Options) -> Outcome {
     options.exclude("list", &entries)?;
     options.exclude("producer", &inferred)?;
     options.exclude("consumer", &inferred)?;
-    ensure(
-        has("list") || !has("principal"),
-        "The --principal option is only available if --list is set",
-    )?;
-    ensure(
-        !has("producer") || has("topic"),
-        "With --producer you must specify a --topic",
-    )?;
-    ensure(
-        !has("idempotent") || has("producer"),
-        "The --idempotent option is only available if --producer is set",
-    )?;
+    if has("principal") && !has("list") {
+        return Err(Failure::usage(
+            "The --principal option is only available if --list is set",
+        ));
+    }
+    if has("producer") && !has("topic") {
+        return Err(Failure::usage("With --producer you must specify a --topic"));
+    }
+    if has("idempotent") && !has("producer") {
+        return Err(Failure::usage(
+            "The --idempotent option is only available if --producer is set",
+        ));
+    }
     let has_other_resources = !has("producer") && (has("cluster") || has("transactional-id"));
-    ensure(
-        !has("consumer") || has("topic") && has("group") && !has_other_resources,
-        "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option should be \
+    if has("consumer") && (!has("topic") || !has("group") || has_other_resources) {
+        return Err(Failure::usage(
+            "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option should be \
          specified.",
-    )
+        ));
+    }
+    Ok(())
 }

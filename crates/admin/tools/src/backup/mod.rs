@@ -29,7 +29,7 @@ use klamm_client::{Admin, ClusterView, EndpointKind, UnknownView};
 use crate::failure::Failure;
 use crate::options::{Opt, Options, flag, text};
 use crate::terminal::{Terminal, printable};
-use crate::{admin, properties};
+use crate::{admin, common_options, properties};
 
 /// The option has no default, so that a forgotten option cannot select the wrong cluster.
 const BOOTSTRAP_SERVER: Opt = text(
@@ -37,11 +37,7 @@ const BOOTSTRAP_SERVER: Opt = text(
     "HOST1:PORT1,...",
     "REQUIRED: The brokers to connect to.",
 );
-const COMMAND_CONFIG: Opt = text(
-    "command-config",
-    "config file",
-    "A properties file for the admin client.",
-);
+const COMMAND_CONFIG: Opt = common_options::COMMAND_CONFIG;
 const ONLY: Opt = text(
     "only",
     "section,...",

@@ -16,17 +16,13 @@ use crate::{admin, client_properties, properties, suggestion};
 
 /// The options that both tools have.
 pub(crate) mod options {
+    pub(crate) use crate::common_options::COMMAND_CONFIG;
     use crate::options::{Opt, flag, integer, long, text};
 
     pub(crate) const BOOTSTRAP_SERVER: Opt = text(
         "bootstrap-server",
         "HOST1:PORT1,...",
         "The brokers to connect to. (default: localhost:9092)",
-    );
-    pub(crate) const COMMAND_CONFIG: Opt = text(
-        "command-config",
-        "config file",
-        "A properties file for the admin client.",
     );
     pub(crate) const THROTTLE: Opt = long(
         "throttle",

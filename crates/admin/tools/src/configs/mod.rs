@@ -15,6 +15,7 @@ use crate::common_options;
 use crate::failure::{Failure, Outcome};
 use crate::java;
 use crate::json_output::{self, JSON};
+use crate::offset_reset::execution_failure;
 use crate::options::{Opt, Options, flag, text};
 use crate::properties;
 use crate::terminal::Terminal;
@@ -143,10 +144,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             // Kafka's tool prints the arguments with their secrets.
             let line = args.iter().map(|arg| hide_secrets(arg)).collect::<Vec<_>>().join(" ");
             terminal.error_line(format!("Error while executing config command with args '{line}'"))?;
-            terminal.error_line(format!(
-                "java.util.concurrent.ExecutionException: {}",
-                java::format_exception(&error)
-            ))?;
+            terminal.error_line(execution_failure(&error))?;
             Err(Failure::Reported)
         }
         other => other,
