@@ -10,7 +10,7 @@ use klamm_oauth::TokenSource;
 use klamm_sasl::{JaasConfiguration, Mechanism};
 use klamm_tls::{ClientTls, SslSettings};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail_usage, failure};
 use crate::options::Options;
 use crate::subcommands::ParsedArgs;
 use crate::terminal::{self, Terminal};
@@ -66,7 +66,7 @@ pub(crate) fn client_config(
     let endpoints = endpoints
         .ok()
         .filter(|list| !list.is_empty())
-        .ok_or_else(|| Failure::message(format!("Invalid url in bootstrap.servers: {servers}")))?;
+        .ok_or_else(|| failure!("Invalid url in bootstrap.servers: {servers}"))?;
     let mut config = ClientConfig::new(endpoints, kind);
     let duration = |key: &str, default: Duration| properties::duration(properties, key, default);
     // The notice goes to the standard error of the process, which a simulated host does not own.
@@ -86,10 +86,10 @@ pub(crate) fn client_config(
 fn client_security(io: &Io, properties: &Properties) -> Result<ClientSecurity, Failure> {
     let name = properties.get("security.protocol").unwrap_or("PLAINTEXT").trim();
     let protocol = SecurityProtocol::from_name(name).ok_or_else(|| {
-        Failure::message(format!(
+        failure!(
             "Invalid value {name} for configuration security.protocol: String must be one of (case insensitive): \
              PLAINTEXT, SASL_PLAINTEXT, SASL_SSL, SSL"
-        ))
+        )
     })?;
     let source = LocalSource::new(io);
     let errors = source.unsupported_jvm_options().errors;
@@ -120,13 +120,11 @@ fn client_security(io: &Io, properties: &Properties) -> Result<ClientSecurity, F
 /// Validates a `host:port` list, as Kafka's tools do before they connect.
 pub(crate) fn check_servers(servers: &str) -> Result<(), Failure> {
     if servers.trim().is_empty() {
-        return Err(Failure::usage("Error while validating the bootstrap address\n"));
+        bail_usage!("Error while validating the bootstrap address\n");
     }
     let is_valid = |server: &str| Endpoint::parse(server.trim()).is_ok();
     if !servers.split(',').all(is_valid) {
-        return Err(Failure::usage(
-            "Please provide valid host:port like host1:9091,host2:9092\n",
-        ));
+        bail_usage!("Please provide valid host:port like host1:9091,host2:9092\n");
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::admin;
 use crate::client_properties;
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, text};
@@ -52,9 +52,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
                 .zip(bootstrap)
                 .map(|(id, server)| format!("{server} (id: -{id} rack: null isFenced: false)"));
             let nodes = nodes.collect::<Vec<_>>().join(", ");
-            Err(Failure::message(format!(
+            Err(failure!(
                 "Request METADATA failed on brokers [{nodes}]\nCaused by: {cause}"
-            )))
+            ))
         }
         outcome => outcome,
     }
@@ -99,9 +99,7 @@ async fn await_nodes(admin: &Admin) -> Result<Vec<ClusterNode>, Failure> {
             return Ok(nodes);
         }
         if clock.monotonic() >= deadline {
-            return Err(Failure::message(
-                "The bootstrap server responded, but its metadata lists no available node.",
-            ));
+            bail!("The bootstrap server responded, but its metadata lists no available node.");
         }
         backoff.wait().await;
     }

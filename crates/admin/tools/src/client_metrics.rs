@@ -4,7 +4,7 @@ use klamm_client::{Admin, ClientError, resource_type};
 use serde_json::{Value, json};
 
 use crate::configs::resources::list_resources;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage};
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, flag, text};
 use crate::terminal::Terminal;
@@ -73,34 +73,26 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 
 fn check(options: &Options) -> Outcome {
     if options.count(&["alter", "delete", "describe", "list"]) != 1 {
-        return Err(Failure::usage(
-            "Command must include exactly one action: --alter, --delete, --describe or --list.",
-        ));
+        bail_usage!("Command must include exactly one action: --alter, --delete, --describe or --list.");
     }
     if !options.has("bootstrap-server") {
-        return Err(Failure::message("--bootstrap-server must be specified."));
+        bail!("--bootstrap-server must be specified.");
     }
     options.exclude("list", &["name"])?;
     for action in ["delete", "describe", "list"] {
         options.exclude(action, &["generate-name", "interval", "match", "metrics"])?;
     }
     if options.has("alter") && options.has("name") == options.has("generate-name") {
-        return Err(Failure::message(
-            "One of --name or --generate-name must be specified with --alter.",
-        ));
+        bail!("One of --name or --generate-name must be specified with --alter.");
     }
     if options
         .value("interval")?
         .is_some_and(|ms| !ms.is_empty() && ms.parse::<i32>().is_err())
     {
-        return Err(Failure::message(
-            "Invalid interval value. Enter an integer, or leave empty to reset.",
-        ));
+        bail!("Invalid interval value. Enter an integer, or leave empty to reset.");
     }
     if options.has("delete") && !options.has("name") {
-        return Err(Failure::message(
-            "A client metrics resource name must be specified with --delete.",
-        ));
+        bail!("A client metrics resource name must be specified with --delete.");
     }
     Ok(())
 }

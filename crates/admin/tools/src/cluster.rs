@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::admin;
 use crate::balance::counted;
 use crate::broker_api_versions;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::json_output::{self, JSON_ARG};
 use crate::properties;
@@ -131,9 +131,7 @@ async fn execute(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
     let mut file = parsed.value("--command-config");
     if let Some(path) = parsed.value("--config") {
         if file.is_some() {
-            return Err(Failure::message(
-                "--config and --command-config cannot be specified together.",
-            ));
+            bail!("--config and --command-config cannot be specified together.");
         }
         let notice = properties::deprecation_notice("--config");
         if parsed.has("--json") {
@@ -260,9 +258,7 @@ async fn list_endpoints(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Termi
     let is_controllers = parsed.has("--bootstrap-controller");
     let fenced = parsed.has("--include-fenced-brokers");
     if fenced && is_controllers {
-        return Err(Failure::message(
-            "The option --include-fenced-brokers is only supported with --bootstrap-server option",
-        ));
+        bail!("The option --include-fenced-brokers is only supported with --bootstrap-server option");
     }
     let nodes = admin.describe_cluster(fenced).await?.brokers;
     if parsed.has("--json") {

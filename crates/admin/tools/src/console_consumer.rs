@@ -18,7 +18,7 @@ use crate::admin;
 use crate::client_properties;
 use crate::common_options;
 use crate::consumer_config;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage, failure};
 use crate::formatter::{self, Formatter};
 use crate::java;
 use crate::options::{Opt, Options, flag, integer, long, text};
@@ -154,15 +154,13 @@ fn check(options: &Options) -> Outcome {
     options.require_exactly_one("topic", "include")?;
     if options.has("partition") {
         if !options.has("topic") {
-            return Err(Failure::usage("The topic is required when partition is specified."));
+            bail_usage!("The topic is required when partition is specified.");
         }
         if options.has("from-beginning") && options.has("offset") {
-            return Err(Failure::usage(
-                "Options from-beginning and offset cannot be specified together.",
-            ));
+            bail_usage!("Options from-beginning and offset cannot be specified together.");
         }
     } else if options.has("offset") {
-        return Err(Failure::usage("The partition is required when offset is specified."));
+        bail_usage!("The partition is required when offset is specified.");
     }
     options.require(&["bootstrap-server"])?;
     options.reject_both_names(&RENAMED)
@@ -177,17 +175,15 @@ fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result
     properties::add_pairs(&mut properties, pairs);
     if let Some(group) = options.value("group")? {
         if properties.get("group.id").is_some_and(|other| other != group) {
-            return Err(Failure::usage(
+            bail_usage!(
                 "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
-                 '--consumer.config') do not match.",
-            ));
+                 '--consumer.config') do not match."
+            );
         }
         properties.set("group.id", group);
     }
     if properties.get("group.id").is_some() && options.has("partition") {
-        return Err(Failure::usage(
-            "Options group and partition cannot be specified together.",
-        ));
+        bail_usage!("Options group and partition cannot be specified together.");
     }
     if let Some(level) = options.value("isolation-level")? {
         properties.set("isolation.level", level);
@@ -197,9 +193,9 @@ fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result
         properties.get("auto.offset.reset").map(str::to_owned),
         options.has("from-beginning"),
     ) {
-        (Some(reset), true) if reset != "earliest" => Err(Failure::message(format!(
+        (Some(reset), true) if reset != "earliest" => Err(failure!(
             "Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}', please remove one option"
-        ))),
+        )),
         (None, from_beginning) => {
             properties.set("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
             Ok(properties)
@@ -269,10 +265,10 @@ impl Settings {
                 ("latest", _) => StartOffset::Latest,
                 (_, Ok(offset)) if offset >= 0 => StartOffset::At(offset),
                 _ => {
-                    return Err(Failure::usage(format!(
+                    bail_usage!(
                         "The provided offset value '{text}' is incorrect. Valid values are 'earliest', 'latest', or a \
                          non-negative long."
-                    )));
+                    );
                 }
             },
         };

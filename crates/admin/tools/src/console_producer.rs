@@ -13,7 +13,7 @@ use klamm_types::ErrorCode;
 
 use crate::admin;
 use crate::client_properties;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::line_reader::{LineReader, LineSplitter};
 use crate::options::{Opt, Options, flag, integer, long, optional_text, text};
@@ -211,7 +211,7 @@ fn create_reader(options: &Options, topic: &str, terminal: &Terminal<'_>) -> Res
     if let Some(class) = options.value("line-reader")?
         && class != "org.apache.kafka.tools.LineMessageReader"
     {
-        return Err(Failure::message(format!("java.lang.ClassNotFoundException: {class}")));
+        bail!("java.lang.ClassNotFoundException: {class}");
     }
     let mut properties = properties::from_option(options, "reader-config", terminal)?;
     properties::add_pairs(

@@ -12,7 +12,7 @@ use klamm_io::time;
 use crate::admin;
 use crate::client_properties;
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage};
 use crate::formatter::{self, Formatter};
 use crate::group_command::feature_hint;
 use crate::java;
@@ -87,9 +87,7 @@ struct Settings {
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     if args.iter().any(|arg| arg == "--from-beginning") {
         let advice = share_consumer_config::group_config_hint("GROUP", "share.auto.offset.reset", "earliest");
-        return Err(Failure::message(format!(
-            "from-beginning is not a recognized option. {advice}"
-        )));
+        bail!("from-beginning is not a recognized option. {advice}");
     }
     let options = Options::parse_with_usage_errors(OPTIONS, args)?;
     options.handle_help_and_version(ABOUT, terminal)?;
@@ -145,13 +143,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 
 fn check(options: &Options) -> Outcome {
     if !options.has("topic") {
-        return Err(Failure::usage("--topic is a required argument"));
+        bail_usage!("--topic is a required argument");
     }
     options.require(&["bootstrap-server"])?;
     if options.has("reject") && options.has("release") {
-        return Err(Failure::usage(
-            "At most one of --reject and --release may be specified.",
-        ));
+        bail_usage!("At most one of --reject and --release may be specified.");
     }
     options.reject_both_names(&RENAMED)
 }
@@ -172,11 +168,11 @@ fn consumer_properties(options: &Options, terminal: &mut Terminal<'_>) -> Result
     if groups.len() > 1 {
         java::sort_in_hash_order(&mut groups, 16, |group| java::hash_text(group));
         let groups: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
-        return Err(Failure::usage(format!(
+        bail_usage!(
             "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
              '--consumer-config') do not match. Detected group ids: {}",
             groups.join(", ")
-        )));
+        );
     }
     properties.extend(&pairs);
     properties.set(

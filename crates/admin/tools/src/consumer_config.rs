@@ -10,7 +10,7 @@ use klamm_config::Properties;
 use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_types::ErrorCode;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail};
 use crate::properties;
 
 /// Returns the fetch settings. Unsupported keys are ignored.
@@ -19,10 +19,10 @@ pub(crate) fn from_properties(properties: &Properties) -> Result<ConsumerConfig,
         None | Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
         Some("read_committed") => IsolationLevel::ReadCommitted,
         Some(other) => {
-            return Err(Failure::message(format!(
+            bail!(
                 "Invalid value {other} for configuration isolation.level: String must be one of: read_committed, \
                  read_uncommitted"
-            )));
+            );
         }
     };
     let policy = properties.get("auto.offset.reset").map(str::trim);
@@ -55,9 +55,7 @@ pub(crate) fn group_config(properties: &Properties, consumer: ConsumerConfig) ->
         name if name.eq_ignore_ascii_case("classic") => GroupProtocol::Classic,
         name if name.eq_ignore_ascii_case("consumer") => GroupProtocol::Consumer,
         other => {
-            return Err(Failure::message(format!(
-                "Invalid value {other} for configuration group.protocol: String must be one of: CLASSIC, CONSUMER"
-            )));
+            bail!("Invalid value {other} for configuration group.protocol: String must be one of: CLASSIC, CONSUMER");
         }
     };
     let duration =

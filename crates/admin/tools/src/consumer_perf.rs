@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use klamm_client::ConsumedRecord;
 
 use crate::date_format::DateFormat;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::options::Options;
 use crate::terminal::Terminal;
 
@@ -40,7 +40,7 @@ impl PerfSettings {
         let interval = options.number::<Interval>("reporting-interval")?;
         let interval_ms: i128 = interval.map_or(5_000, Into::into);
         let Ok(interval_ms @ 1..) = u64::try_from(interval_ms) else {
-            return Err(Failure::message("Reporting interval must be greater than 0."));
+            bail!("Reporting interval must be greater than 0.");
         };
         let pattern = options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS");
         Ok(Self {

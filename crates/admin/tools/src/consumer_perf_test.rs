@@ -7,7 +7,7 @@ use klamm_config::Properties;
 use klamm_io::time;
 
 use crate::consumer_perf::{POLL_TIMEOUT, PerfSettings, megabytes, payload_bytes, print_metric_table};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::options::{Opt, Options, flag, integer, long, optional_long, text};
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
@@ -117,11 +117,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     // Closing may time out. An unreachable coordinator removes the member anyway when its session expires.
     let _ = time::timeout(CLOSE_TIMEOUT, consumer.close()).await;
     outcome.map_err(|failure| match failure {
-        Failure::Client(error) => Failure::message(format!(
-            "{}\n{}",
-            java::error_message(&error),
-            java::format_exception(&error)
-        )),
+        Failure::Client(error) => failure!("{}\n{}", java::error_message(&error), java::format_exception(&error)),
         failure => failure,
     })
 }

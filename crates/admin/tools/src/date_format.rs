@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use jiff::Zoned;
 use jiff::tz::TimeZone;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail};
 
 #[derive(Clone, Debug)]
 pub(crate) struct DateFormat {
@@ -33,7 +33,7 @@ impl DateFormat {
                     Some(Part::Field(letter, count)) if *letter == c => *count += 1,
                     _ => parts.push(Part::Field(c, 1)),
                 },
-                _ => return Err(Failure::message(format!("Illegal pattern character '{c}'"))),
+                _ => bail!("Illegal pattern character '{c}'"),
             }
         }
         Ok(Self { parts, zone })

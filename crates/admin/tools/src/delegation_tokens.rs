@@ -22,7 +22,7 @@ use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, flag, optional_long, optional_text, text};
@@ -280,9 +280,9 @@ fn parse_principals(options: &Options, name: &str) -> Result<Vec<Principal>, Fai
     let given = options.values(name).map(str::trim);
     let parsed = given.map(|text| match text.split_once(':') {
         Some((kind, name)) => Ok((kind.to_owned(), name.to_owned())),
-        None => Err(Failure::message(format!(
+        None => Err(failure!(
             "expected a string in format principalType:principalName but got {text}"
-        ))),
+        )),
     });
     parsed.collect()
 }
@@ -312,7 +312,7 @@ fn parse_period(options: &Options, name: &str) -> Result<i64, Failure> {
 fn parse_hmac(options: &Options) -> Result<Vec<u8>, Failure> {
     let text = options.value("hmac")?.unwrap_or_default();
     let decoded = STANDARD.decode(text);
-    decoded.map_err(|error| Failure::message(format!("--hmac is not valid base64: {error}")))
+    decoded.map_err(|error| failure!("--hmac is not valid base64: {error}"))
 }
 
 fn print(tokens: &[DescribedDelegationToken], out: &mut dyn Write) -> io::Result<()> {

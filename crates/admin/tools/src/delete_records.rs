@@ -9,7 +9,7 @@ use klamm_protocol::messages::delete_records_request::{
 use klamm_types::TopicPartition;
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::options::{Opt, Options, text};
 use crate::terminal::Terminal;
 use crate::{java, json_file};
@@ -77,10 +77,10 @@ fn parse(bytes: &[u8]) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
         }
     }
     if !repeated.is_empty() {
-        return Err(Failure::message(format!(
+        bail!(
             "Offset json file contains duplicate topic partitions: {}",
             repeated.join(",")
-        )));
+        );
     }
     Ok(offsets)
 }

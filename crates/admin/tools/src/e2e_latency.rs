@@ -14,7 +14,7 @@ use klamm_config::Properties;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_types::ErrorCode;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage};
 use crate::options::{Opt, Options, integer, optional_long, optional_text, text};
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
@@ -88,9 +88,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.require(&POSITIONAL[..5])?;
     let acks = options.value("producer-acks")?.unwrap_or_default();
     if !["1", "all"].contains(&acks) {
-        return Err(Failure::usage(
-            "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'.",
-        ));
+        bail_usage!(
+            "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'."
+        );
     }
     let workload = Workload::from_options(&options)?;
     let mut properties = properties::from_option(&options, "command-config", terminal)?;
@@ -117,11 +117,11 @@ fn name_positional_arguments(args: &[String], terminal: &mut Terminal<'_>) -> Re
         return Ok(args.to_vec());
     }
     if !(5..=6).contains(&args.len()) {
-        return Err(Failure::message(format!(
+        bail!(
             "Invalid number of arguments. Expected 5 or 6 positional arguments, but got {}. Usage: bootstrap-server topic \
              num-records producer-acks record-size [optional] command-config",
             args.len()
-        )));
+        );
     }
     terminal.line(format!(
         "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named \
@@ -166,10 +166,10 @@ impl Workload {
             .saturating_mul(header_bytes)
             .saturating_add(self.key_bytes + self.value_bytes);
         if bytes > request_bytes_max {
-            return Err(Failure::message(format!(
+            bail!(
                 "Each record has at least {bytes} bytes, which exceeds max.request.size ({request_bytes_max}). Raise it in \
                  --command-config."
-            )));
+            );
         }
         Ok(())
     }

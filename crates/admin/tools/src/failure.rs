@@ -28,6 +28,23 @@ pub(crate) enum Failure {
     Io(io::Error),
 }
 
+/// Builds a [`Failure::Message`] from format arguments.
+macro_rules! failure {
+    ($($text:tt)+) => { $crate::failure::Failure::Message(format!($($text)+)) };
+}
+
+/// Returns early with a [`Failure::Message`].
+macro_rules! bail {
+    ($($text:tt)+) => { return Err($crate::failure::failure!($($text)+)) };
+}
+
+/// Returns early with a [`Failure::Usage`].
+macro_rules! bail_usage {
+    ($($text:tt)+) => { return Err($crate::failure::Failure::Usage(format!($($text)+))) };
+}
+
+pub(crate) use {bail, bail_usage, failure};
+
 impl Failure {
     pub(crate) fn message(text: impl Into<String>) -> Self {
         Self::Message(text.into())

@@ -12,7 +12,7 @@ use klamm_types::ErrorCode;
 use serde_json::json;
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output::{self, JSON_ARG};
 use crate::properties;
@@ -165,8 +165,8 @@ async fn describe(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_
     let target = match parsed.value("--node-id").map(str::parse) {
         None => Target::Any,
         Some(Ok(id)) if id >= 0 => Target::Node(id),
-        Some(Ok(id)) => return Err(Failure::message(format!("Invalid node id {id}: must be non-negative."))),
-        Some(Err(_)) => return Err(Failure::message("--node-id is not a number")),
+        Some(Ok(id)) => bail!("Invalid node id {id}: must be non-negative."),
+        Some(Err(_)) => bail!("--node-id is not a number"),
     };
     let response = describe_features(admin, target).await?;
     let mut supported = response.supported_features;
@@ -258,9 +258,7 @@ fn requested_updates(parsed: &ParsedArgs, operation: &str, terminal: &mut Termin
     let is_upgrade = operation == "UPGRADE";
     if let Some(release) = parsed.value("--release-version") {
         if parsed.has("--metadata") || parsed.has("--feature") {
-            return Err(Failure::message(
-                "Can not specify `release-version` with other feature flags.",
-            ));
+            bail!("Can not specify `release-version` with other feature flags.");
         }
         let version = parse_release_version(release)?;
         updates.insert(METADATA_VERSION.to_owned(), version.level());
@@ -287,9 +285,7 @@ fn requested_updates(parsed: &ParsedArgs, operation: &str, terminal: &mut Termin
 fn add_update(updates: &mut Updates, name: &str, level: i16) -> Outcome {
     match updates.insert(name.to_owned(), level) {
         None => Ok(()),
-        Some(_) => Err(Failure::message(format!(
-            "Feature {name} was specified more than once."
-        ))),
+        Some(_) => Err(failure!("Feature {name} was specified more than once.")),
     }
 }
 
@@ -302,9 +298,7 @@ async fn update(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     if updates.is_empty() {
-        return Err(Failure::message(format!(
-            "You must specify at least one feature to {operation}"
-        )));
+        bail!("You must specify at least one feature to {operation}");
     }
     let is_dry_run = parsed.has("--dry-run");
     let update = |(feature, level): (&String, &i16)| FeatureUpdateKey {
@@ -348,10 +342,7 @@ async fn update(
     }
     match failures {
         0 => Ok(()),
-        _ => Err(Failure::message(format!(
-            "{failures} out of {} operation(s) failed.",
-            updates.len()
-        ))),
+        _ => Err(failure!("{failures} out of {} operation(s) failed.", updates.len())),
     }
 }
 
@@ -374,15 +365,15 @@ pub(crate) fn print_dependencies(parsed: &ParsedArgs, terminal: &mut Terminal<'_
         let (name, level) = parse_name_and_level(text)?;
         if name == METADATA_VERSION {
             let Some(version) = MetadataVersion::from_level(level) else {
-                return Err(Failure::message(format!("Unknown metadata.version {level}")));
+                bail!("Unknown metadata.version {level}");
             };
             terminal.line(format!("{name}={level} ({}) has no dependencies.", version.name()))?;
             continue;
         }
-        let feature = Feature::by_name(name).ok_or_else(|| Failure::message(format!("Unknown feature: {name}")))?;
+        let feature = Feature::by_name(name).ok_or_else(|| failure!("Unknown feature: {name}"))?;
         let known = feature
             .level(level)
-            .ok_or_else(|| Failure::message(format!("No feature:{name} with feature level {level}")))?;
+            .ok_or_else(|| failure!("No feature:{name} with feature level {level}"))?;
         if known.dependencies.is_empty() {
             terminal.line(format!("{name}={level} has no dependencies."))?;
             continue;
@@ -402,9 +393,7 @@ pub(crate) fn parse_release_version(text: &str) -> Result<MetadataVersion, Failu
     MetadataVersion::from_version_string(text).ok_or_else(|| {
         let known: Vec<&str> = MetadataVersion::all().map(MetadataVersion::name).collect();
         let known = known.join(", ");
-        Failure::message(format!(
-            "Unknown metadata.version '{text}'. Supported metadata.version are: {known}"
-        ))
+        failure!("Unknown metadata.version '{text}'. Supported metadata.version are: {known}")
     })
 }
 
@@ -415,6 +404,6 @@ pub(crate) fn parse_name_and_level(text: &str) -> Result<(&str, i16), Failure> {
     };
     let level = level.trim();
     let parsed = level.parse();
-    let parsed = parsed.map_err(|_| Failure::message(format!("{prefix}unable to parse {level} as a short.")))?;
+    let parsed = parsed.map_err(|_| failure!("{prefix}unable to parse {level} as a short."))?;
     Ok((name.trim(), parsed))
 }

@@ -7,7 +7,7 @@ use klamm_config::Properties;
 use klamm_protocol::Decoder;
 use klamm_records::TimestampType;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 use crate::internal_formatter::InternalFormatter;
 use crate::java;
 use crate::options::Options;
@@ -243,9 +243,7 @@ impl Deserializer {
             Some("DoubleDeserializer") => Ok(Self::Double),
             Some("BooleanDeserializer") => Ok(Self::Boolean),
             Some("ByteArrayDeserializer" | "BytesDeserializer" | "ByteBufferDeserializer") => Ok(Self::None),
-            _ => Err(Failure::message(format!(
-                "deserializer {class} is not supported by this tool"
-            ))),
+            _ => Err(failure!("deserializer {class} is not supported by this tool")),
         }
     }
 

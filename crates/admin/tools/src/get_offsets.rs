@@ -6,7 +6,7 @@ use klamm_client::{ClientError, EndpointKind, IsolationLevel, ListedOffsets};
 use klamm_types::TopicPartition;
 use serde_json::json;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::options::{Opt, Options, flag, text};
@@ -57,7 +57,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         Err(Failure::Client(error)) => java::format_exception(&error),
         other => return other,
     };
-    Err(Failure::message(format!("Error occurred: {message}")))
+    Err(failure!("Error occurred: {message}"))
 }
 
 async fn print_offsets(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
@@ -67,9 +67,7 @@ async fn print_offsets(args: &[String], terminal: &mut Terminal<'_>) -> Outcome 
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     admin::check_servers(servers)?;
     if options.has("topic-partitions") && (options.has("topic") || options.has("partitions")) {
-        return Err(Failure::message(
-            "--topic-partitions cannot be used with --topic or --partitions",
-        ));
+        bail!("--topic-partitions cannot be used with --topic or --partitions");
     }
     let timestamp = parse_timestamp(options.value("time")?.unwrap_or("latest"))?;
     let filter = Filter::from_options(&options)?;
@@ -89,9 +87,7 @@ async fn print_offsets(args: &[String], terminal: &mut Terminal<'_>) -> Outcome 
         }
     }
     if requested.is_empty() {
-        return Err(Failure::message(
-            "Could not match any topic-partitions with the specified filters",
-        ));
+        bail!("Could not match any topic-partitions with the specified filters");
     }
     let listed = admin
         .client
@@ -147,10 +143,10 @@ fn parse_timestamp(text: &str) -> Result<i64, Failure> {
         return Ok(-1 - index as i64);
     }
     text.parse().map_err(|_| {
-        Failure::message(format!(
+        failure!(
             "Malformed time argument {text}. Please use -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or \
              earliest-local / -5 or latest-tiered / -6 or earliest-pending-upload, or a specified long format timestamp"
-        ))
+        )
     })
 }
 
@@ -181,9 +177,9 @@ impl Filter {
             None => Partitions::All,
             Some(list) => {
                 Partitions::Some(list.split(',').map(str::parse).collect::<Result<_, _>>().map_err(|_| {
-                    Failure::message(format!(
+                    failure!(
                         "--partitions expects a comma separated list of numeric partition ids, but received: {list}"
-                    ))
+                    )
                 })?)
             }
         };
@@ -203,7 +199,7 @@ impl Filter {
 
 impl Rule {
     fn parse(text: &str) -> Result<Self, Failure> {
-        let invalid = || Failure::message(format!("Invalid rule specification: {text}"));
+        let invalid = || failure!("Invalid rule specification: {text}");
         let (topic, partitions) = text.split_once(':').unwrap_or((text, ""));
         let number = |text: &str, default: i32| match text {
             "" => Ok(default),

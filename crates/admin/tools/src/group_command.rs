@@ -5,7 +5,7 @@ use std::io;
 use klamm_client::{Admin, ClientError, EndpointKind};
 use klamm_types::ErrorCode;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage, failure};
 use crate::options::Options;
 use crate::terminal::Terminal;
 use crate::{admin, java, properties};
@@ -114,27 +114,25 @@ pub(crate) fn check_available(options: &Options, names: &[&str], prerequisites: 
     }
     match names.iter().find(|name| options.has(name)) {
         None => Ok(()),
-        Some(name) => Err(Failure::message(format!(
+        Some(name) => Err(failure!(
             "Option(s) [{name}] are unavailable given other options on the command line"
-        ))),
+        )),
     }
 }
 
 /// Validates the options of `--describe` for any group type.
 pub(crate) fn check_describe(options: &Options, views: &[&str]) -> Outcome {
     if !options.has("group") && !options.has("all-groups") {
-        return Err(Failure::usage(
-            "Option [describe] takes one of these options: [all-groups], [group]",
-        ));
+        bail_usage!("Option [describe] takes one of these options: [all-groups], [group]");
     }
     if views.iter().filter(|view| options.has(view)).count() > 1 {
-        return Err(Failure::usage(format!(
+        bail_usage!(
             "Option [describe] takes at most one of these options: {}",
             format_bracketed(views)
-        )));
+        );
     }
     if options.value("state")?.is_some() {
-        return Err(Failure::usage("Option [describe] does not take a value for [state]"));
+        bail_usage!("Option [describe] does not take a value for [state]");
     }
     Ok(())
 }

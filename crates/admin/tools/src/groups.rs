@@ -4,7 +4,7 @@ use klamm_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::admin;
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::group_listing;
 use crate::java;
 use crate::json_output::{self, JSON};
@@ -37,10 +37,10 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let options = Options::parse_with_usage_errors(OPTIONS, args)?;
     options.handle_help_and_version(ABOUT, terminal)?;
     if !options.has("bootstrap-server") {
-        return Err(Failure::usage("Missing required option(s) [bootstrap-server]"));
+        bail_usage!("Missing required option(s) [bootstrap-server]");
     }
     if !options.has("list") {
-        return Err(Failure::usage("Command must include exactly one action: --list."));
+        bail_usage!("Command must include exactly one action: --list.");
     }
     let filter = Filter::from_options(&options)?;
     let admin = admin::from_options(&options, terminal)?;

@@ -2,14 +2,14 @@
 
 use serde_json::{Deserializer, Map, Value};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 use crate::terminal::Terminal;
 use crate::text_file;
 
 /// Reads the file that an option names, and warns if [`parse`] will ignore a part of it.
 pub(crate) fn read(path: &str, terminal: &mut Terminal<'_>) -> Result<Vec<u8>, Failure> {
     let read = text_file::read(path, terminal);
-    let bytes = read.map_err(|error| Failure::message(format!("Unable to read file {path}: {error}")))?;
+    let bytes = read.map_err(|error| failure!("Unable to read file {path}: {error}"))?;
     if let Some(line) = trailing_text_line(&bytes) {
         terminal.error_line(format!(
             "WARN Ignoring the text after the JSON document in {path}, from line {line} on."
@@ -22,9 +22,7 @@ pub(crate) fn read(path: &str, terminal: &mut Terminal<'_>) -> Result<Vec<u8>, F
 pub(crate) fn parse(bytes: &[u8]) -> Result<Value, Failure> {
     match Deserializer::from_slice(bytes).into_iter().next() {
         None => Err(Failure::message("The input string shouldn't be empty")),
-        Some(parsed) => {
-            parsed.map_err(|error| Failure::message(format!("The input string is not a valid JSON: {error}")))
-        }
+        Some(parsed) => parsed.map_err(|error| failure!("The input string is not a valid JSON: {error}")),
     }
 }
 
@@ -41,23 +39,23 @@ fn trailing_text_line(bytes: &[u8]) -> Option<usize> {
 pub(crate) fn check_version(file: &Map<String, Value>) -> Result<(), Failure> {
     match file.get("version").map(integer).transpose()? {
         None | Some(1) => Ok(()),
-        Some(version) => Err(Failure::message(format!("Not supported version field value {version}"))),
+        Some(version) => Err(failure!("Not supported version field value {version}")),
     }
 }
 
 pub(crate) fn object(value: &Value) -> Result<&Map<String, Value>, Failure> {
     let object = value.as_object();
-    object.ok_or_else(|| Failure::message(format!("Expected JSON object, received {value}")))
+    object.ok_or_else(|| failure!("Expected JSON object, received {value}"))
 }
 
 pub(crate) fn array(value: &Value) -> Result<&[Value], Failure> {
     let array = value.as_array().map(Vec::as_slice);
-    array.ok_or_else(|| Failure::message(format!("Expected JSON array, received {value}")))
+    array.ok_or_else(|| failure!("Expected JSON array, received {value}"))
 }
 
 pub(crate) fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Result<&'a Value, Failure> {
     let field = object.get(name);
-    field.ok_or_else(|| Failure::message(format!("No such field exists: `{name}`")))
+    field.ok_or_else(|| failure!("No such field exists: `{name}`"))
 }
 
 pub(crate) fn integer(value: &Value) -> Result<i32, Failure> {
@@ -81,7 +79,7 @@ pub(crate) fn list<T>(value: &Value, element: fn(&Value) -> Result<T, Failure>) 
 }
 
 fn type_mismatch(expected: &str, value: &Value) -> Failure {
-    Failure::message(format!("Expected `{expected}` value, received {value}"))
+    failure!("Expected `{expected}` value, received {value}")
 }
 
 #[cfg(test)]

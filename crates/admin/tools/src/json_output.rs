@@ -9,7 +9,7 @@ use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::options::{Opt, Options, flag};
 use crate::subcommands::{Arg, switch};
 use crate::terminal::Terminal;
@@ -20,7 +20,7 @@ pub(crate) const JSON_ARG: Arg = switch("--json", "Print the result as JSON. Kla
 /// Returns whether the command line has `--json`. Fails if it has `--json` but none of `actions`.
 pub(crate) fn is_requested(options: &Options, actions: &[&str]) -> Result<bool, Failure> {
     if options.has("json") && !actions.iter().any(|action| options.has(action)) {
-        return Err(Failure::usage(format!("--json requires --{}", actions.join(" or --"))));
+        bail_usage!("--json requires --{}", actions.join(" or --"));
     }
     Ok(options.has("json"))
 }

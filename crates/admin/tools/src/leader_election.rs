@@ -8,7 +8,7 @@ use klamm_protocol::messages::elect_leaders_response::ElectLeadersResponse;
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::lists::duplicates;
 use crate::options::{Opt, Options, flag, integer, text};
 use crate::terminal::Terminal;
@@ -68,9 +68,7 @@ impl ElectionType {
         match text.to_ascii_lowercase().as_str() {
             "preferred" => Ok(Self::Preferred),
             "unclean" => Ok(Self::Unclean),
-            _ => Err(Failure::message(format!(
-                "Cannot parse argument '{text}' of option election-type"
-            ))),
+            _ => Err(failure!("Cannot parse argument '{text}' of option election-type")),
         }
     }
 
@@ -117,15 +115,15 @@ fn check(options: &Options) -> Outcome {
     let missing: Vec<&str> = required.into_iter().filter(|name| !options.has(name)).collect();
     if !missing.is_empty() {
         let missing = missing.join(", ");
-        return Err(Failure::message(format!("Missing required option(s): {missing}")));
+        bail!("Missing required option(s): {missing}");
     }
     options.exclude("admin.config", &["command-config"])?;
     let selectors = ["topic", "all-topic-partitions", "path-to-json-file"];
     if selectors.iter().filter(|selector| options.has(selector)).count() != 1 {
-        return Err(Failure::message(format!(
+        bail!(
             "One and only one of the following options is required: {}",
             selectors.join(", ")
-        )));
+        );
     }
     match (options.has("topic"), options.has("partition")) {
         (true, false) => Err(Failure::message("Missing required option(s): partition")),
@@ -150,7 +148,7 @@ fn requested_partitions(
 
 fn parse(file: &[u8]) -> Result<BTreeSet<TopicPartition>, Failure> {
     if file.trim_ascii().is_empty() {
-        return Err(Failure::message("Replica election data is empty"));
+        bail!("Replica election data is empty");
     }
     let file = json_file::parse(file)?;
     let entries = json_file::object(&file)?.get("partitions");
@@ -165,10 +163,10 @@ fn parse(file: &[u8]) -> Result<BTreeSet<TopicPartition>, Failure> {
     let repeated = duplicates(&partitions);
     if !repeated.is_empty() {
         let repeated: Vec<String> = repeated.into_iter().map(ToString::to_string).collect();
-        return Err(Failure::message(format!(
+        bail!(
             "Replica election data contains duplicate partitions: [{}]",
             repeated.join(", ")
-        )));
+        );
     }
     Ok(partitions.into_iter().collect())
 }
@@ -236,7 +234,7 @@ fn print_results(election: ElectionType, mut results: ElectionResults, terminal:
     }
     match failed.len() {
         0 => Ok(()),
-        count => Err(Failure::message(format!("{count} replica(s) could not be elected"))),
+        count => Err(failure!("{count} replica(s) could not be elected")),
     }
 }
 

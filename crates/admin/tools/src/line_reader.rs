@@ -5,7 +5,7 @@ use klamm_client::ProducerRecord;
 use klamm_config::Properties;
 use klamm_pattern::Pattern;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail, failure};
 use crate::topic_filter;
 
 /// A parser that splits a line into headers, key and value.
@@ -67,7 +67,7 @@ impl LineReader {
         ];
         for (i, (name, value)) in named.iter().enumerate() {
             if let Some((other, _)) = named[i + 1..].iter().find(|(_, other)| other == value) {
-                return Err(Failure::message(format!("{name} and {other} may not be equal")));
+                bail!("{name} and {other} may not be equal");
             }
         }
         let order = [
@@ -80,7 +80,7 @@ impl LineReader {
             .iter()
             .find(|(_, value)| Some(*value) == self.null_marker.as_ref())
         {
-            Some((name, _)) => Err(Failure::message(format!("null.marker and {name} may not be equal"))),
+            Some((name, _)) => Err(failure!("null.marker and {name} may not be equal")),
             None => Ok(()),
         }
     }
@@ -129,31 +129,31 @@ impl LineReader {
             None if self.ignores_errors => Ok(None),
             None => {
                 let number = self.line_number;
-                Err(Failure::message(format!(
+                Err(failure!(
                     "org.apache.kafka.common.KafkaException: No {name} found on line number {number}: '{line}'"
-                )))
+                ))
             }
         }
     }
 
     fn headers(&self, text: &str) -> Result<Vec<(Bytes, Option<Bytes>)>, Failure> {
         let header = |pair: &str| match pair.split_once(self.headers_key_separator.as_str()) {
-            Some((key, _)) if Some(key) == self.null_marker.as_deref() => Err(Failure::message(format!(
+            Some((key, _)) if Some(key) == self.null_marker.as_deref() => Err(failure!(
                 "org.apache.kafka.common.KafkaException: Header keys should not be equal to the null marker '{key}' as \
                  they can't be null"
-            ))),
+            )),
             Some((key, value)) => Ok((Bytes::copy_from_slice(key.as_bytes()), self.bytes(value))),
             None if self.ignores_errors => Ok((Bytes::copy_from_slice(pair.as_bytes()), None)),
             None => {
                 let number = self.line_number;
-                Err(Failure::message(format!(
+                Err(failure!(
                     "org.apache.kafka.common.KafkaException: No header key separator found in pair '{pair}' on line \
                      number {number}"
-                )))
+                ))
             }
         };
         let pairs = self.headers_pattern.split(text);
-        let pairs = pairs.map_err(|error| Failure::message(format!("headers.separator: {error}")))?;
+        let pairs = pairs.map_err(|error| failure!("headers.separator: {error}"))?;
         pairs.into_iter().map(header).collect()
     }
 

@@ -11,7 +11,7 @@ use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::lists::join;
@@ -77,19 +77,16 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let cluster = admin.describe_cluster(false).await?.brokers;
     let known = to_java_set(cluster.iter().map(|broker| broker.broker_id));
     let requested = split_list(&options, "broker-list")?
-        .map(|id| {
-            id.parse()
-                .map_err(|_| Failure::message(format!("For input string: \"{id}\"")))
-        })
+        .map(|id| id.parse().map_err(|_| failure!("For input string: \"{id}\"")))
         .collect::<Result<Vec<i32>, _>>()?;
     let requested = to_java_set(requested.into_iter());
     let missing = to_java_set(requested.iter().copied().filter(|id| !known.contains(id)));
     if !missing.is_empty() {
-        return Err(Failure::message(format!(
+        bail!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
             join(&missing),
             join(&known)
-        )));
+        );
     }
     let brokers = if requested.is_empty() { known } else { requested };
     let topics: Vec<&str> = split_list(&options, "topic-list")?.collect();

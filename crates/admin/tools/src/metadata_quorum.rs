@@ -10,7 +10,7 @@ use klamm_types::{ErrorCode, Uuid};
 use serde_json::{Value, json};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::json_output::{self, JSON_ARG};
 use crate::properties;
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 
 fn load(path: &str, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
     if !terminal.io.disk.exists(std::path::Path::new(path))? {
-        return Err(Failure::message(format!("Properties file {path} does not exist.")));
+        bail!("Properties file {path} does not exist.");
     }
     properties::load(path, terminal)
 }

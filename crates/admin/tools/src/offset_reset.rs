@@ -6,7 +6,7 @@ use klamm_client::{Admin, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATES
 use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::date_time;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::java;
 use crate::options::Options;
 use crate::reset_file;
@@ -35,9 +35,7 @@ const PARTITIONS_PER_PAGE: i32 = 2_000;
 pub(crate) fn parse_partitions(text: &str) -> Result<Vec<TopicPartition>, Failure> {
     let parts: Vec<&str> = text.split(':').collect();
     let [topic, partitions] = parts.as_slice() else {
-        return Err(Failure::usage(format!(
-            "Invalid topic arg '{text}', expected topic name and partitions"
-        )));
+        bail_usage!("Invalid topic arg '{text}', expected topic name and partitions");
     };
     let parse = |partition: &str| {
         let number = partition.parse().map_err(|_| {
@@ -96,10 +94,7 @@ pub(crate) async fn check_partitions_exist(admin: &Admin, partitions: &BTreeSet<
             .map(ToString::to_string)
             .collect();
         if !missing.is_empty() {
-            return Err(Failure::message(format!(
-                "The partitions \"{}\" {problem}",
-                missing.join(",")
-            )));
+            bail!("The partitions \"{}\" {problem}", missing.join(","));
         }
     }
     Ok(())
@@ -245,11 +240,11 @@ async fn plan_from_file(
     let mut plan = ResetPlan::new();
     for row in reset_file::read(path, terminal)? {
         if row.group.is_none() && !is_single {
-            return Err(Failure::message(format!(
+            bail!(
                 "The row for {} in {path} names no group. Without exactly one --group, each row must be \
                  GROUP,TOPIC,PARTITION,OFFSET.",
                 row.partition
-            )));
+            );
         }
         if row.group.is_none_or(|named| named == group) {
             plan.insert(row.partition, row.offset);
@@ -288,9 +283,7 @@ async fn check_topics_exist(admin: &Admin, plan: &ResetPlan, path: &str) -> Outc
     let hint = closest
         .map(|name| format!(" Did you mean '{name}'?"))
         .unwrap_or_default();
-    Err(Failure::message(format!(
-        "The topic '{missing}' in {path} does not exist.{hint}"
-    )))
+    Err(failure!("The topic '{missing}' in {path} does not exist.{hint}"))
 }
 
 pub(crate) fn print(plans: &[(String, ResetPlan)], terminal: &mut Terminal<'_>) -> Outcome {
@@ -355,10 +348,10 @@ fn quote_csv_field(text: &str) -> String {
 
 /// Formats an error as Kafka prints it when it is wrapped in an `ExecutionException`.
 pub(crate) fn execution_failure(error: &ClientError) -> Failure {
-    Failure::message(format!(
+    failure!(
         "java.util.concurrent.ExecutionException: {}",
         java::format_exception(error)
-    ))
+    )
 }
 
 /// The maximum length of an unquoted CSV field. Jackson, which Kafka's tools use, quotes every longer field regardless of

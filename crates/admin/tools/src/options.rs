@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage, failure};
 use crate::suggestion;
 use crate::terminal::Terminal;
 
@@ -115,7 +115,7 @@ impl Options {
                 (_, None) => Some(
                     rest.next()
                         .cloned()
-                        .ok_or_else(|| Failure::message(format!("Option {} requires an argument", option.name)))?,
+                        .ok_or_else(|| failure!("Option {} requires an argument", option.name))?,
                 ),
             };
             options.given.push((option.name, value));
@@ -147,7 +147,7 @@ impl Options {
             let names = self.table.iter().chain([&HELP, &VERSION]).map(|option| option.name);
             let hint = suggestion::closest(name, names).map(|name| format!("\nDid you mean --{name}?"));
             let hint = hint.unwrap_or_default();
-            Failure::message(format!("{reported_name} is not a recognized option{hint}"))
+            failure!("{reported_name} is not a recognized option{hint}")
         })
     }
 
@@ -188,9 +188,9 @@ impl Options {
         let first = values.next();
         match values.next() {
             None => Ok(first),
-            Some(_) => Err(Failure::message(format!(
+            Some(_) => Err(failure!(
                 "Found multiple arguments for option {name}, but you asked for only one"
-            ))),
+            )),
         }
     }
 
@@ -207,7 +207,7 @@ impl Options {
         let parse = |value: &str| {
             value
                 .parse()
-                .map_err(|_| Failure::message(format!("Cannot parse argument '{value}' of option {name}")))
+                .map_err(|_| failure!("Cannot parse argument '{value}' of option {name}"))
         };
         self.value(name)?.map(parse).transpose()
     }
@@ -231,9 +231,7 @@ impl Options {
 
     pub(crate) fn require_exactly_one(&self, one: &str, other: &str) -> Outcome {
         if self.has(one) == self.has(other) {
-            return Err(Failure::usage(format!(
-                "Exactly one of the following arguments is required: [{one}], [{other}]"
-            )));
+            bail_usage!("Exactly one of the following arguments is required: [{one}], [{other}]");
         }
         Ok(())
     }

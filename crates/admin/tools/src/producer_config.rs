@@ -6,7 +6,7 @@ use klamm_client::ProducerConfig;
 use klamm_config::Properties;
 use klamm_records::{Compression, CompressionType};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail, failure};
 
 /// Parses the supported producer keys and ignores all others.
 pub(crate) fn from_properties(properties: &Properties) -> Result<ProducerConfig, Failure> {
@@ -25,14 +25,12 @@ pub(crate) fn from_properties(properties: &Properties) -> Result<ProducerConfig,
     // Unless explicitly enabled, idempotence is turned off if `acks` or `retries` conflict with it.
     config.is_idempotent = match properties.get("enable.idempotence").map(str::trim) {
         Some("true") if config.acks != -1 => {
-            return Err(Failure::message(
-                "Must set acks to all in order to use the idempotent producer. Otherwise we cannot guarantee idempotence.",
-            ));
+            bail!(
+                "Must set acks to all in order to use the idempotent producer. Otherwise we cannot guarantee idempotence."
+            );
         }
         Some("true") if config.retries_max == 0 => {
-            return Err(Failure::message(
-                "Must set retries to non-zero when using the idempotent producer.",
-            ));
+            bail!("Must set retries to non-zero when using the idempotent producer.");
         }
         Some("true") => true,
         Some("false") => false,
@@ -47,9 +45,7 @@ pub(crate) fn from_properties(properties: &Properties) -> Result<ProducerConfig,
     };
     if properties.get("transactional.id").is_some() {
         // Kafka's producer fails with this message in tools that do not start a transaction.
-        return Err(Failure::message(
-            "Cannot perform a 'send' before completing a call to initTransactions when transactions are enabled.",
-        ));
+        bail!("Cannot perform a 'send' before completing a call to initTransactions when transactions are enabled.");
     }
     if let Some(codec) = properties.get("compression.type") {
         config.compression = parse_compression(codec)?;
@@ -83,7 +79,7 @@ pub(crate) fn parse_compression(codec: &str) -> Result<Compression, Failure> {
         .find(|kind| kind.name() == codec.trim())
     {
         Some(kind) => Ok(Compression::with_default_level(kind)),
-        None => Err(Failure::message(format!("Unknown compression name: {codec}"))),
+        None => Err(failure!("Unknown compression name: {codec}")),
     }
 }
 
@@ -94,9 +90,7 @@ fn parse_number(key: &str, text: &str) -> Result<u64, Failure> {
 }
 
 fn invalid_value(key: &str, value: &str, reason: &str) -> Failure {
-    Failure::message(format!(
-        "org.apache.kafka.common.config.ConfigException: Invalid value {value} for configuration {key}: {reason}"
-    ))
+    failure!("org.apache.kafka.common.config.ConfigException: Invalid value {value} for configuration {key}: {reason}")
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use klamm_io::{Monotonic, time};
 use self::generator::{Generator, Keys, Payload};
 use crate::admin;
 use crate::client_properties;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::producer_config;
 use crate::progress_bar::ProgressBar;
@@ -124,9 +124,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         ..producer_config::from_properties(&properties)?
     };
     if config.transactional_id.is_some() && !config.is_idempotent {
-        return Err(Failure::message(
-            "Cannot set a transactional.id without also enabling idempotence.",
-        ));
+        bail!("Cannot set a transactional.id without also enabling idempotence.");
     }
     let mut test = PerfTest {
         transaction_duration: config
@@ -235,12 +233,12 @@ fn load_payload(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Result<Payl
         terminal.line(format!("Reading payloads from: {}", formatted.display()))?;
         let bytes = match text_file::read(path, terminal) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(Failure::message(format!("Unable to read file {path}: {error}")));
+                bail!("Unable to read file {path}: {error}");
             }
             read => read.unwrap_or_default(),
         };
         if bytes.is_empty() {
-            return Err(Failure::message("File does not exist or empty file provided."));
+            bail!("File does not exist or empty file provided.");
         }
         let delimiter = parsed
             .value("--payload-delimiter")
@@ -286,10 +284,7 @@ fn producer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
         .chain(parsed.values("--command-property"))
     {
         let Some((key, value)) = pair.split_once('=').filter(|(_, value)| !value.contains('=')) else {
-            return Err(Failure::message(format!(
-                "Invalid property: {}",
-                klamm_config::hide_secrets(pair)
-            )));
+            bail!("Invalid property: {}", klamm_config::hide_secrets(pair));
         };
         properties.set(key, value);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_config::Properties;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 use crate::options::Options;
 use crate::terminal::Terminal;
 use crate::text_file;
@@ -34,8 +34,8 @@ fn read(path: &str, terminal: &Terminal<'_>) -> Result<Vec<u8>, Failure> {
         .disk
         .read(Path::new(path))
         .map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => Failure::message(format!("{path} (No such file or directory)")),
-            _ => Failure::message(format!("{path} ({error})")),
+            std::io::ErrorKind::NotFound => failure!("{path} (No such file or directory)"),
+            _ => failure!("{path} ({error})"),
         })
 }
 
@@ -86,11 +86,7 @@ pub(crate) fn duration(properties: &Properties, key: &str, default: Duration) ->
         return Ok(default);
     };
     let parsed = text.trim().parse().map(Duration::from_millis);
-    parsed.map_err(|_| {
-        Failure::message(format!(
-            "Invalid value for configuration {key}: Not a number of type INT"
-        ))
-    })
+    parsed.map_err(|_| failure!("Invalid value for configuration {key}: Not a number of type INT"))
 }
 
 /// Returns the notice for an option that `--command-config` replaces.

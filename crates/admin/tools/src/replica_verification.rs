@@ -18,7 +18,7 @@ use klamm_records::{Batch, Batches};
 use klamm_types::{TopicPartition, Uuid};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::options::{Opt, Options, integer, long, text};
 use crate::terminal::Terminal;
@@ -173,9 +173,9 @@ impl Verification {
             topics.insert(topic.topic_id, name);
         }
         if partitions.is_empty() {
-            return Err(Failure::message(
-                "No topics found. [topics-include] if specified, is either filtering out all topics or there is no topic.",
-            ));
+            bail!(
+                "No topics found. [topics-include] if specified, is either filtering out all topics or there is no topic."
+            );
         }
         java::sort_in_hash_order(&mut partitions, 16, |partition| java::hash_partition(&partition.id));
         // Look up the end offsets first, so that a partition with no record at or after the start time starts at its end

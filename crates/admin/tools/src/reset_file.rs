@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use csv::{ReaderBuilder, StringRecord, Trim};
 use klamm_types::TopicPartition;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 use crate::terminal::Terminal;
 use crate::text_file;
 
@@ -22,10 +22,10 @@ pub(crate) struct ResetRow {
 
 pub(crate) fn read(path: &str, terminal: &Terminal<'_>) -> Result<Vec<ResetRow>, Failure> {
     let bytes = text_file::read(path, terminal).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => Failure::message(format!("java.nio.file.NoSuchFileException: {path}")),
-        _ => Failure::message(format!("Unable to read file {path}: {error}")),
+        ErrorKind::NotFound => failure!("java.nio.file.NoSuchFileException: {path}"),
+        _ => failure!("Unable to read file {path}: {error}"),
     })?;
-    parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| Failure::message(format!("Cannot parse {path}: {reason}")))
+    parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| failure!("Cannot parse {path}: {reason}"))
 }
 
 fn parse(text: &str) -> Result<Vec<ResetRow>, String> {

@@ -16,7 +16,7 @@ use klamm_protocol::messages::alter_user_scram_credentials_request::ScramCredent
 use klamm_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use klamm_sasl::{ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail, failure};
 
 /// Converts one `--add-scram` argument to a metadata record.
 pub(crate) fn credential(argument: &str, random: &dyn Random) -> Result<MetadataRecord, Failure> {
@@ -89,7 +89,7 @@ pub(crate) fn upsertion(
     text: &str,
     random: &dyn Random,
 ) -> Result<ScramCredentialUpsertion, Failure> {
-    let invalid = || Failure::message(format!("Invalid credential property {}=[hidden]", java_name(mechanism)));
+    let invalid = || failure!("Invalid credential property {}=[hidden]", java_name(mechanism));
     let (iterations, password) = match text.strip_prefix("iterations=") {
         None => ("-1", text),
         Some(rest) => rest.split_once(',').ok_or_else(invalid)?,
@@ -100,10 +100,10 @@ pub(crate) fn upsertion(
         iterations => iterations,
     };
     if iterations < ITERATIONS_MIN {
-        return Err(Failure::message(format!(
+        bail!(
             "Iterations {iterations} is less than the minimum {ITERATIONS_MIN} required for {}",
             mechanism.name()
-        )));
+        );
     }
     // Limit the number of hash iterations to save time, because the controller rejects a count above the maximum anyway.
     let rounds = iterations.min(ITERATIONS_MAX + 1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_client::{AcknowledgementMode, AcquireMode, ShareConfig};
 use klamm_config::Properties;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail, failure};
 
 pub(crate) fn from_properties(properties: &Properties) -> Result<ShareConfig, Failure> {
     let group = properties.get("group.id").unwrap_or_default();
@@ -28,9 +28,9 @@ pub(crate) fn from_properties(properties: &Properties) -> Result<ShareConfig, Fa
     let number = |key: &str, default: i32| match properties.get(key).map(|text| text.trim().parse::<i32>()) {
         None => Ok(default),
         Some(Ok(number @ 0..)) => Ok(number),
-        Some(_) => Err(Failure::message(format!(
+        Some(_) => Err(failure!(
             "Invalid value for configuration {key}: Not a number of type INT"
-        ))),
+        )),
     };
     config.bytes_min = number("fetch.min.bytes", config.bytes_min)?;
     config.bytes_max = number("fetch.max.bytes", config.bytes_max)?;
@@ -46,10 +46,10 @@ fn check_keys(properties: &Properties, group: &str) -> Result<(), Failure> {
             continue;
         };
         let hint = group_key.map(|group_key| format!(" {}", group_config_hint(group, group_key, value)));
-        return Err(Failure::message(format!(
+        bail!(
             "{key} cannot be set when using a share group.{}",
             hint.unwrap_or_default()
-        )));
+        );
     }
     Ok(())
 }
@@ -66,10 +66,10 @@ fn parse_choice(properties: &Properties, key: &str, known: [&'static str; 2]) ->
     };
     let found = known.into_iter().find(|known| known.eq_ignore_ascii_case(text));
     found.map(Some).ok_or_else(|| {
-        Failure::message(format!(
+        failure!(
             "Invalid value {text} for configuration {key}: String must be one of (case insensitive): {}",
             known.join(", ")
-        ))
+        )
     })
 }
 

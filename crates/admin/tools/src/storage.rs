@@ -14,7 +14,7 @@ use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
 use klamm_types::NodeId;
 use serde_json::json;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::features;
 use crate::json_output::{self, JSON_ARG};
 use crate::progress::Progress;
@@ -161,11 +161,11 @@ fn format_options(config: &NodeConfig, parsed: &ParsedArgs, terminal: &Terminal<
     }
     let is_static = !config.voters().is_empty();
     if is_static && (parsed.has("--standalone") || parsed.has("--initial-controllers")) {
-        return Err(Failure::message(
+        bail!(
             "You cannot specify controller.quorum.voters and format the node with --initial-controllers or --standalone. \
              If you want to use dynamic quorum, please remove controller.quorum.voters and specify \
-             controller.quorum.bootstrap.servers instead.",
-        ));
+             controller.quorum.bootstrap.servers instead."
+        );
     }
     let initial_voters = match parsed.value("--initial-controllers") {
         Some(list) => Some(parse_initial_controllers(list, config)?),
@@ -173,10 +173,10 @@ fn format_options(config: &NodeConfig, parsed: &ParsedArgs, terminal: &Terminal<
         None => None,
     };
     if !parsed.has("--no-initial-controllers") && config.is_controller() && !is_static && initial_voters.is_none() {
-        return Err(Failure::message(
+        bail!(
             "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
-             --standalone, --initial-controllers, or --no-initial-controllers.",
-        ));
+             --standalone, --initial-controllers, or --no-initial-controllers."
+        );
     }
     let release: Option<MetadataVersion> = parsed
         .value("--release-version")
@@ -207,7 +207,7 @@ fn directories(config: &NodeConfig) -> Vec<PathBuf> {
 
 fn standalone_voters(config: &NodeConfig, terminal: &Terminal<'_>) -> Result<VoterSet, Failure> {
     if !config.is_controller() {
-        return Err(Failure::message("You can only use --standalone on a controller."));
+        bail!("You can only use --standalone on a controller.");
     }
     let advertised = config.listeners().advertised_for_controllers().first();
     let advertised = advertised.ok_or_else(|| Failure::message("No controller listeners found."))?;
@@ -251,18 +251,16 @@ fn parse_initial_controllers(list: &str, config: &NodeConfig) -> Result<VoterSet
     let mut voters: Vec<Voter> = Vec::new();
     for text in list.split(',').filter(|text| !text.trim().is_empty()) {
         let voter = parse(text).ok_or_else(|| {
-            Failure::message(format!(
-                "Failed to parse --initial-controllers: {text} is not id@host:port:directory-id"
-            ))
+            failure!("Failed to parse --initial-controllers: {text} is not id@host:port:directory-id")
         })?;
         let id = voter.key.id;
         if voters.iter().any(|known| known.key.id == id) {
-            return Err(Failure::message(format!("Node id {id} was specified more than once.")));
+            bail!("Node id {id} was specified more than once.");
         }
         voters.push(voter);
     }
     if voters.is_empty() {
-        return Err(Failure::message("No voters given."));
+        bail!("No voters given.");
     }
     Ok(VoterSet::new(voters))
 }

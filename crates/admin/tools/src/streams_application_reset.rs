@@ -12,7 +12,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 use crate::admin;
 use crate::common_options;
 use crate::date_time;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::group_command::exclude;
 use crate::group_listing;
 use crate::java;
@@ -108,7 +108,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         options.handle_help_and_version(ABOUT, terminal)?;
     }
     if !options.has("application-id") {
-        return Err(Failure::usage("Missing required option(s) [application-id]"));
+        bail_usage!("Missing required option(s) [application-id]");
     }
     let mut scenarios = SCENARIOS.iter();
     scenarios.try_for_each(|name| exclude(&options, name, &SCENARIOS))?;
@@ -159,12 +159,12 @@ async fn remove_members(admin: &Admin, options: &Options, group: &str, terminal:
             )
         };
         let members: Vec<String> = members.iter().map(format_member).collect();
-        return Err(Failure::message(format!(
+        bail!(
             "java.lang.IllegalStateException: Consumer group '{group}' is still active and has following members: [{}]. \
              Make sure to stop all running application instances before running the reset tool. You can use option \
              '--force' to remove active members from the group.",
             members.join(", ")
-        )));
+        );
     }
     terminal.line(format!("Force deleting all active members in the group: {group}"))?;
     match (options.has("dry-run"), is_streams_group) {
@@ -205,9 +205,9 @@ async fn describe_members(
             });
             Ok((members.collect(), true))
         }
-        Some(other) => Err(Failure::message(format!(
+        Some(other) => Err(failure!(
             "'{group}' is a {other} group, not a Kafka Streams application."
-        ))),
+        )),
         // A missing group only causes a warning. A group is removed when its offsets expire, but its internal topics may
         // still need to be deleted.
         None => {
@@ -369,7 +369,7 @@ async fn input_plan(
         let planned = read_plan(path, terminal)?;
         let requested = partitions.iter().map(|tp| {
             let offset = planned.get(tp).copied();
-            let offset = offset.ok_or_else(|| Failure::message(format!("{path} has no offset for {tp}")))?;
+            let offset = offset.ok_or_else(|| failure!("{path} has no offset for {tp}"))?;
             Ok::<_, Failure>((tp.clone(), offset))
         });
         return clamp_to_log(admin, requested.collect::<Result<_, _>>()?, terminal).await;
@@ -450,11 +450,11 @@ async fn delete_internal_topics(
     } else if specified.iter().all(|topic| inferred.contains(topic)) {
         ("specified", specified)
     } else {
-        return Err(Failure::message(
+        bail!(
             "java.lang.IllegalArgumentException: Invalid topic specified in the --internal-topics option. Ensure that \
                  the topics specified are all internal topics. Do a dry run without the --internal-topics option to see \
-                 the list of all internal topics that can be deleted.",
-        ));
+                 the list of all internal topics that can be deleted."
+        );
     };
     terminal.line(format!("Deleting {kind} internal topics [{}]", deleted.join(", ")))?;
     if !options.has("dry-run") && !deleted.is_empty() {
@@ -467,9 +467,7 @@ async fn delete_internal_topics(
             }
         }
         if has_failed {
-            return Err(Failure::message(
-                "java.lang.RuntimeException: Encountered an error deleting one or more topics",
-            ));
+            bail!("java.lang.RuntimeException: Encountered an error deleting one or more topics");
         }
     }
     Ok(terminal.line("Done.")?)

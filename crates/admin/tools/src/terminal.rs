@@ -9,7 +9,7 @@ use klamm_client::{ClientError, Endpoint};
 use klamm_io::Io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 
 /// The streams of one run of a tool.
 pub struct Terminal<'a> {
@@ -81,7 +81,7 @@ impl Terminal<'_> {
         let written = write!(self.out, "{text}").and_then(|()| self.out.flush());
         match written {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Failure::message(format!("Cannot write to standard output: {error}")))
+                Err(failure!("Cannot write to standard output: {error}"))
             }
             _ => Ok(()),
         }

@@ -2,7 +2,7 @@
 
 use klamm_pattern::{Pattern, PatternError};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 
 /// A Java regular expression that must match a whole topic name.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ impl TopicFilter {
 
     pub(crate) fn matches(&self, topic: &str) -> Result<bool, Failure> {
         let matches = self.0.matches(topic);
-        matches.map_err(|error| Failure::message(format!("Cannot match the topic {topic}: {error}.")))
+        matches.map_err(|error| failure!("Cannot match the topic {topic}: {error}."))
     }
 
     /// Returns the names that match.
@@ -36,8 +36,8 @@ impl TopicFilter {
 /// Compiles `pattern`. An error quotes `argument`, the text that the user wrote.
 pub(crate) fn compile(pattern: &str, argument: &str) -> Result<Pattern, Failure> {
     Pattern::new(pattern).map_err(|error| match error {
-        PatternError::Invalid(_) => Failure::message(format!("{argument} is an invalid regex.")),
-        PatternError::Unsupported(_) => Failure::message(format!("Cannot use the regex {argument}: {error}.")),
+        PatternError::Invalid(_) => failure!("{argument} is an invalid regex."),
+        PatternError::Unsupported(_) => failure!("Cannot use the regex {argument}: {error}."),
     })
 }
 

@@ -9,7 +9,7 @@ use klamm_io::time;
 use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::json_output::{self, print_event};
 use crate::subcommands::{Group, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
@@ -142,22 +142,20 @@ fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
     let protocol = parsed.value("--group-protocol").unwrap_or("classic");
     let policy = parsed.value("--reset-policy").unwrap_or("earliest");
     if !["earliest", "latest", "none"].contains(&policy) {
-        return Err(Failure::message(format!(
+        bail!(
             "Invalid value {policy} for configuration auto.offset.reset: The value must be earliest, latest or none."
-        )));
+        );
     }
     let strategy = parsed.value("--assignment-strategy");
     if protocol.eq_ignore_ascii_case("consumer") {
         if parsed.has("--session-timeout") {
-            return Err(Failure::message(
-                "session.timeout.ms cannot be set when group.protocol=CONSUMER",
-            ));
+            bail!("session.timeout.ms cannot be set when group.protocol=CONSUMER");
         }
     } else if let Some(classes) = strategy.filter(|classes| consumer_config::parse_assignor(classes).is_none()) {
-        return Err(Failure::message(format!(
+        bail!(
             "Cannot use the assignor {classes}, because Klamm loads no Java classes. Use RangeAssignor, RoundRobinAssignor, \
              StickyAssignor or CooperativeStickyAssignor from org.apache.kafka.clients.consumer."
-        )));
+        );
     }
     let group = parsed.value("--group-id").unwrap_or_default();
     let client_id = properties

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::admin;
 use crate::client_properties;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage};
 use crate::java;
 use crate::json_output::print_event;
 use crate::properties;
@@ -130,26 +130,22 @@ impl Options {
         let text = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
         let mode = text("--acknowledgement-mode").to_uppercase();
         if !["", "AUTO", "ASYNC", "SYNC"].contains(&mode.as_str()) {
-            return Err(Failure::message(format!(
-                "No enum constant org.apache.kafka.tools.VerifiableShareConsumer.AcknowledgementMode.{mode}"
-            )));
+            bail!("No enum constant org.apache.kafka.tools.VerifiableShareConsumer.AcknowledgementMode.{mode}");
         }
         let pattern = text("--ack-pattern");
         let pattern: Vec<&str> = pattern.split(',').map(str::trim).filter(|t| !t.is_empty()).collect();
         if !pattern.is_empty() && ["", "AUTO"].contains(&mode.as_str()) {
-            return Err(Failure::usage(
-                "--ack-pattern requires --acknowledgement-mode to be 'sync' or 'async', not 'auto'",
-            ));
+            bail_usage!("--ack-pattern requires --acknowledgement-mode to be 'sync' or 'async', not 'auto'");
         }
         let pattern: Vec<AcknowledgeType> = pattern
             .into_iter()
             .map(parse_acknowledge_type)
             .collect::<Result<_, _>>()?;
         if !pattern.is_empty() && pattern.iter().all(|kind| *kind == AcknowledgeType::Renew) {
-            return Err(Failure::usage(
+            bail_usage!(
                 "--ack-pattern must contain at least one non-RENEW type; a pattern of only 'renew' would re-deliver every \
-                 record indefinitely without ever resolving it",
-            ));
+                 record indefinitely without ever resolving it"
+            );
         }
         let max = parsed.number::<i32>("--max-messages");
         Ok(Self {
@@ -171,9 +167,7 @@ fn parse_acknowledge_type(name: &str) -> Result<AcknowledgeType, Failure> {
         "REJECT" => AcknowledgeType::Reject,
         "RENEW" => AcknowledgeType::Renew,
         other => {
-            return Err(Failure::message(format!(
-                "No enum constant org.apache.kafka.clients.consumer.AcknowledgeType.{other}"
-            )));
+            bail!("No enum constant org.apache.kafka.clients.consumer.AcknowledgeType.{other}");
         }
     })
 }

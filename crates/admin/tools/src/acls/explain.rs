@@ -9,7 +9,7 @@ use klamm_types::Uuid;
 
 use super::requested::{RESOURCE_OPTIONS, parse_principal};
 use super::{Entry, Pattern, connect, describe};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::options::{Opt, Options, flag, optional_text, text};
 use crate::terminal::Terminal;
 
@@ -53,9 +53,7 @@ pub(super) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.handle_help_and_version("This tool shows which ACL allows or denies an operation.", terminal)?;
     options.require(&["principal", "operation"])?;
     if options.has("bootstrap-server") == options.has("bootstrap-controller") {
-        return Err(Failure::usage(
-            "One of --bootstrap-server or --bootstrap-controller must be specified",
-        ));
+        bail_usage!("One of --bootstrap-server or --bootstrap-controller must be specified");
     }
     let principal = parse_principal(options.value("principal")?.unwrap_or_default())?;
     let (resource_type, name) = parse_resource(&options)?;

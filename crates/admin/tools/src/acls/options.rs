@@ -1,6 +1,6 @@
 //! The options of `kafka-acls` and their valid combinations.
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Outcome, bail_usage};
 use crate::json_output::JSON;
 use crate::options::{Opt, Options, flag, optional_text, text};
 
@@ -90,19 +90,13 @@ pub(super) const OPTIONS: &[Opt] = &[
 pub(super) fn check(options: &Options) -> Outcome {
     let has = |name| options.has(name);
     if has("bootstrap-server") && has("bootstrap-controller") {
-        return Err(Failure::usage(
-            "Only one of --bootstrap-server or --bootstrap-controller must be specified",
-        ));
+        bail_usage!("Only one of --bootstrap-server or --bootstrap-controller must be specified");
     }
     if !has("bootstrap-server") && !has("bootstrap-controller") {
-        return Err(Failure::usage(
-            "One of --bootstrap-server or --bootstrap-controller must be specified",
-        ));
+        bail_usage!("One of --bootstrap-server or --bootstrap-controller must be specified");
     }
     if options.count(&["add", "remove", "list"]) != 1 {
-        return Err(Failure::usage(
-            "Command must include exactly one action: --list, --add, --remove. ",
-        ));
+        bail_usage!("Command must include exactly one action: --list, --add, --remove. ");
     }
     let inferred = ["operation", "deny-principal", "deny-host"];
     let entries = [
@@ -117,24 +111,20 @@ pub(super) fn check(options: &Options) -> Outcome {
     options.exclude("producer", &inferred)?;
     options.exclude("consumer", &inferred)?;
     if has("principal") && !has("list") {
-        return Err(Failure::usage(
-            "The --principal option is only available if --list is set",
-        ));
+        bail_usage!("The --principal option is only available if --list is set");
     }
     if has("producer") && !has("topic") {
-        return Err(Failure::usage("With --producer you must specify a --topic"));
+        bail_usage!("With --producer you must specify a --topic");
     }
     if has("idempotent") && !has("producer") {
-        return Err(Failure::usage(
-            "The --idempotent option is only available if --producer is set",
-        ));
+        bail_usage!("The --idempotent option is only available if --producer is set");
     }
     let has_other_resources = !has("producer") && (has("cluster") || has("transactional-id"));
     if has("consumer") && (!has("topic") || !has("group") || has_other_resources) {
-        return Err(Failure::usage(
+        bail_usage!(
             "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option should be \
-         specified.",
-        ));
+         specified."
+        );
     }
     Ok(())
 }

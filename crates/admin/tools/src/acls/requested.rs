@@ -5,15 +5,13 @@ use std::collections::BTreeSet;
 use klamm_authorizer::{CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD};
 
 use super::{AclsByPattern, Entry, Pattern};
-use crate::failure::Failure;
+use crate::failure::{Failure, bail_usage, failure};
 use crate::options::Options;
 
 pub(super) fn acls_to_add(options: &Options) -> Result<AclsByPattern, Failure> {
     let pattern_type = parse_pattern_type(options)?;
     if ![PatternType::LITERAL, PatternType::PREFIXED].contains(&pattern_type) {
-        return Err(Failure::usage(format!(
-            "A '--resource-pattern-type' value of '{pattern_type}' is not valid when adding acls."
-        )));
+        bail_usage!("A '--resource-pattern-type' value of '{pattern_type}' is not valid when adding acls.");
     }
     let requested = acls_to_remove(options)?;
     if !requested.values().any(BTreeSet::is_empty) {
@@ -29,10 +27,10 @@ pub(super) fn acls_to_add(options: &Options) -> Result<AclsByPattern, Failure> {
 pub(super) fn acls_to_remove(options: &Options) -> Result<AclsByPattern, Failure> {
     let patterns = parse_patterns(options)?;
     if patterns.is_empty() {
-        return Err(Failure::usage(
+        bail_usage!(
             "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or \
-                 --delegation-token <Delegation Token ID>",
-        ));
+                 --delegation-token <Delegation Token ID>"
+        );
     }
     let mut requested = AclsByPattern::new();
     let mut add = |kinds: &[ResourceType], operations: &[Operation]| {
@@ -95,9 +93,9 @@ pub(super) fn parse_principal(text: &str) -> Result<String, Failure> {
     if text.contains(':') {
         Ok(text.to_owned())
     } else {
-        Err(Failure::message(format!(
+        Err(failure!(
             "expected a string in format principalType:principalName but got {text}"
-        )))
+        ))
     }
 }
 
@@ -105,11 +103,8 @@ fn parse_pattern_type(options: &Options) -> Result<PatternType, Failure> {
     let Some(text) = options.value("resource-pattern-type")? else {
         return Ok(PatternType::LITERAL);
     };
-    PatternType::from_title(text).ok_or_else(|| {
-        Failure::message(format!(
-            "Cannot parse argument '{text}' of option resource-pattern-type"
-        ))
-    })
+    PatternType::from_title(text)
+        .ok_or_else(|| failure!("Cannot parse argument '{text}' of option resource-pattern-type"))
 }
 
 /// Returns the requested operations. An unknown operation is rejected later, with a message that lists the valid
@@ -156,11 +151,11 @@ fn check_operations(requested: &AclsByPattern) -> Result<(), Failure> {
             .collect();
         if entries.iter().any(|entry| !valid.contains(&entry.operation)) {
             let valid: Vec<&str> = valid.iter().map(|operation| operation.name()).collect();
-            return Err(Failure::usage(format!(
+            bail_usage!(
                 "ResourceType {} only supports operations [{}]",
                 pattern.resource_type,
                 valid.join(", ")
-            )));
+            );
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use klamm_io::Io;
 use rustix::fs::{Mode, chmod};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::terminal::Terminal;
 
 pub(super) enum Destination {
@@ -85,7 +85,7 @@ fn replace(io: &Io, path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> Failure {
-    Failure::message(format!("Cannot write {}: {error}", path.display()))
+    failure!("Cannot write {}: {error}", path.display())
 }
 
 /// The directories of open file descriptors. `/dev/stdout` and `/dev/stderr` are links into them.

@@ -18,7 +18,7 @@ use super::{
     BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets, old_configs, quotas,
     topics,
 };
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::options::{Opt, Options, flag, integer, text};
 use crate::terminal::{Terminal, printable};
@@ -101,9 +101,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         are_sections_explicit: options.has("only"),
     };
     if import.replication_factor.is_some_and(|factor| factor < 1) {
-        return Err(Failure::message("--replication-factor must be at least 1."));
+        bail!("--replication-factor must be at least 1.");
     }
-    let bytes = read(file, terminal).map_err(|error| Failure::message(format!("Cannot read {file}: {error}")))?;
+    let bytes = read(file, terminal).map_err(|error| failure!("Cannot read {file}: {error}"))?;
     let backup = Backup::parse(&bytes).and_then(|backup| select_topics(backup, &options.values("topic").collect()));
     let mut backup =
         backup.map_err(|reason| Failure::message(printable(&format!("Cannot import {file}: {reason}"))))?;

@@ -11,7 +11,7 @@ use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use super::file::Backup;
 use crate::config_overrides::{VisibleOverrides, read_overrides};
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 use crate::topic_filter;
 use crate::topic_scan::TopicScan;
 
@@ -198,10 +198,10 @@ async fn read_restored_topics(admin: &Admin) -> Result<BTreeMap<Uuid, RestoredTo
         return Ok(BTreeMap::new());
     }
     Box::pin(restored_topics(&admin.client)).await.map_err(|error| {
-        Failure::message(format!(
+        failure!(
             "cannot determine which topics were restored from a bucket, which needs Read on {}: {error}",
             klamm_remote_metadata::TOPIC
-        ))
+        )
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 use crate::options::Options;
 
 /// The sections, in the order in which they are imported.
@@ -49,7 +49,7 @@ impl Section {
             let found = Self::ALL.into_iter().find(|section| section.name() == name.trim());
             found.ok_or_else(|| {
                 let names = Self::ALL.map(Self::name).join(", ");
-                Failure::message(format!("--only has no section '{name}'. The sections are: {names}."))
+                failure!("--only has no section '{name}'. The sections are: {names}.")
             })
         };
         options

@@ -15,7 +15,7 @@ use klamm_balancer::{Mode, Monitor, Observation};
 use klamm_client::Replica;
 use klamm_planner::{Assignment, Goal, Note, Plan, Scope};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::options::{Opt, flag, integer, text};
 use crate::reassign_partitions::assignment::{ReassignmentFile, format_assignment};
 use crate::terminal::Terminal;
@@ -99,7 +99,7 @@ const ABOUT: &str = "Spreads replicas and leaders evenly over the brokers and th
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let (action, options) = Action::parse(ABOUT, OPTIONS, ACTIONS, args, terminal)?;
     if let Some(operand) = options.operands().get(1) {
-        return Err(Failure::usage(format!("Unexpected argument '{operand}'")));
+        bail_usage!("Unexpected argument '{operand}'");
     }
     let assignments = options
         .value("reassignment-json-file")?
@@ -123,15 +123,12 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn read_assignments(path: &str, terminal: &Terminal<'_>) -> Result<Vec<Assignment>, Failure> {
-    let bytes =
-        text_file::read(path, terminal).map_err(|error| Failure::message(format!("Cannot read {path}: {error}")))?;
+    let bytes = text_file::read(path, terminal).map_err(|error| failure!("Cannot read {path}: {error}"))?;
     let file = ReassignmentFile::parse(&bytes)?;
     // The saved plan of a balanced cluster has an empty list.
     if file.partitions.is_empty() {
         if json_file::parse(&bytes)?.get("partitions").is_none() {
-            return Err(Failure::message(format!(
-                "{path} has no \"partitions\" list. Create the file with klamm balance plan --output."
-            )));
+            bail!("{path} has no \"partitions\" list. Create the file with klamm balance plan --output.");
         }
         return Ok(Vec::new());
     }
@@ -162,7 +159,7 @@ async fn make_plan(session: &mut Session) -> Result<(Observation, Plan), Failure
         .relieved_broker
         .filter(|broker| observation.snapshot.broker(*broker).is_none())
     {
-        return Err(Failure::message(format!("Broker {broker} is not registered.")));
+        bail!("Broker {broker} is not registered.");
     }
     let plan = match &session.request.assignments {
         Some(assignments) => klamm_planner::plan_assignment(&observation.snapshot, options, assignments),
@@ -185,7 +182,7 @@ async fn plan(mut session: Session, output: Option<&str>, terminal: &mut Termina
             .io
             .disk
             .replace(&terminal.io.disk.absolute(Path::new(path)), text.as_bytes());
-        written.map_err(|error| Failure::message(format!("Cannot write {path}: {error}")))?;
+        written.map_err(|error| failure!("Cannot write {path}: {error}"))?;
     }
     Ok(())
 }
@@ -229,9 +226,9 @@ async fn apply(mut session: Session, terminal: &mut Terminal<'_>) -> Outcome {
         && plan.lacks_space()
     {
         terminal.out.flush()?;
-        return Err(Failure::message(format!(
+        bail!(
             "The disks of broker {broker} cannot be relieved. Add disk space, shorten the retention, or raise --disk-limit."
-        )));
+        );
     }
     drop(plan);
     let status = execute(&mut session, false, terminal).await?;
@@ -242,10 +239,10 @@ async fn apply(mut session: Session, terminal: &mut Terminal<'_>) -> Outcome {
         return Ok(());
     }
     terminal.out.flush()?;
-    Err(Failure::message(format!(
+    Err(failure!(
         "The cluster cannot be balanced, because disk space is missing:\n{}",
         lines.join("\n")
-    )))
+    ))
 }
 
 async fn status(session: Session, terminal: &mut Terminal<'_>) -> Outcome {

@@ -9,7 +9,7 @@ use klamm_io::{Monotonic, time};
 use klamm_planner::Goal;
 
 use super::execution::{NO_LIMIT, TIMED_OUT};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::options::{Opt, Options};
 use crate::terminal::{ShutdownSignals, Terminal};
 use crate::{admin, client_properties, properties, suggestion};
@@ -116,16 +116,10 @@ impl Action {
             let names = actions.iter().map(|action| action.name);
             let hint = suggestion::closest(word, names.clone()).map(|name| format!(" Did you mean {name}?"));
             let names = names.collect::<Vec<_>>().join(", ");
-            return Err(Failure::message(format!(
-                "'{word}' is not one of {names}.{}",
-                hint.unwrap_or_default()
-            )));
+            bail!("'{word}' is not one of {names}.{}", hint.unwrap_or_default());
         };
         if let Some(name) = options.given_names().find(|name| !action.accepts(name)) {
-            return Err(Failure::message(format!(
-                "--{name} cannot be used with {}.",
-                action.name
-            )));
+            bail!("--{name} cannot be used with {}.", action.name);
         }
         Ok((action.name, options))
     }
@@ -195,8 +189,7 @@ impl Overrides {
         };
         let goal = |name: String| {
             let names = Goal::ALL.map(Goal::name).join(", ");
-            Goal::from_name(&name)
-                .ok_or_else(|| Failure::message(format!("'{name}' is not a goal. The goals are {names}.")))
+            Goal::from_name(&name).ok_or_else(|| failure!("'{name}' is not a goal. The goals are {names}."))
         };
         check_file_options(options)?;
         Ok(Self {
@@ -254,11 +247,11 @@ fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
     };
     let parse = |text: &str| {
         let invalid = || {
-            Failure::message(format!(
+            failure!(
                 "--{name} must be a number from {} to {}, not '{text}'.",
                 range.start(),
                 range.end()
-            ))
+            )
         };
         text.parse()
             .ok()

@@ -12,7 +12,7 @@ use super::{observe, pause};
 use crate::balance::{
     Session, counted, execute, print_completion, print_plan, printable, reject_impossible, report_adopted_moves,
 };
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::terminal::Terminal;
 
 /// The brokers to empty, or one log directory of each.
@@ -158,11 +158,11 @@ async fn reject_unlisted(session: &Session, snapshot: &Snapshot, id: i32) -> Out
         .broker(id)
         .is_none_or(|broker| broker.state == BrokerState::Unregistered);
     if is_unlisted && is_fetching_metadata(session, id).await? {
-        return Err(Failure::message(format!(
+        bail!(
             "Node {id} is running, but cannot be cordoned or unregistered because it lacks the listener that this command \
              uses, or is not a registered broker. Repeat the command with a --bootstrap-server on a listener that all \
              brokers have, or after the node has stopped."
-        )));
+        );
     }
     Ok(())
 }
@@ -181,9 +181,9 @@ async fn is_fetching_metadata(session: &Session, id: i32) -> Result<bool, Failur
             return Ok(replicas.any(|replica| replica.replica_id == id && later.has_fetched_since(replica, &earlier)));
         }
     }
-    Err(Failure::message(format!(
+    Err(failure!(
         "Cannot check whether node {id} is running, because the quorum has no stable leader. Repeat the command."
-    )))
+    ))
 }
 
 /// Unregisters a stopped broker that the cluster's description omits. Only the controller's response shows whether it was
@@ -191,9 +191,7 @@ async fn is_fetching_metadata(session: &Session, id: i32) -> Result<bool, Failur
 async fn unregister_unlisted(session: &mut Session, id: i32, terminal: &mut Terminal<'_>) -> Outcome {
     let snapshot = observe(session).await?.snapshot;
     if snapshot.broker(id).is_some() {
-        return Err(Failure::message(format!(
-            "Broker {id} has just joined the cluster. Repeat the command."
-        )));
+        bail!("Broker {id} has just joined the cluster. Repeat the command.");
     }
     if klamm_balancer::unregister(&session.cluster, id).await? {
         return Ok(terminal.line(format!("Broker {id} has no replicas and is no longer registered."))?);
@@ -254,15 +252,11 @@ async fn unregister_stopped(
         let broker = observation.snapshot.broker(id);
         let replicas = observation.snapshot.replicas_on(id);
         if broker.is_some_and(|broker| !broker.is_leaving) {
-            return Err(Failure::message(format!(
-                "The decommissioning of broker {id} was cancelled."
-            )));
+            bail!("The decommissioning of broker {id} was cancelled.");
         }
         if replicas > 0 {
             let replicas = counted(replicas, "new replica");
-            return Err(Failure::message(format!(
-                "Broker {id} has received {replicas}. Do not stop it; repeat the command."
-            )));
+            bail!("Broker {id} has received {replicas}. Do not stop it; repeat the command.");
         }
         if broker.is_some_and(|broker| !broker.is_down()) {
             running.insert(id);
@@ -346,10 +340,10 @@ async fn report_directory(
     let holds_metadata_log = klamm_balancer::holds_metadata_log(&session.cluster, id, path).await?;
     let path = printable(path);
     if count > 0 {
-        return Err(Failure::message(format!(
+        bail!(
             "{path} of broker {id} still has {}. Repeat the command.",
             counted(count, "replica")
-        )));
+        );
     }
     if holds_metadata_log {
         return Ok(terminal.line(format!(
@@ -396,8 +390,7 @@ pub(super) async fn cancel(session: &mut Session, targets: Targets<'_>, terminal
 /// Returns the broker's spelling of a log directory's path.
 fn find_directory<'a>(snapshot: &'a Snapshot, id: i32, path: &str) -> Result<&'a str, Failure> {
     let broker = snapshot.broker(id).filter(|broker| broker.is_up());
-    let broker = broker
-        .ok_or_else(|| Failure::message(format!("Broker {id} must be running to change its log directories.")))?;
+    let broker = broker.ok_or_else(|| failure!("Broker {id} must be running to change its log directories."))?;
     let paths = || broker.directories.iter().map(|directory| directory.path.as_str());
     paths().find(|known| is_same_path(path, known)).ok_or_else(|| {
         let known = paths().collect::<Vec<_>>().join(", ");

@@ -7,7 +7,7 @@ use klamm_planner::{Broker, Goal, Scope, Snapshot};
 
 use super::{observe, pause};
 use crate::balance::{Session, counted, execute, reject_impossible};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::Terminal;
 
 pub(super) async fn start(session: &mut Session, brokers: &BTreeSet<i32>, terminal: &mut Terminal<'_>) -> Outcome {
@@ -15,7 +15,7 @@ pub(super) async fn start(session: &mut Session, brokers: &BTreeSet<i32>, termin
     (options.scope, options.goals) = (Scope::Leaders, Vec::new());
     let mut observation = observe(session).await?;
     if let Some(unknown) = brokers.iter().find(|id| observation.snapshot.broker(**id).is_none()) {
-        return Err(Failure::message(format!("Broker {unknown} is not registered.")));
+        bail!("Broker {unknown} is not registered.");
     }
     for broker in &mut Arc::make_mut(&mut observation.snapshot).brokers {
         broker.is_in_maintenance |= brokers.contains(&broker.id);
@@ -58,7 +58,7 @@ pub(super) async fn end(session: &mut Session, brokers: &BTreeSet<i32>, terminal
         observation.snapshot.broker(id).is_some() || observation.journal.in_maintenance().any(|known| known == id)
     };
     if let Some(unknown) = brokers.iter().find(|id| !is_known(**id)) {
-        return Err(Failure::message(format!("Broker {unknown} is not registered.")));
+        bail!("Broker {unknown} is not registered.");
     }
     for id in brokers {
         klamm_balancer::set_maintenance(&session.cluster, *id, false).await?;

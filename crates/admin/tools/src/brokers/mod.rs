@@ -12,7 +12,7 @@ use klamm_balancer::Observation;
 use klamm_io::time;
 
 use crate::balance::{Action, Session, TIMED_OUT, shared_options};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::options::{Opt, flag, text};
 use crate::terminal::Terminal;
 
@@ -89,13 +89,11 @@ fn parse_ids(action: &str, operands: &[String]) -> Result<BTreeSet<i32>, Failure
         word.parse()
             .ok()
             .filter(|id| *id >= 0)
-            .ok_or_else(|| Failure::message(format!("'{word}' is not a broker ID.")))
+            .ok_or_else(|| failure!("'{word}' is not a broker ID."))
     };
     let ids: BTreeSet<i32> = words.map(parse).collect::<Result<_, _>>()?;
     if ids.is_empty() {
-        return Err(Failure::message(format!(
-            "Specify the broker's ID, as in: klamm brokers {action} 3"
-        )));
+        bail!("Specify the broker's ID, as in: klamm brokers {action} 3");
     }
     Ok(ids)
 }

@@ -12,7 +12,7 @@ use klamm_config::{Properties, hide_secrets};
 
 use crate::admin;
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage};
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::offset_reset::execution_failure;
@@ -188,9 +188,7 @@ impl Entities {
 
 fn check(options: &Options, entities: &Entities) -> Outcome {
     if options.has("alter") == options.has("describe") {
-        return Err(Failure::usage(
-            "Command must include exactly one action: --describe, --alter",
-        ));
+        bail_usage!("Command must include exactly one action: --describe, --alter");
     }
     options.exclude("describe", &["alter", "add-config", "delete-config"])?;
     let types = &entities.types;
@@ -201,30 +199,30 @@ fn check(options: &Options, entities: &Entities) -> Outcome {
         .map(|(_, t)| t.as_str())
         .collect();
     if !repeated.is_empty() {
-        return fail(format!("Duplicate entity type(s) specified: {}", repeated.join(",")));
+        bail!("Duplicate entity type(s) specified: {}", repeated.join(","));
     }
     if !options.has("bootstrap-server") && !options.has("bootstrap-controller") {
-        return fail("Either --bootstrap-server or --bootstrap-controller must be specified.");
+        bail!("Either --bootstrap-server or --bootstrap-controller must be specified.");
     }
     if let Some(unknown) = types.iter().find(|t| !TYPES.contains(&t.as_str())) {
         let known = TYPES.join(", ");
-        return fail(format!(
+        bail!(
             "Invalid entity type {unknown}, the entity type must be one of {known} with a --bootstrap-server or \
              --bootstrap-controller argument"
-        ));
+        );
     }
     if types.is_empty() {
-        return fail("At least one entity type must be specified");
+        bail!("At least one entity type must be specified");
     }
     if types.len() > 1 && !(types.len() == 2 && entities.has("users") && entities.has("clients")) {
-        return fail("Only 'users' and 'clients' entity types may be specified together");
+        bail!("Only 'users' and 'clients' entity types may be specified together");
     }
     let has_entity_flag = FLAGS.iter().chain(&DEFAULT_FLAGS).any(|(flag, _)| options.has(flag));
     if has_entity_flag && options.has_any(&["entity-name", "entity-type", "entity-default"]) {
-        return fail("--entity-{type,name,default} should not be used in conjunction with specific entity flags");
+        bail!("--entity-{{type,name,default}} should not be used in conjunction with specific entity flags");
     }
     if options.has("bootstrap-server") && options.has("bootstrap-controller") {
-        return fail("Only one of --bootstrap-server or --bootstrap-controller can be specified");
+        bail!("Only one of --bootstrap-server or --bootstrap-controller can be specified");
     }
     check_names(options, entities)
 }
@@ -240,48 +238,36 @@ fn check_names(options: &Options, entities: &Entities) -> Outcome {
         .find(|n| !n.is_empty() && is_broker && n.parse::<i32>().is_err())
     {
         let kind = entities.kind();
-        return fail(format!(
-            "The entity name for {kind} must be a valid integer broker id, but it is: {id}"
-        ));
+        bail!("The entity name for {kind} must be a valid integer broker id, but it is: {id}");
     }
     let allows_default = ["users", "clients", "brokers", "ips"]
         .iter()
         .any(|kind| entities.has(kind));
     if options.has("describe") {
         if !allows_default && options.has("entity-default") {
-            return fail(format!(
-                "--entity-default must not be specified with --describe of {kinds}"
-            ));
+            bail!("--entity-default must not be specified with --describe of {kinds}");
         }
         if entities.has("broker-loggers") && !has_name {
-            return fail(format!("An entity name must be specified with --describe of {kinds}"));
+            bail!("An entity name must be specified with --describe of {kinds}");
         }
         return Ok(());
     }
     if allows_default && !has_name && !has_default {
-        return fail(
-            "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips",
-        );
+        bail!("An entity-name or default entity must be specified with --alter of users, clients, brokers or ips");
     }
     if !allows_default && !has_name {
-        return fail(format!("An entity name must be specified with --alter of {kinds}"));
+        bail!("An entity name must be specified with --alter of {kinds}");
     }
     if options.has("add-config") && options.has("add-config-file") {
-        return fail("Only one of --add-config or --add-config-file must be specified");
+        bail!("Only one of --add-config or --add-config-file must be specified");
     }
     if !options.has_any(&["add-config", "add-config-file", "delete-config"]) {
-        return fail(
-            "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter",
-        );
+        bail!("At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter");
     }
     if entities.types.len() != entities.names.len() {
-        return fail("An entity name must be specified for every entity type");
+        bail!("An entity name must be specified for every entity type");
     }
     Ok(())
-}
-
-fn fail(text: impl Into<String>) -> Outcome {
-    Err(Failure::message(text))
 }
 
 async fn alter(admin: &Admin, options: &Options, entities: &Entities, terminal: &mut Terminal<'_>) -> Outcome {
@@ -339,9 +325,7 @@ impl Changes {
             add.extend(parse_pairs(list)?);
         }
         if let Some((key, _)) = add.iter().find(|(key, _)| !key.chars().all(is_key_character)) {
-            return Err(Failure::message(format!(
-                "Invalid character found for config key: {key}"
-            )));
+            bail!("Invalid character found for config key: {key}");
         }
         let delete = options.values("delete-config").flat_map(|list| list.split(','));
         Ok(Self {
@@ -360,10 +344,10 @@ fn parse_pairs(list: &str) -> Result<Vec<(String, String)>, Failure> {
     let pair = |text: &str| {
         let parts = split_outside_brackets(text, '=');
         let [key, value] = parts[..] else {
-            return Err(Failure::message(
+            bail!(
                 "requirement failed: Invalid entity config: all configs to be added must be in the format \"key=val\" \
-                 or  \"key=[val1,val2]\" to group values which contain commas.",
-            ));
+                 or  \"key=[val1,val2]\" to group values which contain commas."
+            );
         };
         Ok((key.trim().to_owned(), value.replace(['[', ']'], "").trim().to_owned()))
     };

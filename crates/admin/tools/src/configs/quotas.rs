@@ -18,7 +18,7 @@ use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
 use super::{Changes, Entities};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output;
 use crate::scram;
@@ -50,16 +50,16 @@ pub(super) async fn alter_users_and_clients(admin: &Admin, entities: &Entities, 
             reject_unknown_keys(keys, |key| !is_quota(&key) && !is_scram(&key), &message)?;
         }
         if has_scram && entities.names.iter().any(String::is_empty) {
-            return Err(Failure::message(
+            bail!(
                 "The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials using \
-                 --bootstrap-server.",
-            ));
+                 --bootstrap-server."
+            );
         }
         if has_scram && has_quotas {
-            return Err(Failure::message(
+            bail!(
                 "Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using \
-                 --bootstrap-server.",
-            ));
+                 --bootstrap-server."
+            );
         }
     }
     if has_quotas {
@@ -87,10 +87,10 @@ pub(super) async fn alter_ips(admin: &Admin, entities: &Entities, changes: &Chan
 pub(super) async fn check_hosts(entities: &Entities, terminal: &Terminal<'_>) -> Outcome {
     for host in entities.names.iter().filter(|name| !name.is_empty()) {
         if terminal.io.net.resolve(host, 0).await.is_err() {
-            return Err(Failure::message(format!(
+            bail!(
                 "The entity name for {} must be a valid IP or resolvable host, but it is: {host}",
                 entities.kind()
-            )));
+            );
         }
     }
     Ok(())
@@ -103,9 +103,9 @@ fn reject_unknown_keys(keys: &[&str], is_unknown: impl Fn(&str) -> bool, message
     }
     unknown.sort_unstable();
     let names = unknown.join(",");
-    Err(Failure::message(format!(
+    Err(failure!(
         "{message} using --bootstrap-server. Unexpected config names: {names}"
-    )))
+    ))
 }
 
 async fn alter(admin: &Admin, entities: &Entities, changes: &Changes) -> Outcome {
@@ -122,13 +122,13 @@ async fn alter(admin: &Admin, entities: &Entities, changes: &Changes) -> Outcome
         .map(String::as_str)
         .collect();
     if !unknown.is_empty() {
-        return Err(Failure::message(format!("Invalid config(s): {}", unknown.join(","))));
+        bail!("Invalid config(s): {}", unknown.join(","));
     }
     let mut ops = Vec::new();
     for (key, value) in &changes.add {
         let number = value
             .parse()
-            .map_err(|_| Failure::message(format!("Cannot parse quota configuration value for {key}: {value}")))?;
+            .map_err(|_| failure!("Cannot parse quota configuration value for {key}: {value}"))?;
         ops.push(alter_request::OpData {
             key: key.clone(),
             value: number,
@@ -299,7 +299,7 @@ pub(super) async fn describe(admin: &Admin, entities: &Entities, terminal: &mut 
 
 async fn fetch(admin: &Admin, entities: &Entities) -> Result<Vec<EntryData>, Failure> {
     if entities.names.len() > entities.types.len() {
-        return Err(Failure::message("More entity names specified than entity types"));
+        bail!("More entity names specified than entity types");
     }
     let component = |(i, kind): (usize, &String)| {
         let (match_type, name) = match entities.names.get(i) {

@@ -10,7 +10,7 @@ use klamm_types::{ErrorCode, InvalidTopicName, validate_topic_name};
 use serde_json::{Value, json};
 
 use super::Changes;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::json_output;
 use crate::progress_bar::ProgressBar;
@@ -27,10 +27,7 @@ pub(super) async fn alter(admin: &Admin, kind: &str, name: &str, changes: &Chang
             .map(String::as_str)
             .collect();
         if !unknown.is_empty() {
-            return Err(Failure::message(format!(
-                "Invalid broker logger(s): {}",
-                unknown.join(",")
-            )));
+            bail!("Invalid broker logger(s): {}", unknown.join(","));
         }
     }
     let delete = changes.delete.iter().map(|key| (key.clone(), None));

@@ -9,7 +9,7 @@ mod list;
 mod reset;
 
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::group_command::{check_describe, check_execution, connect, exclude, report_failure};
 use crate::json_output::{self, JSON};
 use crate::offset_reset::SCENARIOS;
@@ -146,15 +146,11 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
             return Err(scope_missing("delete"));
         }
         if options.has("topic") {
-            return Err(Failure::usage(
-                "The consumer does not support topic-specific offset deletion from a consumer group.",
-            ));
+            bail_usage!("The consumer does not support topic-specific offset deletion from a consumer group.");
         }
     }
     if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
-        return Err(Failure::usage(
-            "Option [delete-offsets] takes the following options: [group], [topic]",
-        ));
+        bail_usage!("Option [delete-offsets] takes the following options: [group], [topic]");
     }
     if options.has("reset-offsets") {
         check_reset(options, terminal)?;
@@ -168,10 +164,10 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "topic", &["list", "describe"])?;
     if options.count(&ACTIONS) != 1 {
-        return Err(Failure::usage(
+        bail_usage!(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, \
-             --delete-offsets, --validate-regex",
-        ));
+             --delete-offsets, --validate-regex"
+        );
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use klamm_client::Admin;
 use klamm_types::{ErrorCode, TopicPartition};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::group_command::print_error;
 use crate::group_listing::GroupKind;
 use crate::java;
@@ -83,9 +83,7 @@ async fn requested_partitions(
             partitions.extend(offset_reset::named_partitions(admin, topic).await?);
         }
     } else if !options.has("from-file") {
-        return Err(Failure::usage(
-            "One of the reset scopes should be defined: --all-topics, --topic.",
-        ));
+        bail_usage!("One of the reset scopes should be defined: --all-topics, --topic.");
     }
     Ok(partitions)
 }

@@ -8,7 +8,7 @@ use klamm_remote_metadata::RemoteRecord;
 use serde_json::{Value, json};
 
 use crate::coordinator_record::{self, DecodedRecord};
-use crate::failure::Failure;
+use crate::failure::{Failure, bail, failure};
 use crate::options::Options;
 
 /// The format in which records are decoded.
@@ -73,7 +73,7 @@ impl PlainDecoder {
             Some("StringDecoder") => Ok(Self::Text),
             Some("IntegerDecoder") => Ok(Self::Integer),
             Some("LongDecoder") => Ok(Self::Long),
-            _ => Err(Failure::message(format!("Failed to load decoder class {class}"))),
+            _ => Err(failure!("Failed to load decoder class {class}")),
         }
     }
 
@@ -123,9 +123,7 @@ fn decode_coordinator_record(
 ) -> Result<(Option<String>, Option<String>), Failure> {
     let offset = record.offset;
     let Some(key) = record.key else {
-        return Err(Failure::message(format!(
-            "Failed to decode message at offset {offset} using the specified decoder (message had a missing key)"
-        )));
+        bail!("Failed to decode message at offset {offset} using the specified decoder (message had a missing key)");
     };
     Ok(match decode(key, record.value) {
         Ok((record_type, key, value)) => {

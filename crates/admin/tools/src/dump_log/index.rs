@@ -17,7 +17,7 @@ use klamm_records::{Batch, DecompressionLimits};
 
 use super::segment::SegmentReader;
 use super::{DumpOptions, Inconsistencies, absolute_path, file_error, parse_base_offset};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::terminal::Terminal;
 
 const OFFSET_ENTRY_BYTES: usize = 8;
@@ -53,9 +53,7 @@ pub(super) fn dump_offsets(
         log.position = position;
         log.end = log_size.min(position.saturating_add(dump_options.max_message_bytes));
         if log.position > log.end {
-            return Err(Failure::message(format!(
-                "position {position} is beyond the end of the log"
-            )));
+            bail!("position {position} is beyond the end of the log");
         }
         let bytes = log
             .next()?
@@ -230,11 +228,11 @@ fn offset_entries(path: &Path, base: i64, terminal: &Terminal<'_>) -> Result<Vec
 fn check_sanity(path: &Path, entry_bytes: usize, is_ordered: bool, terminal: &Terminal<'_>) -> Outcome {
     let length = read(path, terminal)?.len();
     if length % entry_bytes != 0 || !is_ordered {
-        return Err(Failure::message(format!(
+        bail!(
             "org.apache.kafka.storage.internals.log.CorruptIndexException: Index file {} is corrupt, found {length} bytes \
              which is neither positive nor a multiple of {entry_bytes}",
             absolute_path(path)
-        )));
+        );
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ mod segment;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::options::{Opt, Options, flag, integer, optional_text, text};
 use crate::terminal::Terminal;
 use decoder::RecordDecoder;
@@ -197,10 +197,10 @@ fn absolute_path(path: &Path) -> String {
 fn file_error(path: &Path, error: &std::io::Error) -> Failure {
     let path = path.display();
     match error.kind() {
-        std::io::ErrorKind::NotFound => Failure::message(format!(
-            "Exception in thread \"main\" java.nio.file.NoSuchFileException: {path}"
-        )),
-        _ => Failure::message(format!("{path}: {error}")),
+        std::io::ErrorKind::NotFound => {
+            failure!("Exception in thread \"main\" java.nio.file.NoSuchFileException: {path}")
+        }
+        _ => failure!("{path}: {error}"),
     }
 }
 
@@ -208,9 +208,7 @@ fn file_error(path: &Path, error: &std::io::Error) -> Failure {
 fn parse_base_offset(path: &Path) -> Result<i64, Failure> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let digits = name.split('.').next().unwrap_or_default();
-    digits.parse().map_err(|_| {
-        Failure::message(format!(
-            "java.lang.NumberFormatException: For input string: \"{digits}\""
-        ))
-    })
+    digits
+        .parse()
+        .map_err(|_| failure!("java.lang.NumberFormatException: For input string: \"{digits}\""))
 }

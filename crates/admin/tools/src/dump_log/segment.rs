@@ -10,7 +10,7 @@ use klamm_records::{Batch, DecompressionLimits, Record, TimestampType};
 use klamm_types::Offset;
 
 use super::{DumpOptions, Inconsistencies, absolute_path, file_error, parse_base_offset};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::terminal::Terminal;
 
 pub(super) fn dump(
@@ -27,8 +27,7 @@ pub(super) fn dump(
     } else {
         let id = name.strip_suffix(".checkpoint").and_then(|id| id.split_once('-'));
         let id = id.and_then(|(offset, epoch)| Some((offset.parse::<i64>().ok()?, epoch.parse::<i32>().ok()?)));
-        let (offset, epoch) =
-            id.ok_or_else(|| Failure::message(format!("{name} is not a valid snapshot file name")))?;
+        let (offset, epoch) = id.ok_or_else(|| failure!("{name} is not a valid snapshot file name"))?;
         terminal.line(format!("Snapshot end offset: {offset}, epoch: {epoch}"))?;
     }
     let mut segment = SegmentReader::open(path, terminal)?;
@@ -89,11 +88,11 @@ impl SegmentReader {
         let [.., a, b, c, d] = header;
         let size = i32::from_be_bytes([a, b, c, d]);
         if size < SIZE_MIN {
-            return Err(Failure::message(format!(
+            bail!(
                 "org.apache.kafka.common.errors.CorruptRecordException: Found record size {size} smaller than minimum \
                  record overhead ({SIZE_MIN}) in file {}.",
                 absolute_path(&self.path)
-            )));
+            );
         }
         let batch_bytes = header.len() as u64 + u64::from(size.unsigned_abs());
         if batch_bytes > self.end - self.position {

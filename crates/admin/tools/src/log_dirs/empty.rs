@@ -7,7 +7,7 @@ use klamm_client::{Admin, Replica};
 use klamm_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use klamm_types::TopicPartition;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::reassign_partitions::assignment::{self, Assignment};
 use crate::terminal::Terminal;
 
@@ -28,9 +28,9 @@ pub(super) async fn print_reassignment(
         }
     }
     if directories.is_empty() {
-        return Err(Failure::message(format!(
+        bail!(
             "No partitions are stored in {path} on these brokers. Specify the directory exactly as --describe prints it."
-        )));
+        );
     }
     // Deduplicate the partitions, because several brokers may store replicas of one partition under the same directory
     // path.
@@ -74,9 +74,7 @@ fn plan_moves(
     partitions.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
     let moves = partitions.into_iter().map(|(size, partition)| {
         let emptiest = others.iter_mut().max_by_key(|(usable, _)| *usable).ok_or_else(|| {
-            Failure::message(format!(
-                "Broker {broker} has no other log directory that accepts partitions: add one to its log.dirs."
-            ))
+            failure!("Broker {broker} has no other log directory that accepts partitions: add one to its log.dirs.")
         })?;
         emptiest.0 -= size;
         Ok((partition, emptiest.1.to_owned()))

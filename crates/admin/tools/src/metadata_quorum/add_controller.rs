@@ -12,7 +12,7 @@ use klamm_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, List
 use klamm_types::{ErrorCode, Uuid};
 
 use super::{retriable_error, voter_change_failure};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::terminal::Terminal;
 
 pub(super) async fn run(
@@ -55,15 +55,12 @@ pub(super) async fn run(
 }
 
 fn controller_id(properties: &Properties) -> Result<i32, Failure> {
-    let invalid_config =
-        |problem: &str| Failure::message(format!("{problem}. Is this a valid controller configuration file?"));
+    let invalid_config = |problem: &str| failure!("{problem}. Is this a valid controller configuration file?");
     let text = properties
         .get("node.id")
         .ok_or_else(|| invalid_config("node.id not found in configuration file"))?;
     // The error message is that of Java's `NumberFormatException`.
-    let id: i32 = text
-        .parse()
-        .map_err(|_| Failure::message(format!("For input string: \"{text}\"")))?;
+    let id: i32 = text.parse().map_err(|_| failure!("For input string: \"{text}\""))?;
     if id < 0 {
         return Err(invalid_config("node.id was negative in configuration file"));
     }
@@ -96,9 +93,9 @@ fn read_directory_id(directory: &str, terminal: &Terminal<'_>) -> Result<Uuid, F
     let meta = read
         .ok()
         .flatten()
-        .ok_or_else(|| Failure::message(format!("Unable to read meta.properties from {directory}")))?;
+        .ok_or_else(|| failure!("Unable to read meta.properties from {directory}"))?;
     meta.directory_id
-        .ok_or_else(|| Failure::message(format!("No directory id found in {directory}")))
+        .ok_or_else(|| failure!("No directory id found in {directory}"))
 }
 
 /// Returns the controller's listeners in the order of `controller.listener.names`, preferring advertised to bound
@@ -111,21 +108,18 @@ fn advertised_listeners(properties: &Properties) -> Result<Vec<Listener>, Failur
     for key in ["advertised.listeners", "listeners"] {
         let entries = properties.get(key).unwrap_or_default().split(',').map(str::trim);
         for entry in entries.filter(|entry| !entry.is_empty()) {
-            known.push(
-                parse_listener(entry)
-                    .ok_or_else(|| Failure::message(format!("Unable to parse {entry} to a broker endpoint")))?,
-            );
+            known.push(parse_listener(entry).ok_or_else(|| failure!("Unable to parse {entry} to a broker endpoint"))?);
         }
     }
     let mut found = Vec::new();
     for name in names.split(',') {
         let name = name.trim().to_uppercase();
         let listener = known.iter().find(|listener| listener.name == name);
-        found.push(listener.cloned().ok_or_else(|| {
-            Failure::message(format!(
-                "Cannot find information about controller listener name: {name}"
-            ))
-        })?);
+        found.push(
+            listener
+                .cloned()
+                .ok_or_else(|| failure!("Cannot find information about controller listener name: {name}"))?,
+        );
     }
     Ok(found)
 }

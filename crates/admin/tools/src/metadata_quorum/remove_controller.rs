@@ -6,7 +6,7 @@ use klamm_types::{ErrorCode, Uuid};
 
 use super::{retriable_error, voter_change_failure};
 use crate::cluster::send_unregister_controller;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::subcommands::ParsedArgs;
 use crate::terminal::Terminal;
@@ -14,12 +14,12 @@ use crate::terminal::Terminal;
 pub(super) async fn run(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
     let id: i32 = parsed.number("--controller-id").unwrap_or(-1);
     if id < 0 {
-        return Err(Failure::message(format!("Invalid negative --controller-id: {id}")));
+        bail!("Invalid negative --controller-id: {id}");
     }
     let text = parsed.value("--controller-directory-id").unwrap_or_default();
     let directory: Uuid = text
         .parse()
-        .map_err(|_| Failure::message(format!("Failed to parse --controller-directory-id: {text}")))?;
+        .map_err(|_| failure!("Failed to parse --controller-directory-id: {text}"))?;
     let voter = format!("KRaft controller {id} with directory id {directory}");
     let unregisters = parsed.has("--unregister");
     if parsed.has("--dry-run") {
@@ -72,9 +72,9 @@ fn is_not_removable(error: &ClientError) -> bool {
 }
 
 fn failure_with_hint(action: &str, id: i32, error: &ClientError) -> Failure {
-    Failure::message(format!(
+    failure!(
         "Failed to {action} {id}: {}. To unregister the controller from the cluster, run `kafka-cluster.sh \
          unregister-controller --id {id}`.",
         java::error_message(error)
-    ))
+    )
 }

@@ -12,7 +12,7 @@ mod prompt;
 mod registration;
 mod source;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::justification::justify;
 use crate::suggestion;
 use crate::terminal::Terminal;
@@ -37,8 +37,7 @@ struct ParsedArgs {
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let parsed = parse(args).map_err(|exit| exit.print(terminal))?;
-    let metadata = source::read(&parsed.source, terminal)
-        .map_err(|reason| Failure::message(format!("Unexpected error: {reason}")))?;
+    let metadata = source::read(&parsed.source, terminal).map_err(|reason| failure!("Unexpected error: {reason}"))?;
     let mut shell = Shell {
         metadata,
         working_directory: "/".to_owned(),

@@ -6,7 +6,7 @@ use klamm_client::Replica;
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::json_file;
 use crate::lists::{duplicates, join};
 
@@ -43,11 +43,11 @@ impl ReassignmentFile {
         let directories = entry.get("log_dirs").map(|list| json_file::list(list, json_file::text));
         if let Some(directories) = directories.transpose()? {
             if directories.len() != replicas.len() {
-                return Err(Failure::message(format!(
+                bail!(
                     "Size of replicas list {replicas:?} is different from size of log dirs list [{}] for partition \
                      {partition}",
                     directories.join(", ")
-                )));
+                );
             }
             for (broker, directory) in replicas.iter().zip(directories) {
                 let (broker, partition) = (*broker, partition.clone());
@@ -63,17 +63,15 @@ impl ReassignmentFile {
     /// Validates the file and returns the assignment to execute.
     pub(crate) fn assignment(&self) -> Result<Assignment, Failure> {
         if self.partitions.is_empty() {
-            return Err(Failure::message("Partition reassignment list cannot be empty"));
+            bail!("Partition reassignment list cannot be empty");
         }
         if self.partitions.iter().any(|(_, replicas)| replicas.is_empty()) {
-            return Err(Failure::message("Partition replica list cannot be empty"));
+            bail!("Partition replica list cannot be empty");
         }
         let repeated = duplicates(self.partitions.iter().map(|(partition, _)| partition));
         if !repeated.is_empty() {
             let repeated = join(repeated);
-            return Err(Failure::message(format!(
-                "Partition reassignment contains duplicate topic partitions: {repeated}"
-            )));
+            bail!("Partition reassignment contains duplicate topic partitions: {repeated}");
         }
         let repetitions = self.partitions.iter().filter_map(|(partition, replicas)| {
             let repeated = duplicates(replicas);
@@ -81,10 +79,10 @@ impl ReassignmentFile {
         });
         let repetitions: Vec<String> = repetitions.collect();
         if !repetitions.is_empty() {
-            return Err(Failure::message(format!(
+            bail!(
                 "Partition replica lists may not contain duplicate entries: {}",
                 repetitions.join(". ")
-            )));
+            );
         }
         Ok(self.partitions.iter().cloned().collect())
     }

@@ -8,7 +8,7 @@ use klamm_types::TopicPartition;
 
 use super::assignment::{Assignment, ReassignmentFile, format_assignment};
 use super::{moves, plural, print_failure, throttle};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::lists::join;
 use crate::options::Options;
@@ -65,7 +65,7 @@ async fn print_current_assignment(
     let cluster = admin.describe_cluster(false).await?.brokers;
     let exists = |id: &&i32| cluster.iter().any(|broker| broker.broker_id == **id);
     if let Some(unknown) = proposed.values().flatten().find(|id| !exists(id)) {
-        return Err(Failure::message(format!("Unknown broker id {unknown}")));
+        bail!("Unknown broker id {unknown}");
     }
     let current = moves::current_assignment(admin, proposed).await?;
     let directories = moves::current_directories(admin, &current, &cluster).await?;

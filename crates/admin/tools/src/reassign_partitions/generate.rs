@@ -9,7 +9,7 @@ use klamm_types::{NodeId, TopicName, TopicPartition};
 
 use super::assignment::{Assignment, format_assignment};
 use super::moves;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::json_file;
 use crate::lists::duplicates;
 use crate::options::Options;
@@ -35,17 +35,12 @@ pub(super) async fn generate(admin: &Admin, file: &[u8], options: &Options, term
 }
 
 fn parse_brokers(list: &str) -> Result<BTreeSet<i32>, Failure> {
-    let parse = |id: &str| {
-        id.parse()
-            .map_err(|_| Failure::message(format!("For input string: \"{id}\"")))
-    };
+    let parse = |id: &str| id.parse().map_err(|_| failure!("For input string: \"{id}\""));
     let ids = list.split(',').map(parse).collect::<Result<Vec<i32>, _>>()?;
     let repeated = duplicates(&ids);
     if !repeated.is_empty() {
         let repeated: Vec<_> = repeated.into_iter().collect();
-        return Err(Failure::message(format!(
-            "Broker list contains duplicate entries: {repeated:?}"
-        )));
+        bail!("Broker list contains duplicate entries: {repeated:?}");
     }
     Ok(ids.into_iter().collect())
 }
@@ -63,10 +58,10 @@ fn parse_topics(file: &[u8]) -> Result<Vec<String>, Failure> {
     let topics = entries.iter().map(topic).collect::<Result<Vec<_>, _>>()?;
     let repeated: Vec<&str> = duplicates(topics.iter().map(String::as_str)).into_iter().collect();
     if !repeated.is_empty() {
-        return Err(Failure::message(format!(
+        bail!(
             "List of topics to reassign contains duplicate entries: [{}]",
             repeated.join(", ")
-        )));
+        );
     }
     Ok(topics)
 }
@@ -88,10 +83,10 @@ fn usable_brokers(
         .collect();
     let without_rack = usable.iter().filter(|broker| broker.rack.is_none()).count();
     if is_rack_aware && without_rack != 0 && without_rack != usable.len() {
-        return Err(Failure::message(
+        bail!(
             "Not all brokers have rack information. Add --disable-rack-aware in command line to make replica assignment \
-             without rack information.",
-        ));
+             without rack information."
+        );
     }
     Ok(usable)
 }

@@ -10,7 +10,7 @@ mod throttle;
 mod verify;
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::json_output::JSON;
 use crate::options::{Opt, Options, flag, long, text};
 use crate::terminal::Terminal;
@@ -146,20 +146,14 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 fn check(options: &Options) -> Result<&'static str, Failure> {
     let mut given = ACTIONS.iter().filter(|(action, ..)| options.has(action));
     let (Some((action, required, permitted)), None) = (given.next(), given.next()) else {
-        return Err(Failure::usage(
-            "Command must include exactly one action: --generate, --execute, --verify, --cancel, --list",
-        ));
+        bail_usage!("Command must include exactly one action: --generate, --execute, --verify, --cancel, --list");
     };
     match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
         (true, true) => {
-            return Err(Failure::usage(
-                "Please don't specify both --bootstrap-server and --bootstrap-controller",
-            ));
+            bail_usage!("Please don't specify both --bootstrap-server and --bootstrap-controller");
         }
         (false, false) => {
-            return Err(Failure::usage(
-                "Please specify either --bootstrap-server or --bootstrap-controller",
-            ));
+            bail_usage!("Please specify either --bootstrap-server or --bootstrap-controller");
         }
         _ => {}
     }

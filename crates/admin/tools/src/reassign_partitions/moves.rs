@@ -10,7 +10,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use super::assignment::Assignment;
 use super::{plural, print_failure};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::java;
 use crate::lists::join;
 use crate::terminal::Terminal;
@@ -119,7 +119,7 @@ async fn start_once(admin: &Admin, requested: &BTreeMap<Replica, String>) -> Res
     for (broker, directories) in brokers {
         let failure = |replica: &Replica, error: &ClientError| {
             let cause = java::format_exception(error);
-            Failure::message(format!("Failed to alter dir for {replica}\nCaused by: {cause}"))
+            failure!("Failed to alter dir for {replica}\nCaused by: {cause}")
         };
         let outcomes = match admin.alter_replica_log_dirs(broker, &directories).await {
             Ok(outcomes) => outcomes,

@@ -10,7 +10,7 @@ mod describe;
 mod reset;
 
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::group_command::{
     check_available, check_describe, check_execution, connect, exclude, format_bracketed, report_failure,
 };
@@ -141,9 +141,7 @@ fn check(options: &Options) -> Outcome {
         }
     }
     if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
-        return Err(Failure::usage(
-            "Option [delete-offsets] takes the following options: [group], [topic]",
-        ));
+        bail_usage!("Option [delete-offsets] takes the following options: [group], [topic]");
     }
     if options.has("reset-offsets") {
         check_reset(options)?;
@@ -156,17 +154,15 @@ fn check(options: &Options) -> Outcome {
     // Reject --dry-run with actions that do not support it. Kafka's tool accepts --dry-run with --delete and then really
     // deletes the group.
     if options.has("dry-run") && !options.has("reset-offsets") && !options.has("dead-letters") {
-        return Err(Failure::usage(
-            "Only the options [reset-offsets] and [dead-letters] accept [dry-run]",
-        ));
+        bail_usage!("Only the options [reset-offsets] and [dead-letters] accept [dry-run]");
     }
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "topic", &["list", "describe", "delete"])?;
     if options.count(&ACTIONS) != 1 {
-        return Err(Failure::usage(
+        bail_usage!(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, \
-             --dead-letters.",
-        ));
+             --dead-letters."
+        );
     }
     Ok(())
 }
@@ -174,14 +170,14 @@ fn check(options: &Options) -> Outcome {
 fn check_reset(options: &Options) -> Outcome {
     check_execution(options, "reset-offsets")?;
     if !options.has("group") {
-        return Err(Failure::usage("Option [reset-offsets] takes the option: [group]"));
+        bail_usage!("Option [reset-offsets] takes the option: [group]");
     }
     for choice in [&SCOPES[..], &SCENARIOS[..]] {
         if !choice.iter().any(|name| options.has(name)) {
-            return Err(Failure::usage(format!(
+            bail_usage!(
                 "Option [reset-offsets] takes one of these options: {}",
                 format_bracketed(choice)
-            )));
+            );
         }
         choice.iter().try_for_each(|name| exclude(options, name, choice))?;
     }

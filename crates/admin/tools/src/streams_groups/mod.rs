@@ -9,7 +9,7 @@ mod reset;
 mod topology;
 
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::group_command::{check_available, check_describe, check_execution, connect, exclude, report_failure};
 use crate::group_listing::GroupKind;
 use crate::json_output::{self, JSON};
@@ -126,47 +126,44 @@ fn check(options: &Options) -> Outcome {
     }
     let has_group = options.has("group") || options.has("all-groups");
     let has_topic = options.has("input-topic") || options.has("all-input-topics");
-    let reject = |message: &str| Err(Failure::usage(message));
     if options.has("delete") {
         if !has_group {
-            return reject("Option [delete] takes one of these options: [all-groups], [group]");
+            bail_usage!("Option [delete] takes one of these options: [all-groups], [group]");
         }
         if has_topic {
-            return reject("Kafka Streams does not support topic-specific offset deletion from a streams group.");
+            bail_usage!("Kafka Streams does not support topic-specific offset deletion from a streams group.");
         }
     }
     if options.has("delete-offsets") {
         if !has_topic || !options.has("group") {
-            return reject(
-                "Option [delete-offsets] takes the [group] and one of these options: [all-input-topics], [input-topic]",
+            bail_usage!(
+                "Option [delete-offsets] takes the [group] and one of these options: [all-input-topics], [input-topic]"
             );
         }
         let groups: Vec<&str> = options.values("group").collect();
         if groups.len() > 1 {
             let groups = groups.join(", ");
-            return reject(&format!(
-                "Option [delete-offsets] supports only one [group] at a time, but found: [{groups}]"
-            ));
+            bail_usage!("Option [delete-offsets] supports only one [group] at a time, but found: [{groups}]");
         }
     }
     if options.has("reset-offsets") {
         check_execution(options, "reset-offsets")?;
         if !has_group {
-            return reject("Option [reset-offsets] takes one of these options: [all-groups], [group]");
+            bail_usage!("Option [reset-offsets] takes one of these options: [all-groups], [group]");
         }
         let mut scenarios = SCENARIOS.iter();
         scenarios.try_for_each(|name| exclude(options, name, &SCENARIOS))?;
     }
     check_internal_topics(options)?;
     if (options.has("dry-run") || options.has("execute")) && !options.has("reset-offsets") {
-        return reject("Only Option [reset-offsets] accepts [execute] or [dry-run]");
+        bail_usage!("Only Option [reset-offsets] accepts [execute] or [dry-run]");
     }
     exclude(options, "list", &["members", "offsets"])?;
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "input-topic", &["list", "describe", "delete"])?;
     if options.count(&ACTIONS) != 1 {
-        return reject(
-            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, or --delete-offsets.",
+        bail_usage!(
+            "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, or --delete-offsets."
         );
     }
     Ok(())

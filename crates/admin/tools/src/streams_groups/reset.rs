@@ -7,7 +7,7 @@ use klamm_client::Admin;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::delete::{fetch_internal_topics, input_offsets};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::group_command::{format_row, print_error};
 use crate::group_listing::GroupKind;
 use crate::java;
@@ -145,10 +145,10 @@ async fn topics_to_delete(
     let internal = fetch_internal_topics(admin, group, terminal).await?;
     match named.iter().find(|topic| !internal.contains(topic)) {
         None => Ok(named),
-        Some(topic) => Err(Failure::message(format!(
+        Some(topic) => Err(failure!(
             "'{topic}' is not an internal topic of group '{group}', whose internal topics are [{}]. The group was not changed.",
             internal.join(", ")
-        ))),
+        )),
     }
 }
 

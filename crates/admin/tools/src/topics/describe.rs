@@ -9,7 +9,7 @@ use klamm_types::{ErrorCode, TopicPartition, Uuid};
 use serde_json::{Value, json};
 
 use super::{PARTITION_FILTERS, PARTITIONS_PER_PAGE, existing_topics};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output;
 use crate::lists::join;
@@ -33,7 +33,7 @@ pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Te
                 .filter(|name| !(options.has("exclude-internal") && is_internal(name)))
                 .collect();
             if found.is_empty() && !options.has("if-exists") {
-                return Err(Failure::message(format!("TopicId '{id}' does not exist as expected")));
+                bail!("TopicId '{id}' does not exist as expected");
             }
             found
         }
@@ -105,7 +105,7 @@ fn parse_topic_id(options: &Options) -> Result<Option<Uuid>, Failure> {
     };
     let id: Uuid = text
         .parse()
-        .map_err(|_| Failure::message(format!("Input string with prefix `{text}` is no topic id")))?;
+        .map_err(|_| failure!("Input string with prefix `{text}` is no topic id"))?;
     Ok(Some(id).filter(|id| *id != Uuid::default()))
 }
 

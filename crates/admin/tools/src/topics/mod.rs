@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::admin;
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::java;
 use crate::json_output::{self, JSON};
 use crate::lists::{duplicates, join};
@@ -104,7 +104,7 @@ const PARTITION_FILTERS: [&str; 4] = [
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let options = Options::parse(OPTIONS, args)?;
     if args.is_empty() {
-        return Err(Failure::usage("Create, delete, describe, or change a topic."));
+        bail_usage!("Create, delete, describe, or change a topic.");
     }
     options.handle_help_and_version(
         "This tool helps to create, delete, describe, or change a topic.",
@@ -150,9 +150,7 @@ fn print_names(names: &[String], is_json: bool, terminal: &mut Terminal<'_>) -> 
 
 fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     if options.count(&ACTIONS) != 1 {
-        return Err(Failure::usage(
-            "Command must include exactly one action: --list, --describe, --create, --alter or --delete",
-        ));
+        bail_usage!("Command must include exactly one action: --list, --describe, --create, --alter or --delete");
     }
     if options.has("delete-config") {
         terminal.error_line(
@@ -161,12 +159,12 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
         )?;
     }
     if !options.has("bootstrap-server") {
-        return Err(Failure::message("--bootstrap-server must be specified"));
+        bail!("--bootstrap-server must be specified");
     }
     let has_topic = options.has("topic") || options.has("topic-id");
     if options.has("describe") && options.has("if-exists") {
         if !has_topic {
-            return Err(Failure::usage("--topic or --topic-id is required to describe a topic"));
+            bail_usage!("--topic or --topic-id is required to describe a topic");
         }
         if options.has("topic") && options.has("topic-id") && !options.has("json") {
             terminal.line(
@@ -180,10 +178,10 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     }
     if options.has("alter") {
         if options.has("config") {
-            return Err(Failure::usage(
+            bail_usage!(
                 "Option combination \"[[bootstrap-server], [config]]\" can't be used with option \"[alter]\" (To alter \
-                 topic configurations, the kafka-configs tool can be used.)",
-            ));
+                 topic configurations, the kafka-configs tool can be used.)"
+            );
         }
         options.require(&["partitions"])?;
     }
@@ -227,12 +225,10 @@ async fn create(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -
         )?;
     }
     if factor.is_some_and(|factor| factor < 1 || factor > i32::from(i16::MAX)) {
-        return Err(Failure::message(
-            "The replication factor must be between 1 and 32767 inclusive",
-        ));
+        bail!("The replication factor must be between 1 and 32767 inclusive");
     }
     if partitions.is_some_and(|count| count < 1) {
-        return Err(Failure::message("The partitions must be greater than 0"));
+        bail!("The partitions must be greater than 0");
     }
     let topic = CreatableTopic {
         num_partitions: partitions.filter(|_| assignment.is_empty()).unwrap_or(-1),
@@ -261,9 +257,9 @@ fn parse_configs(options: &Options) -> Result<Vec<(&str, &str)>, Failure> {
     for pair in options.values("config") {
         let parts: Vec<&str> = pair.split('=').map(str::trim).collect();
         let [name, value] = parts[..] else {
-            return Err(Failure::message(
-                "requirement failed: Invalid topic config: all configs to be added must be in the format \"key=val\".",
-            ));
+            bail!(
+                "requirement failed: Invalid topic config: all configs to be added must be in the format \"key=val\"."
+            );
         };
         configs.retain(|(earlier, _)| *earlier != name);
         configs.push((name, value));
@@ -278,23 +274,15 @@ fn parse_assignment(options: &Options) -> Result<Vec<Vec<i32>>, Failure> {
         return Ok(assignment);
     };
     for (partition, brokers) in list.split(',').enumerate() {
-        let parse = |id: &str| {
-            id.trim()
-                .parse()
-                .map_err(|_| Failure::message(format!("For input string: \"{id}\"")))
-        };
+        let parse = |id: &str| id.trim().parse().map_err(|_| failure!("For input string: \"{id}\""));
         let brokers = brokers.split(':').map(parse).collect::<Result<Vec<i32>, _>>()?;
         let repeated = duplicates(&brokers);
         if !repeated.is_empty() {
             let repeated = join(repeated);
-            return Err(Failure::message(format!(
-                "Partition replica lists may not contain duplicate entries: {repeated}"
-            )));
+            bail!("Partition replica lists may not contain duplicate entries: {repeated}");
         }
         if assignment.first().is_some_and(|first| first.len() != brokers.len()) {
-            return Err(Failure::message(format!(
-                "Partition {partition} has different replication factor: {brokers:?}"
-            )));
+            bail!("Partition {partition} has different replication factor: {brokers:?}");
         }
         assignment.push(brokers);
     }
@@ -347,7 +335,7 @@ async fn existing_topics(admin: &Admin, options: &Options) -> Result<Vec<String>
     let names = requested_topics(admin, options).await?;
     match options.value("topic")?.filter(|topic| !topic.is_empty()) {
         Some(topic) if names.is_empty() && !options.has("if-exists") => {
-            Err(Failure::message(format!("Topic '{topic}' does not exist as expected")))
+            Err(failure!("Topic '{topic}' does not exist as expected"))
         }
         _ => Ok(names),
     }

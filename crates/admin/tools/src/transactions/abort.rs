@@ -3,7 +3,7 @@
 use klamm_client::Admin;
 
 use super::{parse_partition, with_context};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::subcommands::ParsedArgs;
 use crate::transaction_admin::{self, OpenTransaction};
 
@@ -20,7 +20,7 @@ pub(super) async fn run(admin: &Admin, parsed: &ParsedArgs) -> Outcome {
 
 /// Identifies the transaction from explicit arguments, for brokers before 3.0, which cannot describe their producers.
 fn transaction_from_arguments(parsed: &ParsedArgs) -> Result<OpenTransaction, Failure> {
-    let missing = |name: &str| Failure::message(format!("Missing required argument {name}"));
+    let missing = |name: &str| failure!("Missing required argument {name}");
     let producer_id = parsed.number("--producer-id").ok_or_else(|| {
         Failure::message(
             "The transaction to abort must be identified either with --start-offset (for brokers on 3.0 or above) or \
@@ -50,9 +50,7 @@ async fn find_transaction_at(admin: &Admin, parsed: &ParsedArgs, start: i64) -> 
     // The start offset is -1 if no transaction is open.
     let producer = producers.find(|producer| start >= 0 && producer.current_txn_start_offset == start);
     let producer = producer.ok_or_else(|| {
-        Failure::message(format!(
-            "Could not find any open transactions starting at offset {start} on partition {partition}"
-        ))
+        failure!("Could not find any open transactions starting at offset {start} on partition {partition}")
     })?;
     Ok(OpenTransaction {
         partition,

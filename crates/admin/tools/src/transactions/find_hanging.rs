@@ -9,7 +9,7 @@ use klamm_protocol::messages::list_transactions_request::ListTransactionsRequest
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::{parse_partition, producer_to_json, with_context};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::json_output;
 use crate::progress_bar::ProgressBar;
@@ -22,14 +22,10 @@ type Candidate = (TopicPartition, ProducerState);
 pub(super) async fn run(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
     let broker: Option<i32> = parsed.number("--broker-id");
     if broker.is_none() && !parsed.has("--topic") {
-        return Err(Failure::message(
-            "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search",
-        ));
+        bail!("The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search");
     }
     if parsed.has("--partition") && !parsed.has("--topic") {
-        return Err(Failure::message(
-            "The --partition argument requires --topic to be provided",
-        ));
+        bail!("The --partition argument requires --topic to be provided");
     }
     let timeout_minutes: i32 = parsed.number("--max-transaction-timeout").unwrap_or(15);
     let partitions = partitions_to_search(admin, parsed, broker).await?;

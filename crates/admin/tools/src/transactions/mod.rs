@@ -11,7 +11,7 @@ use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::json_output::{self, JSON_ARG};
 use crate::subcommands::{Arg, Command, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
@@ -172,9 +172,7 @@ fn load(path: &str, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
 
 /// Formats a failed call as Kafka's tool does.
 fn call_failure(context: impl std::fmt::Display, reason: impl std::fmt::Display) -> Failure {
-    Failure::message(format!(
-        "{context}: {reason}. Enable debug logging for additional detail."
-    ))
+    failure!("{context}: {reason}. Enable debug logging for additional detail.")
 }
 
 fn with_context(context: impl std::fmt::Display) -> impl FnOnce(ClientError) -> Failure {

@@ -18,7 +18,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use self::queue::{DeadLetter, Queue, to_producer_record};
 use self::range_reader::OriginalRecords;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::group_command::{check_execution, column_width, format_row, or_missing};
 use crate::java;
 use crate::offset_reset::{list_offsets, partitions_of};
@@ -32,17 +32,13 @@ pub(super) const HELP: &str = "'show' lists the records in the group's dead-lett
 pub(super) fn check(options: &Options) -> Outcome {
     let action = options.value("dead-letters")?.unwrap_or_default();
     if !["show", "replay"].contains(&action) {
-        return Err(Failure::usage(
-            "Option [dead-letters] takes one of these values: show, replay",
-        ));
+        bail_usage!("Option [dead-letters] takes one of these values: show, replay");
     }
     if !options.has("group") {
-        return Err(Failure::usage("Option [dead-letters] takes the option: [group]"));
+        bail_usage!("Option [dead-letters] takes the option: [group]");
     }
     if options.values("topic").any(|topic| topic.contains(':')) {
-        return Err(Failure::usage(
-            "Option [dead-letters] takes whole topics, without partitions",
-        ));
+        bail_usage!("Option [dead-letters] takes whole topics, without partitions");
     }
     match action {
         "replay" => check_execution(options, "dead-letters"),
@@ -70,9 +66,9 @@ pub(super) async fn run(admin: &Admin, options: &Options, terminal: &mut Termina
     }
     match problem {
         None => Ok(()),
-        Some(problem) => Err(Failure::message(format!(
+        Some(problem) => Err(failure!(
             "brokers cannot write dead-letter records for share group '{group}': {problem}"
-        ))),
+        )),
     }
 }
 
@@ -181,10 +177,10 @@ impl<'a> Replay<'a> {
             }
             queue.commit_progress().await?;
             if !rejected.is_empty() {
-                return Err(Failure::message(format!(
+                bail!(
                     "{} records were rejected and moved to the end of the dead-letter queue.",
                     rejected.len()
-                )));
+                );
             }
         }
         Ok(())
