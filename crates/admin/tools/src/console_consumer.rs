@@ -8,10 +8,9 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientError, ConsumedRecord, GroupConsumer, PartitionConsumer, StartOffset};
+use klamm_client::{Client, ClientError, ConsumedRecord, GroupConsumer, PartitionConsumer, StartOffset, requests};
 use klamm_config::Properties;
 use klamm_io::time;
-use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin;
@@ -357,17 +356,7 @@ async fn assign(client: &Client, consumer: &mut PartitionConsumer, settings: &Se
     }
     let mut retry = client.retry();
     loop {
-        let named = |topic: &String| {
-            vec![MetadataRequestTopic {
-                name: Some(topic.clone()),
-                ..Default::default()
-            }]
-        };
-        let request = MetadataRequest {
-            topics: settings.topic.as_ref().map(named),
-            allow_auto_topic_creation: settings.topic.is_some(),
-            ..MetadataRequest::default()
-        };
+        let request = requests::metadata(settings.topic.as_ref().map(|topic| [topic]), settings.topic.is_some());
         let response = client.send_metadata_request(&request).await?;
         let mut topic_error = None;
         for topic in &response.topics {

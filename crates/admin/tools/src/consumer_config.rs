@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use klamm_client::{
     Assignor, Client, ClientError, ConsumerConfig, GroupConfig, GroupConsumer, GroupProtocol, IsolationLevel,
-    StartOffset,
+    StartOffset, requests,
 };
 use klamm_config::Properties;
-use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_types::ErrorCode;
 
 use crate::failure::{Failure, bail};
@@ -108,16 +107,8 @@ pub(crate) fn observed_member(client: &Client, properties: &Properties) -> Resul
 /// Requests a topic's metadata, which creates the topic if both the broker and `allow.auto.create.topics` allow it, as a
 /// Java consumer's subscription does. Fails if the topic name is invalid or access to the topic is denied.
 pub(crate) async fn request_topic(client: &Client, topic: &str, properties: &Properties) -> Result<(), ClientError> {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic {
-            name: Some(topic.to_owned()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: properties
-            .get("allow.auto.create.topics")
-            .is_none_or(|text| text.trim() != "false"),
-        ..Default::default()
-    };
+    let allowed = properties.get("allow.auto.create.topics");
+    let request = requests::metadata(Some([topic]), allowed.is_none_or(|text| text.trim() != "false"));
     let response = client.send_metadata_request(&request).await?;
     let mut fatal = response
         .topics

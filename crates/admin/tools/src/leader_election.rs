@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{Admin, ClientError, EndpointKind, Target};
-use klamm_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
+use klamm_client::{Admin, ClientError, EndpointKind, Target, requests};
+use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use klamm_protocol::messages::elect_leaders_response::ElectLeadersResponse;
-use klamm_types::{ErrorCode, TopicName, TopicPartition};
+use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin;
 use crate::failure::{Failure, Outcome, bail, failure};
@@ -176,15 +176,9 @@ async fn elect(
     election: ElectionType,
     partitions: Option<&BTreeSet<TopicPartition>>,
 ) -> Result<ElectionResults, ClientError> {
-    let topic = |(topic, partitions): (&TopicName, Vec<i32>)| TopicPartitions {
-        topic: topic.to_string(),
-        partitions,
-        ..Default::default()
-    };
     let request = ElectLeadersRequest {
         election_type: election as i8,
-        topic_partitions: partitions
-            .map(|partitions| TopicPartition::by_topic(partitions).into_iter().map(topic).collect()),
+        topic_partitions: partitions.map(requests::election_topics),
         timeout_ms: TIMEOUT_MS,
         ..Default::default()
     };

@@ -10,14 +10,14 @@ use std::time::Duration;
 use klamm_io::{Backoff, Io, time};
 use klamm_protocol::Request;
 use klamm_protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_protocol::messages::metadata_response::MetadataResponse;
 use klamm_types::ErrorCode;
 use parking_lot::Mutex;
 
 use crate::outage::{OutageCallback, OutageMonitor};
 use crate::retry::Retry;
-use crate::{ClientError, ClusterView, Connection, ConnectionConfig, UnknownView};
+use crate::{ClientError, ClusterView, Connection, ConnectionConfig, UnknownView, requests};
 
 /// The bootstrap servers, timeouts and retry settings of a client.
 #[derive(Clone, Debug)]
@@ -236,15 +236,7 @@ impl Client {
 
     /// Fetches the metadata of the named topics, or of all topics if `topics` is `None`. Also refreshes the known nodes.
     pub async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, ClientError> {
-        let request_topic = |name: &String| MetadataRequestTopic {
-            name: Some(name.clone()),
-            ..MetadataRequestTopic::default()
-        };
-        let request = MetadataRequest {
-            topics: topics.map(|names| names.iter().map(request_topic).collect()),
-            allow_auto_topic_creation: false,
-            ..MetadataRequest::default()
-        };
+        let request = requests::metadata(topics, false);
         self.send_metadata_request(&request).await
     }
 

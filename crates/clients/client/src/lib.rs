@@ -33,6 +33,7 @@ mod partition_client;
 mod partitioner;
 mod producer;
 mod reachability_probe;
+pub mod requests;
 mod retry;
 mod sasl_probe;
 mod security;

@@ -278,14 +278,7 @@ fn requests_share_a_connection() {
         for i in 0..20 {
             let (connection, (done, response)) = (connection.clone(), tokio::sync::oneshot::channel());
             io.tasks.spawn(TaskKind::Workload, async move {
-                let topic = klamm_protocol::messages::metadata_request::MetadataRequestTopic {
-                    name: Some(format!("topic-{i}")),
-                    ..Default::default()
-                };
-                let request = MetadataRequest {
-                    topics: Some(vec![topic]),
-                    ..MetadataRequest::default()
-                };
+                let request = klamm_client::requests::metadata(Some([format!("topic-{i}")]), true);
                 let response = connection.send(&request).await.unwrap();
                 done.send(response.topics[0].name.clone()).unwrap();
             });

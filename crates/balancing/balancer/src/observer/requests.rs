@@ -3,15 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::{ClientError, LoadQuery, Reassignment};
+use klamm_client::{ClientError, LoadQuery, Reassignment, requests};
 use klamm_config::keys::topic;
 use klamm_io::time;
 use klamm_protocol::ApiKey;
-use klamm_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use klamm_protocol::messages::list_partition_reassignments_request::{
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
-};
-use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
@@ -31,36 +26,13 @@ pub(crate) async fn list_reassignments(
     cluster: &Cluster,
     selection: Selection<'_>,
 ) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
-    let topic = |(name, partition_indexes): (&TopicName, Vec<i32>)| ListPartitionReassignmentsTopics {
-        name: name.to_string(),
-        partition_indexes,
-        ..Default::default()
-    };
-    let request = ListPartitionReassignmentsRequest {
-        timeout_ms: CONTROLLER_TIMEOUT_MS,
-        topics: selection.map(|partitions| TopicPartition::by_topic(partitions).into_iter().map(topic).collect()),
-        ..Default::default()
-    };
+    let request = requests::list_reassignments(selection, CONTROLLER_TIMEOUT_MS);
     let response = cluster
         .send_any(&request, |response| {
             (response.error_code, response.error_message.as_deref())
         })
         .await?;
-    let mut reassignments = BTreeMap::new();
-    for topic in response.topics {
-        for partition in topic.partitions {
-            let reassignment = Reassignment {
-                replicas: partition.replicas,
-                adding: partition.adding_replicas,
-                removing: partition.removing_replicas,
-            };
-            reassignments.insert(
-                TopicPartition::new(&topic.name, partition.partition_index),
-                reassignment,
-            );
-        }
-    }
-    Ok(reassignments)
+    Ok(requests::read_reassignments(response))
 }
 
 /// Returns the metadata of the selected topics that exist.
@@ -68,8 +40,10 @@ pub(super) async fn describe_topics(
     cluster: &Cluster,
     selection: Selection<'_>,
 ) -> Result<Vec<MetadataResponseTopic>, ClientError> {
-    let names = selection.map(|partitions| partitions.iter().map(|partition| partition.topic.as_str()).collect());
-    let mut topics = fetch_metadata(cluster, names).await?;
+    let names: Option<BTreeSet<&str>> =
+        selection.map(|partitions| partitions.iter().map(|partition| partition.topic.as_str()).collect());
+    let request = requests::metadata(names, false);
+    let mut topics = cluster.send_any(&request, no_error).await?.topics;
     topics.retain(|topic| topic.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
     for topic in topics.iter().filter(|topic| topic.error_code != 0) {
         configs::check(
@@ -79,22 +53,6 @@ pub(super) async fn describe_topics(
         )?;
     }
     Ok(topics)
-}
-
-async fn fetch_metadata(
-    cluster: &Cluster,
-    names: Option<BTreeSet<&str>>,
-) -> Result<Vec<MetadataResponseTopic>, ClientError> {
-    let topic = |name: &str| MetadataRequestTopic {
-        name: Some(name.to_owned()),
-        ..Default::default()
-    };
-    let request = MetadataRequest {
-        topics: names.map(|names| names.into_iter().map(topic).collect()),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
-    Ok(cluster.send_any(&request, no_error).await?.topics)
 }
 
 pub(super) async fn describe_topic_configs(
@@ -125,23 +83,16 @@ pub(super) async fn describe_log_dirs(
     selection: Selection<'_>,
     query: LoadQuery,
 ) -> Result<(DescribeLogDirsResponse, Duration), ClientError> {
-    let topic = |(name, partitions): (&TopicName, Vec<i32>)| DescribableLogDirTopic {
-        topic: name.to_string(),
-        partitions,
-        ..Default::default()
-    };
     let request = DescribeLogDirsRequest {
-        topics: selection.map(|partitions| TopicPartition::by_topic(partitions).into_iter().map(topic).collect()),
+        topics: selection.map(requests::log_dir_topics),
         unknown_tagged_fields: vec![query.to_tagged_field()],
     };
-    let (sent_at, timeout) = (
-        cluster.now(),
-        if selection.is_some() {
-            PARTIAL_TIMEOUT
-        } else {
-            FULL_TIMEOUT
-        },
-    );
+    let sent_at = cluster.now();
+    let timeout = if selection.is_some() {
+        PARTIAL_TIMEOUT
+    } else {
+        FULL_TIMEOUT
+    };
     let response = time::timeout(timeout, cluster.send(broker, &request)).await;
     let response = response.map_err(|_| ClientError::RequestTimeout {
         api: ApiKey::DescribeLogDirs,

@@ -2,15 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::ClientError;
-use klamm_protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use klamm_protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-};
-use klamm_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
-use klamm_types::{ErrorCode, TopicName, TopicPartition};
+use klamm_client::{ClientError, requests};
+use klamm_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
+use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
+use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::cluster::{CONTROLLER_TIMEOUT_MS, Cluster};
 
@@ -22,28 +17,14 @@ pub(super) async fn reassign(
     cluster: &Cluster,
     targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
 ) -> Result<Rejections, ClientError> {
-    let mut rejections = Rejections::new();
-    let mut topics: BTreeMap<&TopicName, Vec<ReassignablePartition>> = BTreeMap::new();
-    for (name, replicas) in targets {
-        topics.entry(&name.topic).or_default().push(ReassignablePartition {
-            partition_index: name.partition.0,
-            replicas: replicas.clone(),
-            ..Default::default()
-        });
+    if targets.is_empty() {
+        return Ok(Rejections::new());
     }
-    if topics.is_empty() {
-        return Ok(rejections);
-    }
-    let topic = |(name, partitions): (&TopicName, _)| ReassignableTopic {
-        name: name.to_string(),
-        partitions,
-        ..Default::default()
-    };
     let mut request = AlterPartitionReassignmentsRequest {
         timeout_ms: CONTROLLER_TIMEOUT_MS,
         // This makes the controller reject a move that was planned from outdated metadata with another replica count.
         allow_replication_factor_change: false,
-        topics: topics.into_iter().map(topic).collect(),
+        topics: requests::reassignable_topics(targets),
         ..Default::default()
     };
     let response = loop {
@@ -60,13 +41,7 @@ pub(super) async fn reassign(
             outcome => break outcome?,
         }
     };
-    for topic in response.responses {
-        for partition in topic.partitions {
-            let error = ClientError::check(partition.error_code, partition.error_message.as_deref()).err();
-            rejections.extend(error.map(|error| (TopicPartition::new(&topic.name, partition.partition_index), error)));
-        }
-    }
-    Ok(rejections)
+    Ok(requests::read_rejections(response))
 }
 
 /// Requests log directories on one broker. For a replica that the broker does not have yet, the broker returns an error
@@ -80,20 +55,7 @@ pub(super) async fn assign_directories(
     for (path, partition) in replicas {
         by_path.entry(path).or_default().push(partition);
     }
-    let topic = |(name, partitions): (&TopicName, _)| AlterReplicaLogDirTopic {
-        name: name.to_string(),
-        partitions,
-        ..Default::default()
-    };
-    let directories = by_path.into_iter().map(|(path, partitions)| AlterReplicaLogDir {
-        path: path.to_owned(),
-        topics: TopicPartition::by_topic(partitions).into_iter().map(topic).collect(),
-        ..Default::default()
-    });
-    let request = AlterReplicaLogDirsRequest {
-        dirs: directories.collect(),
-        ..Default::default()
-    };
+    let request = requests::alter_log_dirs(&by_path);
     let mut rejections = Rejections::new();
     for topic in cluster.send(broker, &request).await?.results {
         for partition in topic.partitions {
@@ -115,14 +77,9 @@ pub(super) async fn elect_preferred_leaders(
     if partitions.is_empty() {
         return Ok(());
     }
-    let topic = |(name, partitions): (&TopicName, _)| TopicPartitions {
-        topic: name.to_string(),
-        partitions,
-        ..Default::default()
-    };
     let request = ElectLeadersRequest {
         election_type: PREFERRED_ELECTION,
-        topic_partitions: Some(TopicPartition::by_topic(partitions).into_iter().map(topic).collect()),
+        topic_partitions: Some(requests::election_topics(partitions)),
         timeout_ms: CONTROLLER_TIMEOUT_MS,
         ..Default::default()
     };

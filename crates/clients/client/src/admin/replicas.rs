@@ -2,23 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
+use klamm_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use klamm_protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
-use klamm_protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-};
-use klamm_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{DescribeLogDirsResponse, DescribeLogDirsResult};
-use klamm_protocol::messages::list_partition_reassignments_request::{
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
-};
 use klamm_protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::{Admin, AdminTransport};
-use crate::{ClientError, EndpointKind, Target};
+use crate::{ClientError, EndpointKind, Target, requests};
 
 /// A replica of a partition. Replicas sort by broker, as Kafka's tools print them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,13 +50,8 @@ impl<T: AdminTransport> Admin<T> {
         broker: i32,
         partitions: Option<&[&TopicPartition]>,
     ) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
-        let topic = |topic, partitions| DescribableLogDirTopic {
-            topic,
-            partitions,
-            ..Default::default()
-        };
         let request = DescribeLogDirsRequest {
-            topics: partitions.map(|partitions| by_topic(partitions.iter().copied(), topic)),
+            topics: partitions.map(|partitions| requests::log_dir_topics(partitions.iter().copied())),
             ..Default::default()
         };
         let code = |r: &DescribeLogDirsResponse| ErrorCode(r.error_code);
@@ -102,33 +89,13 @@ impl Admin {
         &self,
         partitions: Option<&BTreeSet<TopicPartition>>,
     ) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
-        let topic = |name, partition_indexes| ListPartitionReassignmentsTopics {
-            name,
-            partition_indexes,
-            ..Default::default()
-        };
-        let request = ListPartitionReassignmentsRequest {
-            timeout_ms: self.timeout_ms,
-            topics: partitions.map(|partitions| by_topic(partitions, topic)),
-            ..Default::default()
-        };
+        let request = requests::list_reassignments(partitions, self.timeout_ms);
         let code = |r: &ListPartitionReassignmentsResponse| ErrorCode(r.error_code);
         let response = self
             .call("listPartitionReassignments", Target::Controller, &request, code)
             .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
-        let reassignments = response.topics.into_iter().flat_map(|topic| {
-            let name = topic.name;
-            topic.partitions.into_iter().map(move |partition| {
-                let reassignment = Reassignment {
-                    replicas: partition.replicas,
-                    adding: partition.adding_replicas,
-                    removing: partition.removing_replicas,
-                };
-                (TopicPartition::new(&name, partition.partition_index), reassignment)
-            })
-        });
-        Ok(reassignments.collect())
+        Ok(requests::read_reassignments(response))
     }
 
     /// Starts a reassignment for each partition that has target replicas, and cancels the reassignment of each partition
@@ -138,25 +105,10 @@ impl Admin {
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allow_replication_factor_change: bool,
     ) -> Result<BTreeMap<TopicPartition, ClientError>, ClientError> {
-        let mut topics: Vec<ReassignableTopic> = Vec::new();
-        for (partition, replicas) in targets {
-            if topics.last().is_none_or(|topic| topic.name != partition.topic.as_str()) {
-                topics.push(ReassignableTopic {
-                    name: partition.topic.to_string(),
-                    ..Default::default()
-                });
-            }
-            let Some(topic) = topics.last_mut() else { continue };
-            topic.partitions.push(ReassignablePartition {
-                partition_index: partition.partition.0,
-                replicas: replicas.clone(),
-                ..Default::default()
-            });
-        }
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms,
             allow_replication_factor_change,
-            topics,
+            topics: requests::reassignable_topics(targets),
             ..Default::default()
         };
         let code = |r: &AlterPartitionReassignmentsResponse| ErrorCode(r.error_code);
@@ -164,16 +116,7 @@ impl Admin {
             .call("alterPartitionReassignments", Target::Controller, &request, code)
             .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
-        let mut errors = BTreeMap::new();
-        for topic in response.responses {
-            for partition in topic.partitions {
-                let message = partition.error_message.as_deref();
-                if let Err(error) = ClientError::check(partition.error_code, message) {
-                    errors.insert(TopicPartition::new(&topic.name, partition.partition_index), error);
-                }
-            }
-        }
-        Ok(errors)
+        Ok(requests::read_rejections(response))
     }
 
     /// Returns the log directories of replicas. The result has an entry for each given replica.
@@ -221,20 +164,7 @@ impl Admin {
         broker: i32,
         targets: &BTreeMap<&str, Vec<&TopicPartition>>,
     ) -> Result<BTreeMap<Replica, Result<(), ClientError>>, ClientError> {
-        let topic = |name, partitions| AlterReplicaLogDirTopic {
-            name,
-            partitions,
-            ..Default::default()
-        };
-        let directory = |(path, partitions): (&&str, &Vec<&TopicPartition>)| AlterReplicaLogDir {
-            path: (*path).to_owned(),
-            topics: by_topic(partitions.iter().copied(), topic),
-            ..Default::default()
-        };
-        let request = AlterReplicaLogDirsRequest {
-            dirs: targets.iter().map(directory).collect(),
-            ..Default::default()
-        };
+        let request = requests::alter_log_dirs(targets);
         let response = self
             .call("alterReplicaLogDirs", Target::Node(broker), &request, |_| {
                 ErrorCode::NONE
@@ -252,17 +182,6 @@ impl Admin {
         }
         Ok(outcomes)
     }
-}
-
-/// Groups partition IDs by topic, and builds one request entry for each topic.
-fn by_topic<'a, E>(
-    partitions: impl IntoIterator<Item = &'a TopicPartition>,
-    entry: impl Fn(String, Vec<i32>) -> E,
-) -> Vec<E> {
-    let topics = TopicPartition::by_topic(partitions).into_iter();
-    topics
-        .map(|(topic, partitions)| entry(topic.to_string(), partitions))
-        .collect()
 }
 
 const BROKERS_ONLY: &str =
