@@ -223,7 +223,7 @@ async fn consume(
             *count += 1;
             let written = settings
                 .formatter
-                .write_shared(&record.record, record.delivery_count, terminal.out);
+                .write_delivered(&record.record, Some(record.delivery_count), terminal.out);
             match written {
                 Ok(()) => consumer.acknowledge(record, settings.acknowledge_type),
                 Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {

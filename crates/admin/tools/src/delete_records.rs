@@ -69,11 +69,10 @@ fn parse(bytes: &[u8]) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let mut repeated = Vec::new();
     for entry in json_file::array(partitions)? {
         let entry = json_file::object(entry)?;
-        let topic = json_file::text(json_file::field(entry, "topic")?)?;
-        let partition = json_file::integer(json_file::field(entry, "partition")?)?;
+        let partition = json_file::partition(entry)?;
         let offset = json_file::long(json_file::field(entry, "offset")?)?;
-        if offsets.insert(TopicPartition::new(&topic, partition), offset).is_some() {
-            repeated.push(format!("{topic}-{partition}"));
+        if offsets.insert(partition.clone(), offset).is_some() {
+            repeated.push(partition.to_string());
         }
     }
     if !repeated.is_empty() {

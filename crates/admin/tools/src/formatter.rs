@@ -99,17 +99,8 @@ impl Formatter {
         self.write_delivered(record, None, out)
     }
 
-    /// Writes a share group record with its delivery count.
-    pub(crate) fn write_shared(
-        &self,
-        record: &ConsumedRecord,
-        delivery_count: i16,
-        out: &mut dyn Write,
-    ) -> io::Result<()> {
-        self.write_delivered(record, Some(delivery_count), out)
-    }
-
-    fn write_delivered(
+    /// Writes a record with its delivery count, which only share groups have.
+    pub(crate) fn write_delivered(
         &self,
         record: &ConsumedRecord,
         delivery_count: Option<i16>,
@@ -323,7 +314,7 @@ mod tests {
         properties::add_pairs(&mut properties, pairs.iter().map(String::as_str));
         let formatter = Formatter::new("DefaultMessageFormatter", &properties).unwrap();
         let mut out = Vec::new();
-        formatter.write_shared(&record, 2, &mut out).unwrap();
+        formatter.write_delivered(&record, Some(2), &mut out).unwrap();
         // The expected output is that of `kafka-console-share-consumer` in Apache Kafka 4.4.0.
         assert_eq!(
             String::from_utf8(out).unwrap(),

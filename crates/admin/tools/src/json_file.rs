@@ -1,5 +1,6 @@
 //! Reads the JSON input files of tools, with Kafka's error messages.
 
+use klamm_types::TopicPartition;
 use serde_json::{Deserializer, Map, Value};
 
 use crate::failure::{Failure, failure};
@@ -56,6 +57,12 @@ pub(crate) fn array(value: &Value) -> Result<&[Value], Failure> {
 pub(crate) fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Result<&'a Value, Failure> {
     let field = object.get(name);
     field.ok_or_else(|| failure!("No such field exists: `{name}`"))
+}
+
+/// Reads the `topic` and `partition` fields of an object.
+pub(crate) fn partition(entry: &Map<String, Value>) -> Result<TopicPartition, Failure> {
+    let topic = text(field(entry, "topic")?)?;
+    Ok(TopicPartition::new(&topic, integer(field(entry, "partition")?)?))
 }
 
 pub(crate) fn integer(value: &Value) -> Result<i32, Failure> {

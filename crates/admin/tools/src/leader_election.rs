@@ -155,10 +155,7 @@ fn parse(file: &[u8]) -> Result<BTreeSet<TopicPartition>, Failure> {
     let entries = entries.ok_or_else(|| Failure::message("Replica election data is missing \"partitions\" field"))?;
     let mut partitions = Vec::new();
     for entry in json_file::array(entries)? {
-        let entry = json_file::object(entry)?;
-        let topic = json_file::text(json_file::field(entry, "topic")?)?;
-        let partition = json_file::integer(json_file::field(entry, "partition")?)?;
-        partitions.push(TopicPartition::new(&topic, partition));
+        partitions.push(json_file::partition(json_file::object(entry)?)?);
     }
     let repeated = duplicates(&partitions);
     if !repeated.is_empty() {

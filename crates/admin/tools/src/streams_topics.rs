@@ -42,6 +42,12 @@ fn is_foreign_key_join_topic(name: &str) -> bool {
     is_number && suffixes.iter().any(|suffix| name.ends_with(suffix.as_str()))
 }
 
+/// Returns the source and repartition topics that a subtopology reads.
+pub(crate) fn consumed_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
+    let repartition = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+    subtopology.source_topics.iter().chain(repartition).map(String::as_str)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -211,8 +211,8 @@ fn format_entries(entries: impl IntoIterator<Item = impl fmt::Display>) -> Strin
     lines.join("\n")
 }
 
-async fn describe(admin: &Admin, filter: &AclFilter) -> Result<AclsByPattern, ClientError> {
-    let request = DescribeAclsRequest {
+pub(crate) fn describe_request(filter: &AclFilter) -> DescribeAclsRequest {
+    DescribeAclsRequest {
         resource_type_filter: filter.resource_type.0,
         resource_name_filter: filter.resource_name.clone(),
         pattern_type_filter: filter.pattern_type.0,
@@ -221,7 +221,11 @@ async fn describe(admin: &Admin, filter: &AclFilter) -> Result<AclsByPattern, Cl
         operation: filter.operation.0,
         permission_type: filter.permission_type.0,
         ..Default::default()
-    };
+    }
+}
+
+async fn describe(admin: &Admin, filter: &AclFilter) -> Result<AclsByPattern, ClientError> {
+    let request = describe_request(filter);
     let code = |response: &DescribeAclsResponse| ErrorCode(response.error_code);
     let response = admin.call("describeAcls", Target::Any, &request, code).await?;
     ClientError::check(response.error_code, response.error_message.as_deref())?;

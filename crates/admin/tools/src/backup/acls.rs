@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use klamm_authorizer::{Operation, PatternType, PermissionType, ResourceType};
+use klamm_authorizer::{AclFilter, Operation, PatternType, PermissionType, ResourceType};
 use klamm_client::{Admin, ClientError, Target};
 use klamm_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
-use klamm_protocol::messages::{CreateAclsResponse, DescribeAclsRequest, DescribeAclsResponse};
+use klamm_protocol::messages::{CreateAclsResponse, DescribeAclsResponse};
 use klamm_types::ErrorCode;
 
 use super::file::{AclEntry, Backup};
 use super::import::Importer;
 use super::journal::Journal;
 use super::section::Section::Acls;
+use crate::acls::describe_request;
 use crate::failure::{Failure, Outcome};
 
 pub(super) async fn export(admin: &Admin, backup: &mut Backup) -> Result<(), ClientError> {
@@ -78,16 +79,7 @@ async fn create(importer: &Importer, acls: &[AclCreation], journal: &mut Journal
 
 /// Returns all ACLs, or `None` if the cluster has no authorizer.
 async fn read(admin: &Admin) -> Result<Option<BTreeSet<AclEntry>>, ClientError> {
-    let request = DescribeAclsRequest {
-        resource_type_filter: ResourceType::ANY.0,
-        resource_name_filter: None,
-        pattern_type_filter: PatternType::ANY.0,
-        principal_filter: None,
-        host_filter: None,
-        operation: Operation::ANY.0,
-        permission_type: PermissionType::ANY.0,
-        ..Default::default()
-    };
+    let request = describe_request(&AclFilter::ANY);
     let code = |response: &DescribeAclsResponse| ErrorCode(response.error_code);
     let response = admin.call("describeAcls", Target::Any, &request, code).await?;
     if code(&response) == ErrorCode::SECURITY_DISABLED {

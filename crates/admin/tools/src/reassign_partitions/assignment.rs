@@ -37,8 +37,7 @@ impl ReassignmentFile {
 
     fn add(&mut self, entry: &Value) -> Outcome {
         let entry = json_file::object(entry)?;
-        let topic = json_file::text(json_file::field(entry, "topic")?)?;
-        let partition = TopicPartition::new(&topic, json_file::integer(json_file::field(entry, "partition")?)?);
+        let partition = json_file::partition(entry)?;
         let replicas = json_file::list(json_file::field(entry, "replicas")?, json_file::integer)?;
         let directories = entry.get("log_dirs").map(|list| json_file::list(list, json_file::text));
         if let Some(directories) = directories.transpose()? {

@@ -173,22 +173,10 @@ async fn run_action(action: &str, options: &Options, terminal: &mut Terminal<'_>
     let admin = admin::connect_with_options(&terminal.io, options, &properties)?;
     let mut file = |name| json_file::read(options.value(name)?.unwrap_or_default(), terminal);
     match action {
-        "generate" => {
-            let topics = file("topics-to-move-json-file")?;
-            generate::generate(&admin, &topics, options, terminal).await
-        }
-        "execute" => {
-            let reassignment = file("reassignment-json-file")?;
-            execute::execute(&admin, &reassignment, options, terminal).await
-        }
-        "verify" => {
-            let reassignment = file("reassignment-json-file")?;
-            verify::verify(&admin, &reassignment, options, terminal).await
-        }
-        "cancel" => {
-            let reassignment = file("reassignment-json-file")?;
-            execute::cancel(&admin, &reassignment, options, terminal).await
-        }
+        "generate" => generate::generate(&admin, &file("topics-to-move-json-file")?, options, terminal).await,
+        "execute" => execute::execute(&admin, &file("reassignment-json-file")?, options, terminal).await,
+        "verify" => verify::verify(&admin, &file("reassignment-json-file")?, options, terminal).await,
+        "cancel" => execute::cancel(&admin, &file("reassignment-json-file")?, options, terminal).await,
         _ => verify::list(&admin, options, terminal).await,
     }
 }

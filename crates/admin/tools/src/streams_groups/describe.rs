@@ -19,7 +19,7 @@ use crate::json_output;
 use crate::lists::join;
 use crate::options::Options;
 use crate::progress_bar::ProgressBar;
-use crate::streams_topics::subtopologies;
+use crate::streams_topics::{consumed_topics, subtopologies};
 use crate::terminal::Terminal;
 
 pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
@@ -171,14 +171,7 @@ async fn fetch_rows(admin: &Admin, described: &DescribedGroup) -> Result<Vec<Row
 
 fn active_partitions(described: &DescribedGroup) -> BTreeSet<TopicPartition> {
     let topics: BTreeMap<&str, Vec<&str>> = subtopologies(described)
-        .map(|subtopology| {
-            let repartition = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
-            let topics = subtopology.source_topics.iter().chain(repartition);
-            (
-                subtopology.subtopology_id.as_str(),
-                topics.map(String::as_str).collect(),
-            )
-        })
+        .map(|part| (part.subtopology_id.as_str(), consumed_topics(part).collect()))
         .collect();
     let tasks = described
         .members

@@ -13,7 +13,7 @@ use crate::group_listing::GroupKind;
 use crate::java;
 use crate::offset_reset::{self, ResetPlan, execution_failure, in_java_order};
 use crate::options::Options;
-use crate::streams_topics::{source_topics, subtopologies};
+use crate::streams_topics::{consumed_topics, source_topics, subtopologies};
 use crate::terminal::Terminal;
 
 pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
@@ -65,12 +65,7 @@ async fn reset_group(
     let current = async || {
         // Include the offsets of repartition topics.
         let described = admin.describe_streams_group(group, false).await?;
-        let topics: BTreeSet<&str> = subtopologies(&described)
-            .flat_map(|subtopology| {
-                let repartition = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
-                subtopology.source_topics.iter().chain(repartition).map(String::as_str)
-            })
-            .collect();
+        let topics: BTreeSet<&str> = subtopologies(&described).flat_map(consumed_topics).collect();
         let committed = admin.committed_offsets(group).await?.into_iter();
         let committed = committed.filter(|(tp, _)| topics.contains(tp.topic.as_str()));
         Ok(committed.map(|(tp, committed)| (tp, committed.offset)).collect())
