@@ -45,22 +45,14 @@ fn an_assignment_that_breaks_a_hard_goal_is_blocked() {
     };
     assert_eq!(obstacle("other", &[(1, None), (2, None)]), Obstacle::UnknownPartition);
     assert_eq!(obstacle("t", &[(1, None)]), Obstacle::InvalidReplicas { replicas: 2 });
-    assert_eq!(
-        obstacle("t", &[(1, None), (1, None)]),
-        Obstacle::InvalidReplicas { replicas: 2 }
-    );
-    assert_eq!(
-        obstacle("t", &[(1, None), (3, None)]),
-        Obstacle::TooFewRacks { racks: 2 }
-    );
-    assert_eq!(
-        obstacle("t", &[(1, None), (4, None)]),
-        Obstacle::BrokerClosed { broker: 4 }
-    );
-    assert_eq!(
-        obstacle("t", &[(1, None), (9, None)]),
-        Obstacle::BrokerClosed { broker: 9 }
-    );
+    for (second, expected) in [
+        (1, Obstacle::InvalidReplicas { replicas: 2 }),
+        (3, Obstacle::TooFewRacks { racks: 2 }),
+        (4, Obstacle::BrokerClosed { broker: 4 }),
+        (9, Obstacle::BrokerClosed { broker: 9 }),
+    ] {
+        assert_eq!(obstacle("t", &[(1, None), (second, None)]), expected);
+    }
     let no_space = Obstacle::NoSpace {
         bytes: 10 * GIB,
         limit_percent: 85,

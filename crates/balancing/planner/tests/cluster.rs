@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use klamm_planner::safety::{self, Reservations};
 use klamm_planner::{
-    Broker, BrokerState, Directory, Move, Options, Partition, Plan, Replica, ReplicaChange, Scope, Snapshot, Space,
+    Broker, BrokerState, Directory, Goal, Move, Options, Partition, Plan, Replica, ReplicaChange, Scope, Snapshot,
+    Space,
 };
 use klamm_types::TopicPartition;
 
@@ -41,6 +42,13 @@ impl Random {
 pub(crate) fn drain() -> Options {
     Options {
         scope: Scope::Drain,
+        ..Options::default()
+    }
+}
+
+pub(crate) fn only(goal: Goal) -> Options {
+    Options {
+        goals: vec![goal],
         ..Options::default()
     }
 }
@@ -99,6 +107,12 @@ impl Cluster {
         };
         partitions.insert(index, partition);
         &mut partitions[index]
+    }
+
+    pub(crate) fn add_partitions(&mut self, count: usize, topic: &str, brokers: &[i32], bytes: u64) {
+        for _ in 0..count {
+            self.add_partition(topic, brokers, bytes);
+        }
     }
 
     /// Changes a replica and updates the usage of its disk.

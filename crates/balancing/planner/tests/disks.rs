@@ -2,7 +2,7 @@
 
 use klamm_planner::{Goal, Note, Obstacle, Options, Reason};
 
-use crate::cluster::{Cluster, GIB, LARGE_DISK, drain};
+use crate::cluster::{Cluster, GIB, LARGE_DISK, drain, only};
 
 fn with_disks(brokers: &[&[u64]]) -> Cluster {
     let mut cluster = Cluster::default();
@@ -15,7 +15,7 @@ fn with_disks(brokers: &[&[u64]]) -> Cluster {
 #[test]
 fn a_drain_fills_no_log_directory_although_the_broker_has_space_in_total() {
     let mut cluster = with_disks(&[&[1000], &[30, 100]]);
-    (0..10).for_each(|_| _ = cluster.add_partition("t", &[1], 10 * GIB));
+    cluster.add_partitions(10, "t", &[1], 10 * GIB);
     cluster.broker(1).is_leaving = true;
     assert_eq!(cluster.execute(&drain()).blocked, []);
     assert_eq!(cluster.used_gib(2), [20, 80]);
@@ -87,11 +87,8 @@ fn one_full_disk_is_relieved_without_balancing_the_cluster() {
 #[test]
 fn a_disk_is_not_relieved_again_before_the_moved_replicas_are_deleted() {
     let mut cluster = with_disks(&[&[100], &[1000]]);
-    (0..8).for_each(|_| _ = cluster.add_partition("t", &[1], 10 * GIB));
-    let options = Options {
-        goals: vec![Goal::Capacity],
-        ..Options::default()
-    };
+    cluster.add_partitions(8, "t", &[1], 10 * GIB);
+    let options = only(Goal::Capacity);
     cluster.broker(1).directories[0].space.as_mut().unwrap().used += 10 * GIB;
     assert_eq!(cluster.plan(&options).moves.len(), 1);
     cluster.broker(1).directories[0].deleted_bytes = 10 * GIB;
@@ -101,11 +98,8 @@ fn a_disk_is_not_relieved_again_before_the_moved_replicas_are_deleted() {
 #[test]
 fn a_full_disk_is_relieved_within_its_broker_if_possible() {
     let mut cluster = with_disks(&[&[100, 100], &[1000]]);
-    (0..9).for_each(|_| _ = cluster.add_partition("t", &[1], 10 * GIB));
-    cluster.execute(&Options {
-        goals: vec![Goal::Capacity],
-        ..Options::default()
-    });
+    cluster.add_partitions(9, "t", &[1], 10 * GIB);
+    cluster.execute(&only(Goal::Capacity));
     assert_eq!(cluster.used_gib(1), [80, 10]);
 }
 
@@ -128,7 +122,7 @@ fn a_disk_that_cannot_be_relieved_is_reported() {
 #[test]
 fn a_broker_that_stays_empty_because_of_its_disk_is_reported() {
     let mut cluster = with_disks(&[&[100], &[100]]);
-    (0..6).for_each(|_| _ = cluster.add_partition("t", &[1], GIB));
+    cluster.add_partitions(6, "t", &[1], GIB);
     cluster.broker(2).directories[0].space.as_mut().unwrap().used = 82 * GIB;
     let plan = cluster.plan(&Options::default());
     let note = Note::NoSpace {
@@ -143,7 +137,7 @@ fn a_broker_that_stays_empty_because_of_its_disk_is_reported() {
 #[test]
 fn a_disk_below_the_target_that_fits_no_further_replica_is_reported() {
     let mut cluster = with_disks(&[&[200], &[200], &[200]]);
-    (0..12).for_each(|_| _ = cluster.add_partition("t", &[1, 2], 12 * GIB));
+    cluster.add_partitions(12, "t", &[1, 2], 12 * GIB);
     cluster.broker(3).directories[0].space.as_mut().unwrap().used = 96 * GIB;
     let note = Note::NoSpace {
         broker: 3,
@@ -168,7 +162,7 @@ fn nearly_full_disks_do_not_obstruct_a_balanced_cluster() {
 #[test]
 fn a_new_log_directory_receives_its_share() {
     let mut cluster = with_disks(&[&[1000, 2000]]);
-    (0..30).for_each(|_| _ = cluster.add_partition("t", &[1], 10 * GIB));
+    cluster.add_partitions(30, "t", &[1], 10 * GIB);
     cluster.execute(&Options::default());
     assert_eq!(cluster.used_gib(1), [100, 200]);
 }
@@ -177,7 +171,7 @@ fn a_new_log_directory_receives_its_share() {
 fn large_and_small_replicas_are_swapped_when_the_counts_are_already_equal() {
     let mut cluster = Cluster::of(2);
     for (broker, gib) in [(1, 100), (2, 1)] {
-        (0..4).for_each(|_| _ = cluster.add_partition("t", &[broker], gib * GIB));
+        cluster.add_partitions(4, "t", &[broker], gib * GIB);
     }
     cluster.execute(&Options::default());
     assert_eq!((cluster.bytes(), cluster.replicas()), (vec![202 * GIB; 2], vec![4; 2]));
@@ -187,7 +181,7 @@ fn large_and_small_replicas_are_swapped_when_the_counts_are_already_equal() {
 fn a_small_difference_in_size_is_not_worth_a_move() {
     let mut cluster = Cluster::of(2);
     for (broker, bytes) in [(1, GIB / 8), (2, 0)] {
-        (0..4).for_each(|_| _ = cluster.add_partition("t", &[broker], bytes));
+        cluster.add_partitions(4, "t", &[broker], bytes);
     }
     assert_eq!(cluster.plan(&Options::default()).moves, []);
 }
@@ -195,7 +189,7 @@ fn a_small_difference_in_size_is_not_worth_a_move() {
 #[test]
 fn an_idle_broker_without_any_figures_receives_its_share() {
     let mut cluster = Cluster::of(3);
-    (0..12).for_each(|_| _ = cluster.add_partition("idle", &[1, 2, 3], 0));
+    cluster.add_partitions(12, "idle", &[1, 2, 3], 0);
     cluster.add_broker(None, &[LARGE_DISK]);
     cluster.broker(4).directories[0].space = None;
     cluster.execute(&Options::default());
@@ -206,7 +200,7 @@ fn an_idle_broker_without_any_figures_receives_its_share() {
 fn excluded_topics_stay_unless_their_broker_leaves() {
     let mut cluster = Cluster::of(2);
     for topic in ["audit-a", "audit-b", "orders"] {
-        (0..4).for_each(|_| _ = cluster.add_partition(topic, &[1], GIB));
+        cluster.add_partitions(4, topic, &[1], GIB);
     }
     let excluded_topics = vec!["audit-*".to_owned()];
     let plan = cluster.execute(&Options {

@@ -16,7 +16,7 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
 #[test]
 fn a_drain_does_not_rebalance_the_rest_of_the_cluster() {
     let mut cluster = Cluster::of(4);
-    (0..40).for_each(|_| _ = cluster.add_partition("skewed", &[1], GIB));
+    cluster.add_partitions(40, "skewed", &[1], GIB);
     cluster.add_partition("t", &[4], GIB);
     cluster.broker(4).is_leaving = true;
     let plan = cluster.execute(&drain());
@@ -26,7 +26,7 @@ fn a_drain_does_not_rebalance_the_rest_of_the_cluster() {
 #[test]
 fn a_dead_broker_is_replaced_only_after_the_timeout_or_on_request() {
     let mut cluster = Cluster::of(4);
-    (0..4).for_each(|_| _ = cluster.add_partition("t", &[1, 2, 3], GIB));
+    cluster.add_partitions(4, "t", &[1, 2, 3], GIB);
     cluster.fence(1, HOUR);
     for dead_after in [None, Some(2 * HOUR)] {
         let plan = cluster.plan(&Options {
@@ -108,7 +108,7 @@ fn two_leaving_replicas_of_a_partition_move_in_one_reassignment() {
 #[test]
 fn cordoned_brokers_and_brokers_in_maintenance_receive_nothing() {
     let mut cluster = Cluster::of(4);
-    (0..6).for_each(|_| _ = cluster.add_partition("t", &[1], GIB));
+    cluster.add_partitions(6, "t", &[1], GIB);
     cluster.broker(1).is_leaving = true;
     cluster.broker(2).directories[0].is_cordoned = true;
     cluster.broker(3).is_in_maintenance = true;
@@ -121,7 +121,7 @@ fn a_log_directory_drains_to_its_own_broker_first() {
     let mut cluster = Cluster::default();
     cluster.add_broker(None, &[LARGE_DISK, 40 * GIB]);
     cluster.add_broker(None, &[LARGE_DISK]);
-    (0..5).for_each(|_| _ = cluster.add_partition("t", &[1], 10 * GIB));
+    cluster.add_partitions(5, "t", &[1], 10 * GIB);
     cluster.broker(1).directories[0].is_leaving = true;
     cluster.execute(&Options {
         goals: Vec::new(),

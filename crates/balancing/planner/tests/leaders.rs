@@ -14,7 +14,7 @@ fn leaders_only() -> Options {
 #[test]
 fn leaders_are_balanced_without_copies() {
     let mut cluster = Cluster::of(3);
-    (0..9).for_each(|_| _ = cluster.add_partition("t", &[1, 2, 3], GIB));
+    cluster.add_partitions(9, "t", &[1, 2, 3], GIB);
     let plan = cluster.execute(&Options::default());
     assert_eq!((plan.moves.len(), plan.bytes(), cluster.leaders()), (6, 0, vec![3; 3]));
 }
@@ -22,8 +22,8 @@ fn leaders_are_balanced_without_copies() {
 #[test]
 fn leadership_passes_through_a_broker_that_is_already_at_the_mean() {
     let mut cluster = Cluster::of(3);
-    (0..4).for_each(|_| _ = cluster.add_partition("t", &[1, 2], 0));
-    (0..2).for_each(|_| _ = cluster.add_partition("t", &[2, 3], 0));
+    cluster.add_partitions(4, "t", &[1, 2], 0);
+    cluster.add_partitions(2, "t", &[2, 3], 0);
     cluster.execute(&leaders_only());
     assert_eq!(cluster.leaders(), [2; 3]);
 }
@@ -44,7 +44,7 @@ fn a_preferred_leader_is_elected_only_when_it_is_in_sync() {
 fn busy_and_quiet_partitions_exchange_their_leaders() {
     let mut cluster = Cluster::of(2);
     (0..4).for_each(|_| cluster.add_partition("busy", &[1, 2], GIB).traffic = 10 << 20);
-    (0..4).for_each(|_| _ = cluster.add_partition("quiet", &[2, 1], GIB));
+    cluster.add_partitions(4, "quiet", &[2, 1], GIB);
     let plan = cluster.execute(&Options::default());
     assert_eq!(
         (plan.bytes(), cluster.traffic(), cluster.leaders()),

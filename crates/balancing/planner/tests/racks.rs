@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_planner::{Goal, Note, Obstacle, Options, Reason};
 
-use crate::cluster::{Cluster, GIB, drain};
+use crate::cluster::{Cluster, GIB, drain, only};
 
 #[test]
 fn replicas_in_one_rack_are_spread() {
@@ -20,7 +20,7 @@ fn replicas_in_one_rack_are_spread() {
 #[test]
 fn a_cluster_with_fewer_racks_than_replicas_is_balanced_and_drained() {
     let mut cluster = Cluster::in_racks("ababab");
-    (0..12).for_each(|_| _ = cluster.add_partition("t", &[1, 2, 3], GIB));
+    cluster.add_partitions(12, "t", &[1, 2, 3], GIB);
     assert_eq!(cluster.execute(&Options::default()).blocked, []);
     assert_eq!(cluster.replicas(), [6; 6]);
     cluster.broker(1).is_leaving = true;
@@ -69,10 +69,7 @@ fn racks_are_not_repaired_while_a_broker_has_none() {
     let mut cluster = Cluster::in_racks("aabb");
     cluster.broker(4).rack = None;
     cluster.add_partition("t", &[1, 2], GIB);
-    let plan = cluster.plan(&Options {
-        goals: vec![Goal::Racks],
-        ..Options::default()
-    });
+    let plan = cluster.plan(&only(Goal::Racks));
     assert_eq!(
         (plan.moves, plan.notes),
         (vec![], vec![Note::MissingRack { broker: 4 }])

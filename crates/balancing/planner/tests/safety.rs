@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, GIB};
 fn cluster() -> Cluster {
     let mut cluster = Cluster::of(3);
     cluster.add_broker(None, &[100 * GIB]);
-    (0..2).for_each(|_| _ = cluster.add_partition("t", &[1, 2, 3], 50 * GIB));
+    cluster.add_partitions(2, "t", &[1, 2, 3], 50 * GIB);
     cluster
 }
 
