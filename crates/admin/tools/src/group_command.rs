@@ -109,7 +109,7 @@ pub(crate) fn exclude(options: &Options, used: &str, others: &[&str]) -> Outcome
 
 /// Rejects the options in `names` unless one of the options in `prerequisites` is also given.
 pub(crate) fn check_available(options: &Options, names: &[&str], prerequisites: &[&str]) -> Outcome {
-    if prerequisites.iter().any(|other| options.has(other)) {
+    if options.has_any(prerequisites) {
         return Ok(());
     }
     match names.iter().find(|name| options.has(name)) {
@@ -125,7 +125,7 @@ pub(crate) fn check_describe(options: &Options, views: &[&str]) -> Outcome {
     if !options.has("group") && !options.has("all-groups") {
         bail_usage!("Option [describe] takes one of these options: [all-groups], [group]");
     }
-    if views.iter().filter(|view| options.has(view)).count() > 1 {
+    if options.count(views) > 1 {
         bail_usage!(
             "Option [describe] takes at most one of these options: {}",
             format_bracketed(views)

@@ -19,7 +19,7 @@ pub(crate) const JSON_ARG: Arg = switch("--json", "Print the result as JSON. Kla
 
 /// Returns whether the command line has `--json`. Fails if it has `--json` but none of `actions`.
 pub(crate) fn is_requested(options: &Options, actions: &[&str]) -> Result<bool, Failure> {
-    if options.has("json") && !actions.iter().any(|action| options.has(action)) {
+    if options.has("json") && !options.has_any(actions) {
         bail_usage!("--json requires --{}", actions.join(" or --"));
     }
     Ok(options.has("json"))

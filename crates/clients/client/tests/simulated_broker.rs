@@ -1,6 +1,4 @@
 //! Tests the client against a minimal simulated broker: version negotiation, lost connections, and ordering across retries.
-//!
-//! Long because all tests share the mock broker, which is a third of the file.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -468,12 +466,8 @@ fn a_delivery_timeout_does_not_duplicate_another_record() {
         };
         let producer = Producer::new(client(&io), config);
         for partition in 0..PARTITIONS {
-            producer
-                .send(record("t", Some(partition)), 0)
-                .await
-                .unwrap()
-                .await
-                .unwrap();
+            let delivery = producer.send(record("t", Some(partition)), 0).await.unwrap();
+            delivery.await.unwrap();
         }
         broker.lock().unwrap().rejected = Some(0);
         let late = producer.send(record("t", Some(0)), 0).await.unwrap();

@@ -178,9 +178,9 @@ fn check_reset(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     }
     terminal.error_line(
         "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command \
-                 will require either --dry-run or --execute to be specified. You should add the --dry-run option \
-                 explicitly if you are scripting this command and want to keep the current default behavior without \
-                 prompting.",
+         will require either --dry-run or --execute to be specified. You should add the --dry-run option \
+         explicitly if you are scripting this command and want to keep the current default behavior without \
+         prompting.",
     )?;
     Ok(())
 }

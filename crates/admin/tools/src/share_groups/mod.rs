@@ -61,7 +61,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     optional_text(
         "state",
         "Describe the group state. With --list, show the state of each group and optionally filter by these \
-            states: Empty, Stable, Dead.",
+         states: Empty, Stable, Dead.",
     ),
     flag("verbose", "Describe in more detail."),
     JSON,

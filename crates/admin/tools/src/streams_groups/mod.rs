@@ -44,7 +44,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     optional_text(
         "state",
         "Describe the group state. With --list, show the state of each group and optionally filter by these \
-            states: Empty, NotReady, Stable, Assigning, Reconciling, Dead.",
+         states: Empty, NotReady, Stable, Assigning, Reconciling, Dead.",
     ),
     flag("members", "Describe the members."),
     flag("offsets", "Describe the offsets. This is the default."),
