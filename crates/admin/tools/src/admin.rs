@@ -128,3 +128,6 @@ pub(crate) fn check_servers(servers: &str) -> Result<(), Failure> {
     }
     Ok(())
 }
+
+/// The maximum number of partitions per response when describing topics, as in Kafka's admin client.
+pub(crate) const PARTITIONS_PER_PAGE: i32 = 2000;

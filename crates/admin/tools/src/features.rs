@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use klamm_client::{Admin, ClientError, Target};
 use klamm_metadata::{FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
-use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
-use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
 use klamm_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::messages::update_features_response::UpdateFeaturesResponse;
 use klamm_types::ErrorCode;
@@ -168,7 +166,7 @@ async fn describe(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_
         Some(Ok(id)) => bail!("Invalid node id {id}: must be non-negative."),
         Some(Err(_)) => bail!("--node-id is not a number"),
     };
-    let response = describe_features(admin, target).await?;
+    let response = admin.api_versions("describeFeatures", target).await?;
     let mut supported = response.supported_features;
     supported.sort_by(|a, b| a.name.cmp(&b.name));
     if parsed.has("--json") {
@@ -204,19 +202,6 @@ async fn describe(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_
     Ok(())
 }
 
-async fn describe_features(admin: &Admin, target: Target) -> Result<ApiVersionsResponse, Failure> {
-    let request = ApiVersionsRequest {
-        client_software_name: "klamm".to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..ApiVersionsRequest::default()
-    };
-    let response = admin
-        .call("describeFeatures", target, &request, |r| ErrorCode(r.error_code))
-        .await?;
-    ClientError::check(response.error_code, None)?;
-    Ok(response)
-}
-
 /// Removes `kraft.version` from the levels that `--release-version` selects if the quorum is static. Raising
 /// `kraft.version` irreversibly converts the quorum to a dynamic quorum, so the user must request it explicitly with
 /// `--feature`. Kafka 4.4's tool raises it implicitly (KAFKA-21426).
@@ -230,7 +215,8 @@ async fn keep_static_quorum(
     if level == 0 || !parsed.has("--release-version") {
         return Ok(());
     }
-    let finalized = describe_features(admin, Target::Any).await?.finalized_features;
+    let response = admin.api_versions("describeFeatures", Target::Any).await?;
+    let finalized = response.finalized_features;
     let is_dynamic = finalized
         .iter()
         .any(|feature| feature.name == KRAFT_VERSION && feature.max_version_level > 0);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::{Admin, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP};
 use klamm_types::{ErrorCode, TopicPartition};
 
+use crate::admin::PARTITIONS_PER_PAGE;
 use crate::date_time;
 use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::java;
@@ -27,9 +28,6 @@ pub(crate) const SCENARIOS: [&str; 8] = [
     "to-current",
     "from-file",
 ];
-
-/// The maximum number of partitions per response when describing topics.
-const PARTITIONS_PER_PAGE: i32 = 2_000;
 
 /// Parses `topic:0,1,2`.
 pub(crate) fn parse_partitions(text: &str) -> Result<Vec<TopicPartition>, Failure> {

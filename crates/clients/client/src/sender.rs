@@ -6,7 +6,6 @@ use std::time::Duration;
 use klamm_io::{Monotonic, time};
 use klamm_protocol::Records;
 use klamm_protocol::messages::init_producer_id_request::InitProducerIdRequest;
-use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse};
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, TopicPartition};
@@ -18,7 +17,7 @@ use crate::leader_cache::LeaderCache;
 use crate::partitioner::partition_for_key;
 use crate::producer::BufferedRecord;
 use crate::transaction::Transactions;
-use crate::{Client, ClientError, ProducerConfig, Target};
+use crate::{Client, ClientError, ProducerConfig, Target, requests};
 
 #[derive(Debug)]
 pub(crate) enum Command {
@@ -187,15 +186,7 @@ impl Sender {
         let timeout = self.config.block_max;
         let mut backoff = self.client.backoff();
         loop {
-            let request_topic = MetadataRequestTopic {
-                name: Some(topic.to_owned()),
-                ..MetadataRequestTopic::default()
-            };
-            let request = MetadataRequest {
-                topics: Some(vec![request_topic]),
-                allow_auto_topic_creation: true,
-                ..MetadataRequest::default()
-            };
+            let request = requests::metadata(Some([topic]), true);
             self.leader_cache
                 .update(&self.client.send_metadata_request(&request).await?);
             let code = match self.leader_cache.topic(topic) {

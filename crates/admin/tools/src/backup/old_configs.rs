@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use klamm_client::{Admin, ClientError, Target};
 use klamm_config::kafka_3::upgrade_configs;
 use klamm_protocol::ApiKey;
-use klamm_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use klamm_types::ErrorCode;
 
 use super::file::{Backup, ConfigKind};
 use super::journal::Journal;
@@ -48,14 +46,7 @@ pub(super) async fn upgrade(
 
 /// Returns whether a broker offers Fetch version 0, which Kafka 4.0 removed together with the configs.
 async fn runs_kafka_3(admin: &Admin) -> Result<bool, ClientError> {
-    let request = ApiVersionsRequest {
-        client_software_name: "klamm".to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..Default::default()
-    };
-    let code = |response: &ApiVersionsResponse| ErrorCode(response.error_code);
-    let response = admin.call("apiVersions", Target::Any, &request, code).await?;
-    ClientError::check(response.error_code, None)?;
+    let response = admin.api_versions("apiVersions", Target::Any).await?;
     Ok(response
         .api_keys
         .iter()

@@ -7,6 +7,7 @@ use klamm_client::{Admin, Replica};
 use klamm_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use klamm_types::TopicPartition;
 
+use crate::admin::PARTITIONS_PER_PAGE;
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::reassign_partitions::assignment::{self, Assignment};
 use crate::terminal::Terminal;
@@ -81,9 +82,6 @@ fn plan_moves(
     });
     moves.collect()
 }
-
-/// The maximum number of partitions per response when describing topics.
-const PARTITIONS_PER_PAGE: i32 = 2000;
 
 #[cfg(test)]
 mod tests {

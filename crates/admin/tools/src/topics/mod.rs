@@ -8,7 +8,7 @@ use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment
 use klamm_types::ErrorCode;
 use serde_json::json;
 
-use crate::admin;
+use crate::admin::{self, PARTITIONS_PER_PAGE};
 use crate::common_options;
 use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::java;
@@ -340,6 +340,3 @@ async fn existing_topics(admin: &Admin, options: &Options) -> Result<Vec<String>
         _ => Ok(names),
     }
 }
-
-/// The maximum number of partitions per response when describing topics.
-const PARTITIONS_PER_PAGE: i32 = 2000;

@@ -9,6 +9,7 @@ use klamm_protocol::messages::list_transactions_request::ListTransactionsRequest
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::{parse_partition, producer_to_json, with_context};
+use crate::admin::PARTITIONS_PER_PAGE;
 use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::json_output;
@@ -173,6 +174,4 @@ fn print(hanging: &[Candidate], now: i64, terminal: &mut Terminal<'_>) -> Outcom
 
 /// The maximum number of topics or partitions per request, which limits the size of a broker's response.
 const BATCH_MAX: usize = 500;
-/// The maximum number of partitions per response when describing topics, as in Kafka's admin client.
-const PARTITIONS_PER_PAGE: i32 = 2000;
 const MINUTE_MS: i64 = 60_000;

@@ -15,7 +15,9 @@ mod transport;
 use klamm_protocol::Request;
 use klamm_protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
 use klamm_protocol::messages::describe_quorum_response::{self, DescribeQuorumResponse};
-use klamm_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use klamm_protocol::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse,
+};
 use klamm_types::ErrorCode;
 
 use crate::{BrokerSender, Client, ClientError, EndpointKind, Target};
@@ -60,6 +62,18 @@ impl Admin {
             client,
             timeout_ms: DEFAULT_TIMEOUT_MS,
         }
+    }
+
+    /// Returns a node's API versions and feature levels. `name` is the name of the call, as for [`Self::call`].
+    pub async fn api_versions(&self, name: &str, target: Target) -> Result<ApiVersionsResponse, ClientError> {
+        let request = ApiVersionsRequest {
+            client_software_name: "klamm".to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
+        };
+        let response = self.call(name, target, &request, |r| ErrorCode(r.error_code)).await?;
+        ClientError::check(response.error_code, None)?;
+        Ok(response)
     }
 }
 

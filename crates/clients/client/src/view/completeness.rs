@@ -5,15 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
-use klamm_protocol::messages::{
-    DescribeAclsRequest, DescribeLogDirsRequest, ListConfigResourcesRequest, MetadataRequest,
-};
+use klamm_protocol::messages::{DescribeAclsRequest, DescribeLogDirsRequest, ListConfigResourcesRequest};
 use klamm_types::ErrorCode;
 
 use super::{CurrentBroker, UnknownView};
-use crate::{BrokerSender, ClientError, resource_type};
+use crate::{BrokerSender, ClientError, requests, resource_type};
 
 /// Describes the topics that a listing omits, which were created after it. Fails if ACLs hide one of them.
 pub(super) async fn describe_omitted<B: BrokerSender>(
@@ -38,7 +35,7 @@ pub(super) async fn describe_omitted<B: BrokerSender>(
     names.retain(|name| !is_listed(name));
     let mut omitted = Vec::new();
     for names in names.chunks(NAMES_PER_REQUEST_MAX) {
-        let request = metadata_request(names);
+        let request = requests::metadata(Some(names), false);
         for topic in brokers.send_request(current.id, &request, i16::MAX).await?.topics {
             match ErrorCode(topic.error_code) {
                 ErrorCode::NONE => omitted.push(topic),
@@ -98,18 +95,6 @@ async fn list_stored_topics<B: BrokerSender>(brokers: &B, current: &CurrentBroke
         }
     }
     Ok(names.into_iter().collect())
-}
-
-fn metadata_request(names: &[String]) -> MetadataRequest {
-    let topic = |name: &String| MetadataRequestTopic {
-        name: Some(name.clone()),
-        ..Default::default()
-    };
-    MetadataRequest {
-        topics: Some(names.iter().map(topic).collect()),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    }
 }
 
 const NAMES_PER_REQUEST_MAX: usize = 100;

@@ -6,7 +6,6 @@
 use klamm_client::{Admin, ClientError, Target, resource_type};
 use klamm_config::keys;
 use klamm_metadata::SHARE_VERSION;
-use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
 use klamm_types::{ErrorCode, validate_topic_name};
 
 use crate::failure::Failure;
@@ -88,15 +87,7 @@ pub(super) async fn find_problem(admin: &Admin, queue: &str) -> Result<Option<St
 }
 
 async fn share_version(admin: &Admin) -> Result<i16, ClientError> {
-    let request = ApiVersionsRequest {
-        client_software_name: "klamm".to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..ApiVersionsRequest::default()
-    };
-    let response = admin
-        .call("describeFeatures", Target::Any, &request, |r| ErrorCode(r.error_code))
-        .await?;
-    ClientError::check(response.error_code, None)?;
+    let response = admin.api_versions("describeFeatures", Target::Any).await?;
     let finalized = response
         .finalized_features
         .iter()
