@@ -13,10 +13,10 @@ use klamm_types::ErrorCode;
 
 use crate::admin;
 use crate::client_properties;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::line_reader::{LineReader, LineSplitter};
-use crate::options::{Opt, Options, ValueKind, flag, integer, long, text};
+use crate::options::{Opt, Options, flag, integer, long, optional_text, text};
 use crate::producer_config;
 use crate::properties;
 use crate::terminal::{Terminal, read_chunk};
@@ -29,11 +29,10 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "REQUIRED: The brokers to connect to: HOST1:PORT1,HOST2:PORT2.",
     ),
     flag("sync", "Send records synchronously, one at a time."),
-    Opt {
-        name: "compression-codec",
-        value_kind: ValueKind::OptionalText,
-        help: "The compression codec: none, gzip, snappy, lz4 or zstd. Without a value, gzip is used.",
-    },
+    optional_text(
+        "compression-codec",
+        "The compression codec: none, gzip, snappy, lz4 or zstd. Without a value, gzip is used.",
+    ),
     integer(
         "batch-size",
         "size",
@@ -137,9 +136,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         terminal,
     )?;
     options.require(&["topic"])?;
-    reject_both(&options, "command-config", "producer.config")?;
-    reject_both(&options, "command-property", "producer-property")?;
-    reject_both(&options, "reader-property", "property")?;
+    options.reject_both_names(&[
+        ("command-config", "producer.config"),
+        ("command-property", "producer-property"),
+        ("reader-property", "property"),
+    ])?;
     for (old, new) in [
         ("producer-property", "command-property"),
         ("producer.config", "command-config"),
@@ -206,22 +207,11 @@ async fn wait_until_topic_is_missing(client: &Client, topic: &str) {
     }
 }
 
-/// Rejects a command line that uses both the new and the old name of an option.
-fn reject_both(options: &Options, new: &str, old: &str) -> Outcome {
-    if options.has(new) && options.has(old) {
-        Err(Failure::usage(format!(
-            "Options --{new} and --{old} cannot be specified together."
-        )))
-    } else {
-        Ok(())
-    }
-}
-
 fn create_reader(options: &Options, topic: &str, terminal: &Terminal<'_>) -> Result<LineReader, Failure> {
     if let Some(class) = options.value("line-reader")?
         && class != "org.apache.kafka.tools.LineMessageReader"
     {
-        return Err(Failure::message(format!("java.lang.ClassNotFoundException: {class}")));
+        bail!("java.lang.ClassNotFoundException: {class}");
     }
     let mut properties = properties::from_option(options, "reader-config", terminal)?;
     properties::add_pairs(
@@ -232,12 +222,7 @@ fn create_reader(options: &Options, topic: &str, terminal: &Terminal<'_>) -> Res
 }
 
 fn producer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
-    let file = if options.has("producer.config") {
-        "producer.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(options, file, terminal)?;
+    let mut properties = properties::from_command_config(options, "producer.config", terminal)?;
     let pairs = options
         .values("producer-property")
         .chain(options.values("command-property"));
@@ -248,9 +233,7 @@ fn producer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Pro
         "none"
     };
     properties.set("compression.type", codec);
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "console-producer");
-    }
+    properties::set_default(&mut properties, "client.id", "console-producer");
     for (option, key, default) in CONFIGS {
         let default = match key {
             // Interactive input never fills a batch, so lingering would only delay each line by a second.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use klamm_client::{
     Assignor, Client, ClientError, ConsumerConfig, GroupConfig, GroupConsumer, GroupProtocol, IsolationLevel,
-    StartOffset,
+    StartOffset, requests,
 };
 use klamm_config::Properties;
-use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_types::ErrorCode;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail};
+use crate::properties;
 
 /// Returns the fetch settings. Unsupported keys are ignored.
 pub(crate) fn from_properties(properties: &Properties) -> Result<ConsumerConfig, Failure> {
@@ -18,10 +18,10 @@ pub(crate) fn from_properties(properties: &Properties) -> Result<ConsumerConfig,
         None | Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
         Some("read_committed") => IsolationLevel::ReadCommitted,
         Some(other) => {
-            return Err(Failure::message(format!(
+            bail!(
                 "Invalid value {other} for configuration isolation.level: String must be one of: read_committed, \
                  read_uncommitted"
-            )));
+            );
         }
     };
     let policy = properties.get("auto.offset.reset").map(str::trim);
@@ -54,18 +54,11 @@ pub(crate) fn group_config(properties: &Properties, consumer: ConsumerConfig) ->
         name if name.eq_ignore_ascii_case("classic") => GroupProtocol::Classic,
         name if name.eq_ignore_ascii_case("consumer") => GroupProtocol::Consumer,
         other => {
-            return Err(Failure::message(format!(
-                "Invalid value {other} for configuration group.protocol: String must be one of: CLASSIC, CONSUMER"
-            )));
+            bail!("Invalid value {other} for configuration group.protocol: String must be one of: CLASSIC, CONSUMER");
         }
     };
-    let duration = |key: &str, default_ms: u64| match properties.get(key).map(|text| text.trim().parse()) {
-        None => Ok(Duration::from_millis(default_ms)),
-        Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-        Some(Err(_)) => Err(Failure::message(format!(
-            "Invalid value for configuration {key}: Not a number of type INT"
-        ))),
-    };
+    let duration =
+        |key: &str, default_ms: u64| properties::duration(properties, key, Duration::from_millis(default_ms));
     let commits = properties
         .get("enable.auto.commit")
         .is_none_or(|text| text.trim() == "true");
@@ -114,22 +107,19 @@ pub(crate) fn observed_member(client: &Client, properties: &Properties) -> Resul
 /// Requests a topic's metadata, which creates the topic if both the broker and `allow.auto.create.topics` allow it, as a
 /// Java consumer's subscription does. Fails if the topic name is invalid or access to the topic is denied.
 pub(crate) async fn request_topic(client: &Client, topic: &str, properties: &Properties) -> Result<(), ClientError> {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic {
-            name: Some(topic.to_owned()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: properties
-            .get("allow.auto.create.topics")
-            .is_none_or(|text| text.trim() != "false"),
-        ..Default::default()
-    };
+    let allowed = properties.get("allow.auto.create.topics");
+    let request = requests::metadata(Some([topic]), allowed.is_none_or(|text| text.trim() != "false"));
     let response = client.send_metadata_request(&request).await?;
     let mut fatal = response
         .topics
         .iter()
         .filter(|topic| !ErrorCode(topic.error_code).is_retriable());
     fatal.try_for_each(|topic| ClientError::check(topic.error_code, None))
+}
+
+pub(crate) async fn topic_names(client: &Client) -> Result<Vec<String>, ClientError> {
+    let topics = client.metadata(None).await?.topics;
+    Ok(topics.into_iter().filter_map(|topic| topic.name).collect())
 }
 
 #[cfg(test)]

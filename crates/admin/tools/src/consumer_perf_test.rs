@@ -7,8 +7,8 @@ use klamm_config::Properties;
 use klamm_io::time;
 
 use crate::consumer_perf::{POLL_TIMEOUT, PerfSettings, megabytes, payload_bytes, print_metric_table};
-use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, ValueKind, flag, integer, long, text};
+use crate::failure::{Failure, Outcome, failure};
+use crate::options::{Opt, Options, flag, integer, long, optional_long, text};
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
 use crate::topic_filter::{TopicFilter, is_internal};
@@ -41,11 +41,10 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "show-detailed-stats",
         "Print statistics for each reporting interval instead of a summary.",
     ),
-    Opt {
-        name: "timeout",
-        value_kind: ValueKind::OptionalLong,
-        help: "Exit if no record arrives for this many milliseconds. (default: 10000)",
-    },
+    optional_long(
+        "timeout",
+        "Exit if no record arrives for this many milliseconds. (default: 10000)",
+    ),
     long("messages", "count", "Deprecated: use --num-records."),
     long("num-records", "count", "REQUIRED: The number of records to consume."),
     long(
@@ -118,11 +117,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     // Closing may time out. An unreachable coordinator removes the member anyway when its session expires.
     let _ = time::timeout(CLOSE_TIMEOUT, consumer.close()).await;
     outcome.map_err(|failure| match failure {
-        Failure::Client(error) => Failure::message(format!(
-            "{}\n{}",
-            java::error_message(&error),
-            java::format_exception(&error)
-        )),
+        Failure::Client(error) => failure!("{}\n{}", java::error_message(&error), java::format_exception(&error)),
         failure => failure,
     })
 }
@@ -145,9 +140,7 @@ fn consumer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Pro
             "earliest"
         },
     );
-    if !properties.contains("client.id") {
-        properties.set("client.id", "perf-consumer-client");
-    }
+    properties::set_default(&mut properties, "client.id", "perf-consumer-client");
     Ok(properties)
 }
 
@@ -161,12 +154,7 @@ async fn topics(client: &Client, options: &Options, properties: &Properties) -> 
     let includes_internal = properties
         .get("exclude.internal.topics")
         .is_some_and(|text| text.trim() == "false");
-    let names = client
-        .metadata(None)
-        .await?
-        .topics
-        .into_iter()
-        .filter_map(|topic| topic.name);
+    let names = consumer_config::topic_names(client).await?.into_iter();
     filter.select(names.filter(|name| includes_internal || !is_internal(name)))
 }
 

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, ClientError, EndpointKind, Target};
+use klamm_client::{Admin, ClientError, Target};
 use klamm_metadata::{FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
-use klamm_protocol::messages::api_versions_request::ApiVersionsRequest;
-use klamm_protocol::messages::api_versions_response::ApiVersionsResponse;
 use klamm_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::messages::update_features_response::UpdateFeaturesResponse;
 use klamm_types::ErrorCode;
 use serde_json::json;
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output::{self, JSON_ARG};
 use crate::properties;
@@ -126,18 +124,11 @@ fn command_line_error(text: &str, terminal: &mut Terminal<'_>) -> Failure {
 
 async fn run_cluster_command(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Outcome {
     let properties = properties::load_optional(parsed.value("--command-config"), terminal)?;
-    let (servers, kind) = match (
-        parsed.value("--bootstrap-controller"),
-        parsed.value("--bootstrap-server"),
-    ) {
-        (Some(servers), _) => (servers, EndpointKind::Controllers),
-        (None, Some(servers)) => (servers, EndpointKind::Brokers),
-        (None, None) => {
-            let text = "You must specify either --bootstrap-controller or --bootstrap-server.";
-            return Err(command_line_error(text, terminal));
-        }
-    };
-    let admin = admin::connect(&terminal.io, servers, kind, &properties)?;
+    if !parsed.has("--bootstrap-controller") && !parsed.has("--bootstrap-server") {
+        let text = "You must specify either --bootstrap-controller or --bootstrap-server.";
+        return Err(command_line_error(text, terminal));
+    }
+    let admin = admin::connect_with_args(&terminal.io, parsed, &properties)?;
     match parsed.command {
         Some("describe") => describe(&admin, parsed, terminal).await,
         Some("disable") => {
@@ -172,10 +163,10 @@ async fn describe(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_
     let target = match parsed.value("--node-id").map(str::parse) {
         None => Target::Any,
         Some(Ok(id)) if id >= 0 => Target::Node(id),
-        Some(Ok(id)) => return Err(Failure::message(format!("Invalid node id {id}: must be non-negative."))),
-        Some(Err(_)) => return Err(Failure::message("--node-id is not a number")),
+        Some(Ok(id)) => bail!("Invalid node id {id}: must be non-negative."),
+        Some(Err(_)) => bail!("--node-id is not a number"),
     };
-    let response = describe_features(admin, target).await?;
+    let response = admin.api_versions("describeFeatures", target).await?;
     let mut supported = response.supported_features;
     supported.sort_by(|a, b| a.name.cmp(&b.name));
     if parsed.has("--json") {
@@ -211,19 +202,6 @@ async fn describe(admin: &Admin, parsed: &ParsedArgs, terminal: &mut Terminal<'_
     Ok(())
 }
 
-async fn describe_features(admin: &Admin, target: Target) -> Result<ApiVersionsResponse, Failure> {
-    let request = ApiVersionsRequest {
-        client_software_name: "klamm".to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..ApiVersionsRequest::default()
-    };
-    let response = admin
-        .call("describeFeatures", target, &request, |r| ErrorCode(r.error_code))
-        .await?;
-    ClientError::check(response.error_code, None)?;
-    Ok(response)
-}
-
 /// Removes `kraft.version` from the levels that `--release-version` selects if the quorum is static. Raising
 /// `kraft.version` irreversibly converts the quorum to a dynamic quorum, so the user must request it explicitly with
 /// `--feature`. Kafka 4.4's tool raises it implicitly (KAFKA-21426).
@@ -237,7 +215,8 @@ async fn keep_static_quorum(
     if level == 0 || !parsed.has("--release-version") {
         return Ok(());
     }
-    let finalized = describe_features(admin, Target::Any).await?.finalized_features;
+    let response = admin.api_versions("describeFeatures", Target::Any).await?;
+    let finalized = response.finalized_features;
     let is_dynamic = finalized
         .iter()
         .any(|feature| feature.name == KRAFT_VERSION && feature.max_version_level > 0);
@@ -265,9 +244,7 @@ fn requested_updates(parsed: &ParsedArgs, operation: &str, terminal: &mut Termin
     let is_upgrade = operation == "UPGRADE";
     if let Some(release) = parsed.value("--release-version") {
         if parsed.has("--metadata") || parsed.has("--feature") {
-            return Err(Failure::message(
-                "Can not specify `release-version` with other feature flags.",
-            ));
+            bail!("Can not specify `release-version` with other feature flags.");
         }
         let version = parse_release_version(release)?;
         updates.insert(METADATA_VERSION.to_owned(), version.level());
@@ -294,9 +271,7 @@ fn requested_updates(parsed: &ParsedArgs, operation: &str, terminal: &mut Termin
 fn add_update(updates: &mut Updates, name: &str, level: i16) -> Outcome {
     match updates.insert(name.to_owned(), level) {
         None => Ok(()),
-        Some(_) => Err(Failure::message(format!(
-            "Feature {name} was specified more than once."
-        ))),
+        Some(_) => Err(failure!("Feature {name} was specified more than once.")),
     }
 }
 
@@ -309,9 +284,7 @@ async fn update(
     terminal: &mut Terminal<'_>,
 ) -> Outcome {
     if updates.is_empty() {
-        return Err(Failure::message(format!(
-            "You must specify at least one feature to {operation}"
-        )));
+        bail!("You must specify at least one feature to {operation}");
     }
     let is_dry_run = parsed.has("--dry-run");
     let update = |(feature, level): (&String, &i16)| FeatureUpdateKey {
@@ -335,40 +308,27 @@ async fn update(
             Some(result) if response.error_code == 0 => (result.error_code, result.error_message.as_deref()),
             _ => (response.error_code, response.error_message.as_deref()),
         };
+        let suffix = if operation == "disable" {
+            String::new()
+        } else {
+            format!(" to {level}")
+        };
         match ClientError::check(code, message) {
             Err(error) => {
                 failures += 1;
                 let verb = if is_dry_run { "Can not" } else { "Could not" };
-                let suffix = if operation == "disable" {
-                    String::new()
-                } else {
-                    format!(" to {level}")
-                };
                 let message = java::error_message(&error);
                 terminal.line(format!("{verb} {operation} {feature}{suffix}. {message}"))?;
             }
             Ok(()) => {
                 let verb = if is_dry_run { "can be" } else { "was" };
-                let suffix = if operation == "disable" {
-                    ".".to_owned()
-                } else {
-                    format!(" to {level}.")
-                };
-                let done = if operation == "disable" {
-                    "disabled".to_owned()
-                } else {
-                    format!("{operation}d")
-                };
-                terminal.line(format!("{feature} {verb} {done}{suffix}"))?;
+                terminal.line(format!("{feature} {verb} {operation}d{suffix}."))?;
             }
         }
     }
     match failures {
         0 => Ok(()),
-        _ => Err(Failure::message(format!(
-            "{failures} out of {} operation(s) failed.",
-            updates.len()
-        ))),
+        _ => Err(failure!("{failures} out of {} operation(s) failed.", updates.len())),
     }
 }
 
@@ -391,15 +351,15 @@ pub(crate) fn print_dependencies(parsed: &ParsedArgs, terminal: &mut Terminal<'_
         let (name, level) = parse_name_and_level(text)?;
         if name == METADATA_VERSION {
             let Some(version) = MetadataVersion::from_level(level) else {
-                return Err(Failure::message(format!("Unknown metadata.version {level}")));
+                bail!("Unknown metadata.version {level}");
             };
             terminal.line(format!("{name}={level} ({}) has no dependencies.", version.name()))?;
             continue;
         }
-        let feature = Feature::by_name(name).ok_or_else(|| Failure::message(format!("Unknown feature: {name}")))?;
+        let feature = Feature::by_name(name).ok_or_else(|| failure!("Unknown feature: {name}"))?;
         let known = feature
             .level(level)
-            .ok_or_else(|| Failure::message(format!("No feature:{name} with feature level {level}")))?;
+            .ok_or_else(|| failure!("No feature:{name} with feature level {level}"))?;
         if known.dependencies.is_empty() {
             terminal.line(format!("{name}={level} has no dependencies."))?;
             continue;
@@ -419,9 +379,7 @@ pub(crate) fn parse_release_version(text: &str) -> Result<MetadataVersion, Failu
     MetadataVersion::from_version_string(text).ok_or_else(|| {
         let known: Vec<&str> = MetadataVersion::all().map(MetadataVersion::name).collect();
         let known = known.join(", ");
-        Failure::message(format!(
-            "Unknown metadata.version '{text}'. Supported metadata.version are: {known}"
-        ))
+        failure!("Unknown metadata.version '{text}'. Supported metadata.version are: {known}")
     })
 }
 
@@ -432,6 +390,6 @@ pub(crate) fn parse_name_and_level(text: &str) -> Result<(&str, i16), Failure> {
     };
     let level = level.trim();
     let parsed = level.parse();
-    let parsed = parsed.map_err(|_| Failure::message(format!("{prefix}unable to parse {level} as a short.")))?;
+    let parsed = parsed.map_err(|_| failure!("{prefix}unable to parse {level} as a short."))?;
     Ok((name.trim(), parsed))
 }

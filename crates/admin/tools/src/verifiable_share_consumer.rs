@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::{
-    AcknowledgeType, AcknowledgementMode, AcknowledgementResult, AcquiredRecord, Admin, Client, ClientError,
-    EndpointKind, ShareConsumer, resource_type,
+    AcknowledgeType, AcknowledgementMode, AcknowledgementResult, AcquiredRecord, Admin, ClientError, ShareConsumer,
+    resource_type,
 };
 use klamm_io::time;
 use klamm_types::TopicPartition;
@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 
 use crate::admin;
 use crate::client_properties;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage};
 use crate::java;
 use crate::json_output::print_event;
 use crate::properties;
 use crate::share_consumer_config;
-use crate::subcommands::{EarlyExit, Group, Number, ParsedArgs, Program, switch, valued};
+use crate::subcommands::{Group, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
 
 pub(crate) const PROGRAM: Program = Program {
@@ -81,29 +81,17 @@ struct Options {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let parsed = match PROGRAM.parse(args) {
-        Ok(parsed) => parsed,
-        // Without arguments, print the help and exit with 0.
-        Err(_) if args.is_empty() => {
-            let help = PROGRAM.parse(&["--help".to_owned()]).err();
-            return Err(help.map_or(Failure::Done, |help| help.print(&PROGRAM, terminal, 0)));
-        }
-        Err(exit) => return Err(exit.print(&PROGRAM, terminal, 1)),
-    };
+    let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
     let options = match Options::from_args(&parsed) {
         Ok(options) => options,
-        Err(Failure::Usage(text)) => {
-            let usage = PROGRAM.usage;
-            return Err(EarlyExit::Error { usage, text }.print(&PROGRAM, terminal, 1));
-        }
+        Err(Failure::Usage(text)) => return Err(PROGRAM.usage_error(text, terminal)),
         Err(failure) => return Err(failure),
     };
     let mut properties = properties::load_optional(parsed.value("--command-config"), terminal)?;
     properties.set("group.id", options.group.clone());
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = parsed.value("--bootstrap-server").unwrap_or_default();
-    let client = admin::client_config(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
-    let admin = Admin::new(Client::new(terminal.io.clone(), client));
+    let admin = Admin::new(admin::broker_client(&terminal.io, servers, &properties)?);
     let mut config = share_consumer_config::from_properties(&properties)?;
     if !options.pattern.is_empty() {
         config.acknowledgement = AcknowledgementMode::Explicit;
@@ -142,26 +130,22 @@ impl Options {
         let text = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
         let mode = text("--acknowledgement-mode").to_uppercase();
         if !["", "AUTO", "ASYNC", "SYNC"].contains(&mode.as_str()) {
-            return Err(Failure::message(format!(
-                "No enum constant org.apache.kafka.tools.VerifiableShareConsumer.AcknowledgementMode.{mode}"
-            )));
+            bail!("No enum constant org.apache.kafka.tools.VerifiableShareConsumer.AcknowledgementMode.{mode}");
         }
         let pattern = text("--ack-pattern");
         let pattern: Vec<&str> = pattern.split(',').map(str::trim).filter(|t| !t.is_empty()).collect();
         if !pattern.is_empty() && ["", "AUTO"].contains(&mode.as_str()) {
-            return Err(Failure::usage(
-                "--ack-pattern requires --acknowledgement-mode to be 'sync' or 'async', not 'auto'",
-            ));
+            bail_usage!("--ack-pattern requires --acknowledgement-mode to be 'sync' or 'async', not 'auto'");
         }
         let pattern: Vec<AcknowledgeType> = pattern
             .into_iter()
             .map(parse_acknowledge_type)
             .collect::<Result<_, _>>()?;
         if !pattern.is_empty() && pattern.iter().all(|kind| *kind == AcknowledgeType::Renew) {
-            return Err(Failure::usage(
+            bail_usage!(
                 "--ack-pattern must contain at least one non-RENEW type; a pattern of only 'renew' would re-deliver every \
-                 record indefinitely without ever resolving it",
-            ));
+                 record indefinitely without ever resolving it"
+            );
         }
         let max = parsed.number::<i32>("--max-messages");
         Ok(Self {
@@ -183,9 +167,7 @@ fn parse_acknowledge_type(name: &str) -> Result<AcknowledgeType, Failure> {
         "REJECT" => AcknowledgeType::Reject,
         "RENEW" => AcknowledgeType::Renew,
         other => {
-            return Err(Failure::message(format!(
-                "No enum constant org.apache.kafka.clients.consumer.AcknowledgeType.{other}"
-            )));
+            bail!("No enum constant org.apache.kafka.clients.consumer.AcknowledgeType.{other}");
         }
     })
 }

@@ -1,8 +1,8 @@
 //! The options of `kafka-acls` and their valid combinations.
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Outcome, bail_usage};
 use crate::json_output::JSON;
-use crate::options::{Opt, Options, ValueKind, flag, text};
+use crate::options::{Opt, Options, flag, optional_text, text};
 
 pub(super) const OPTIONS: &[Opt] = &[
     text("bootstrap-server", "server to connect to", "The brokers to connect to."),
@@ -11,11 +11,7 @@ pub(super) const OPTIONS: &[Opt] = &[
         "controller to connect to",
         "The controllers to connect to, instead of brokers.",
     ),
-    Opt {
-        name: "command-config",
-        value_kind: ValueKind::OptionalText,
-        help: "A properties file for the admin client.",
-    },
+    optional_text("command-config", "A properties file for the admin client."),
     text("topic", "topic", "A topic; '*' means all."),
     flag("cluster", "The cluster."),
     text("group", "group", "A group; '*' means all."),
@@ -92,27 +88,16 @@ pub(super) const OPTIONS: &[Opt] = &[
 
 /// Validates the options, with the same messages in the same order as Kafka's tool.
 pub(super) fn check(options: &Options) -> Outcome {
-    let ensure = |condition: bool, message: &str| {
-        if condition {
-            Ok(())
-        } else {
-            Err(Failure::usage(message))
-        }
-    };
     let has = |name| options.has(name);
-    ensure(
-        !(has("bootstrap-server") && has("bootstrap-controller")),
-        "Only one of --bootstrap-server or --bootstrap-controller must be specified",
-    )?;
-    ensure(
-        has("bootstrap-server") || has("bootstrap-controller"),
-        "One of --bootstrap-server or --bootstrap-controller must be specified",
-    )?;
-    let actions = ["add", "remove", "list"].into_iter().filter(|action| has(action));
-    ensure(
-        actions.count() == 1,
-        "Command must include exactly one action: --list, --add, --remove. ",
-    )?;
+    if has("bootstrap-server") && has("bootstrap-controller") {
+        bail_usage!("Only one of --bootstrap-server or --bootstrap-controller must be specified");
+    }
+    if !has("bootstrap-server") && !has("bootstrap-controller") {
+        bail_usage!("One of --bootstrap-server or --bootstrap-controller must be specified");
+    }
+    if options.count(&["add", "remove", "list"]) != 1 {
+        bail_usage!("Command must include exactly one action: --list, --add, --remove. ");
+    }
     let inferred = ["operation", "deny-principal", "deny-host"];
     let entries = [
         "producer",
@@ -125,22 +110,21 @@ pub(super) fn check(options: &Options) -> Outcome {
     options.exclude("list", &entries)?;
     options.exclude("producer", &inferred)?;
     options.exclude("consumer", &inferred)?;
-    ensure(
-        has("list") || !has("principal"),
-        "The --principal option is only available if --list is set",
-    )?;
-    ensure(
-        !has("producer") || has("topic"),
-        "With --producer you must specify a --topic",
-    )?;
-    ensure(
-        !has("idempotent") || has("producer"),
-        "The --idempotent option is only available if --producer is set",
-    )?;
+    if has("principal") && !has("list") {
+        bail_usage!("The --principal option is only available if --list is set");
+    }
+    if has("producer") && !has("topic") {
+        bail_usage!("With --producer you must specify a --topic");
+    }
+    if has("idempotent") && !has("producer") {
+        bail_usage!("The --idempotent option is only available if --producer is set");
+    }
     let has_other_resources = !has("producer") && (has("cluster") || has("transactional-id"));
-    ensure(
-        !has("consumer") || has("topic") && has("group") && !has_other_resources,
-        "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option should be \
-         specified.",
-    )
+    if has("consumer") && (!has("topic") || !has("group") || has_other_resources) {
+        bail_usage!(
+            "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option should be \
+         specified."
+        );
+    }
+    Ok(())
 }

@@ -9,20 +9,12 @@ mod list;
 mod reset;
 
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
-use crate::group_command::{connect, exclude, report_failure};
+use crate::failure::{Failure, Outcome, bail_usage};
+use crate::group_command::{check_describe, check_execution, connect, exclude, report_failure};
 use crate::json_output::{self, JSON};
 use crate::offset_reset::SCENARIOS;
-use crate::options::{Opt, Options, ValueKind, flag, long, text};
+use crate::options::{Opt, Options, flag, long, optional_text, text};
 use crate::terminal::Terminal;
-
-const fn optional_text(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalText,
-        help,
-    }
-}
 
 pub(crate) const OPTIONS: &[Opt] = &[
     text(
@@ -147,30 +139,18 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
         if !has_scope {
             return Err(scope_missing("describe"));
         }
-        let parts = ["members", "offsets", "state"];
-        if parts.iter().filter(|part| options.has(part)).count() > 1 {
-            return Err(Failure::usage(
-                "Option [describe] takes at most one of these options: [members], [offsets], [state]",
-            ));
-        }
-        if options.value("state")?.is_some() {
-            return Err(Failure::usage("Option [describe] does not take a value for [state]"));
-        }
+        check_describe(options, &["members", "offsets", "state"])?;
     }
     if options.has("delete") {
         if !has_scope {
             return Err(scope_missing("delete"));
         }
         if options.has("topic") {
-            return Err(Failure::usage(
-                "The consumer does not support topic-specific offset deletion from a consumer group.",
-            ));
+            bail_usage!("The consumer does not support topic-specific offset deletion from a consumer group.");
         }
     }
     if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
-        return Err(Failure::usage(
-            "Option [delete-offsets] takes the following options: [group], [topic]",
-        ));
+        bail_usage!("Option [delete-offsets] takes the following options: [group], [topic]");
     }
     if options.has("reset-offsets") {
         check_reset(options, terminal)?;
@@ -183,29 +163,24 @@ fn check(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     }
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "topic", &["list", "describe"])?;
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
-        return Err(Failure::usage(
+    if options.count(&ACTIONS) != 1 {
+        bail_usage!(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, \
-             --delete-offsets, --validate-regex",
-        ));
+             --delete-offsets, --validate-regex"
+        );
     }
     Ok(())
 }
 
 fn check_reset(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    match (options.has("dry-run"), options.has("execute")) {
-        (true, true) => Err(Failure::usage(
-            "Option [reset-offsets] only accepts one of [execute] and [dry-run]",
-        )),
-        (false, false) => {
-            terminal.error_line(
-                "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command \
-                 will require either --dry-run or --execute to be specified. You should add the --dry-run option \
-                 explicitly if you are scripting this command and want to keep the current default behavior without \
-                 prompting.",
-            )?;
-            Ok(())
-        }
-        _ => Ok(()),
+    if options.has_any(&["dry-run", "execute"]) {
+        return check_execution(options, "reset-offsets");
     }
+    terminal.error_line(
+        "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command \
+         will require either --dry-run or --execute to be specified. You should add the --dry-run option \
+         explicitly if you are scripting this command and want to keep the current default behavior without \
+         prompting.",
+    )?;
+    Ok(())
 }

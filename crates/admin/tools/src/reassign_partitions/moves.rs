@@ -10,7 +10,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use super::assignment::Assignment;
 use super::{plural, print_failure};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::java;
 use crate::lists::join;
 use crate::terminal::Terminal;
@@ -35,9 +35,7 @@ pub(super) async fn current_assignment(admin: &Admin, requested: &Assignment) ->
     current.retain(|partition, _| requested.contains_key(partition));
     let mut missing: Vec<&TopicPartition> = requested.keys().filter(|id| !current.contains_key(id)).collect();
     if !missing.is_empty() {
-        java::sort_in_hash_order(&mut missing, 16, |id| {
-            java::hash_topic_partition(&id.topic, id.partition.0)
-        });
+        java::sort_in_hash_order(&mut missing, 16, |id| java::hash_partition(id));
         let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
         return Err(unknown_partition_failure(format!(
             "Unable to find partition: {}",
@@ -121,7 +119,7 @@ async fn start_once(admin: &Admin, requested: &BTreeMap<Replica, String>) -> Res
     for (broker, directories) in brokers {
         let failure = |replica: &Replica, error: &ClientError| {
             let cause = java::format_exception(error);
-            Failure::message(format!("Failed to alter dir for {replica}\nCaused by: {cause}"))
+            failure!("Failed to alter dir for {replica}\nCaused by: {cause}")
         };
         let outcomes = match admin.alter_replica_log_dirs(broker, &directories).await {
             Ok(outcomes) => outcomes,
