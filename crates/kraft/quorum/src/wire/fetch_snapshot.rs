@@ -38,10 +38,10 @@ pub(super) async fn send(
         Records::External { .. } => Bytes::new(),
     };
     let chunk = FetchedChunk {
-        id: OffsetAndEpoch {
-            offset: Offset(partition.snapshot_id.end_offset),
-            epoch: LeaderEpoch(partition.snapshot_id.epoch),
-        },
+        id: OffsetAndEpoch::new(
+            Offset(partition.snapshot_id.end_offset),
+            LeaderEpoch(partition.snapshot_id.epoch),
+        ),
         size_bytes: partition.size,
         position: partition.position,
         len: bytes.len() as u64,
@@ -87,9 +87,7 @@ impl QuorumHandle {
             return error_response(ErrorCode::BROKER_NOT_AVAILABLE);
         };
         let Reply::FetchSnapshot { common, chunk } = &result.reply else {
-            return error_response(
-                super::top_level_error(Some(&result.reply)).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-            );
+            return error_response(super::top_level_error(Some(&result.reply)));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let mut partition = fetch_snapshot_response::PartitionSnapshot {
@@ -162,10 +160,10 @@ fn from_wire(request: &FetchSnapshotRequest) -> Result<message::FetchSnapshotReq
     Ok(message::FetchSnapshotRequest {
         replica: ReplicaKey::new(NodeId(request.replica_id), partition.replica_directory_id),
         epoch: LeaderEpoch(partition.current_leader_epoch),
-        id: OffsetAndEpoch {
-            offset: Offset(partition.snapshot_id.end_offset),
-            epoch: LeaderEpoch(partition.snapshot_id.epoch),
-        },
+        id: OffsetAndEpoch::new(
+            Offset(partition.snapshot_id.end_offset),
+            LeaderEpoch(partition.snapshot_id.epoch),
+        ),
         position: partition.position,
         max_bytes: request.max_bytes,
     })

@@ -75,7 +75,7 @@ impl QuorumHandle {
         let result = self.request(request.cluster_id, Request::Vote(decoded)).await;
         let reply = result.map(|result| result.reply);
         let Some(Reply::Vote { common, is_granted }) = &reply else {
-            return error_response(super::top_level_error(reply.as_ref()).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
+            return error_response(super::top_level_error(reply.as_ref()));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let partition = vote_response::PartitionData {
@@ -105,21 +105,14 @@ impl QuorumHandle {
 }
 
 fn from_wire(request: &VoteRequest) -> Option<message::VoteRequest> {
-    let [topic] = request.topics.as_slice() else {
-        return None;
-    };
-    let [partition] = topic.partitions.as_slice() else {
-        return None;
-    };
+    let topic = super::only_element(&request.topics)?;
+    let partition = super::only_element(&topic.partitions)?;
     let is_metadata = topic.topic_name == METADATA_TOPIC && partition.partition_index == METADATA_PARTITION;
     is_metadata.then(|| message::VoteRequest {
         epoch: LeaderEpoch(partition.replica_epoch),
         candidate: ReplicaKey::new(NodeId(partition.replica_id), partition.replica_directory_id),
         voter: super::replica_key(request.voter_id, partition.voter_directory_id),
-        end: OffsetAndEpoch {
-            offset: Offset(partition.last_offset),
-            epoch: LeaderEpoch(partition.last_offset_epoch),
-        },
+        end: OffsetAndEpoch::new(Offset(partition.last_offset), LeaderEpoch(partition.last_offset_epoch)),
         is_pre_vote: partition.pre_vote,
     })
 }
