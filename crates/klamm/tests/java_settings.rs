@@ -6,7 +6,8 @@ use std::process::{Command, Output};
 
 use klamm_testkit::PipedNode;
 
-use crate::process::{klamm, reserve_port_pair};
+use crate::assertions::AssertText;
+use crate::process::{klamm, reserve_port_pair, tool_command};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
@@ -59,7 +60,7 @@ fn jaas_options(dir: &Path) -> String {
 fn printed(output: &Output, succeeds: bool) -> String {
     let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
     assert_eq!(output.status.success(), succeeds, "{text}");
-    assert!(!text.contains("canary"), "{text}");
+    text.assert_lacks("canary");
     text
 }
 
@@ -85,13 +86,8 @@ fn nodes_and_tools_use_jaas_files_and_config_providers() {
             "client.properties",
             format!("\u{feff}security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n{extra}"),
         );
-        let mut command = klamm();
-        command.args(arguments.split(' ')).args([
-            "--command-config",
-            &file,
-            "--bootstrap-server",
-            &format!("127.0.0.1:{port}"),
-        ]);
+        let mut command = tool_command(&format!("127.0.0.1:{port}"), arguments);
+        command.args(["--command-config", &file]);
         command
             .env("KAFKA_OPTS", options)
             .env("PASSWORD", "canary-alice")
@@ -121,10 +117,7 @@ fn nodes_and_tools_use_jaas_files_and_config_providers() {
         &tool("topics --list", &providers, "-Djava.security.properties=canary"),
         false,
     );
-    assert!(
-        rejected.contains("-Djava.security.properties in KAFKA_OPTS is not supported"),
-        "{rejected}"
-    );
+    rejected.assert_contains("-Djava.security.properties in KAFKA_OPTS is not supported");
     node.stop_cleanly();
 }
 
@@ -137,9 +130,6 @@ fn an_unsupported_security_option_stops_the_node_before_it_writes() {
         "-Dcom.sun.net.ssl.checkRevocation=true -Djavax.net.ssl.trustStorePassword=canary",
     );
     let error = printed(&command.output().unwrap(), false);
-    assert!(
-        error.contains("-Dcom.sun.net.ssl.checkRevocation in JAVA_TOOL_OPTIONS is not supported"),
-        "{error}"
-    );
+    error.assert_contains("-Dcom.sun.net.ssl.checkRevocation in JAVA_TOOL_OPTIONS is not supported");
     assert!(!dir.path().join("data").exists());
 }

@@ -1,12 +1,12 @@
 //! Tests the messages that a node logs when one of its log directories is missing or has moved.
 
-use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use klamm_testkit::PipedNode;
 
-use crate::process::{format_storage_for_cluster, klamm, reserve_port_pair};
+use crate::assertions::AssertText;
+use crate::process::{format_storage_for_cluster, klamm, reserve_port_pair, run_with_input, tool_command};
 
 /// A node that has two log directories and can also be started with only one of them.
 struct Host {
@@ -55,26 +55,15 @@ impl Host {
         command
     }
 
-    fn tool(&self, arguments: &[&str]) -> Command {
-        let mut command = klamm();
-        let server = format!("127.0.0.1:{}", self.port);
-        command.args(arguments).args(["--bootstrap-server", &server]);
-        command
+    fn tool(&self, line: &str) -> Command {
+        tool_command(&format!("127.0.0.1:{}", self.port), line)
     }
 
     /// Produces enough records to reach both partitions of the topic.
     fn produce(&self) {
-        let arguments = [
-            "console-producer",
-            "--topic",
-            "orders",
-            "--reader-property",
-            "parse.key=true",
-        ];
-        let mut producer = self.tool(&arguments).stdin(Stdio::piped()).spawn().unwrap();
+        let mut producer = self.tool("console-producer --topic orders --reader-property parse.key=true");
         let lines: String = (0..50).map(|key| format!("{key}\tvalue\n")).collect();
-        producer.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
-        assert!(producer.wait().unwrap().success());
+        check_success(&run_with_input(&mut producer, &lines));
     }
 }
 
@@ -95,8 +84,8 @@ fn check_warned(text: &str, expected: &[&str]) {
 fn replicas_in_a_missing_directory_are_reported_at_startup() {
     let host = Host::formatted();
     let mut node = PipedNode::start(&mut host.server(&["a", "b"]));
-    let create = ["topics", "--create", "--topic", "orders", "--partitions", "2"];
-    check_success(&host.tool(&create).output().unwrap());
+    let create = "topics --create --topic orders --partitions 2";
+    check_success(&host.tool(create).output().unwrap());
     // Wait until the broker sends its replica-to-directory assignments, because only then does the metadata record each
     // replica's log directory.
     node.read_until("maybeSendAssignments: sending 2 assignments");
@@ -124,12 +113,7 @@ fn replicas_in_a_missing_directory_are_reported_at_startup() {
 fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
     let host = Host::formatted();
     let node = PipedNode::start(&mut host.server(&["a"]));
-    check_success(
-        &host
-            .tool(&["topics", "--create", "--topic", "orders"])
-            .output()
-            .unwrap(),
-    );
+    check_success(&host.tool("topics --create --topic orders").output().unwrap());
     host.produce();
     // The clean shutdown writes the checkpoints, and dropping the next process kills it.
     node.stop();
@@ -138,11 +122,7 @@ fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
     std::fs::remove_dir_all(host.path("a/orders-0")).unwrap();
 
     let node = PipedNode::start(&mut host.server(&["a"]));
-    assert!(
-        node.startup_log.contains("orders-0 has lost records"),
-        "{}",
-        node.startup_log
-    );
+    node.startup_log.assert_contains("orders-0 has lost records");
     node.stop();
 }
 
@@ -150,7 +130,7 @@ fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
 fn the_last_step_of_decommissioning_a_disk_makes_the_settings_changeable_again() {
     let host = Host::formatted();
     let alter = |options: &str| {
-        let mut command = host.tool(&["configs", "--alter", "--broker", "1"]);
+        let mut command = host.tool("configs --alter --broker 1");
         command.args(options.split(' ')).output().unwrap()
     };
     let node = PipedNode::start(&mut host.server(&["a", "b"]));
@@ -163,10 +143,7 @@ fn the_last_step_of_decommissioning_a_disk_makes_the_settings_changeable_again()
     let mut node = PipedNode::start(&mut host.server(&["a"]));
     let change = "--add-config log.retention.ms=60000";
     let rejected = String::from_utf8(alter(change).stderr).unwrap();
-    assert!(
-        rejected.contains("All entries in cordoned.log.dirs must be present"),
-        "{rejected}"
-    );
+    rejected.assert_contains("All entries in cordoned.log.dirs must be present");
     let last_step = "--delete-config cordoned.log.dirs";
     assert!(include_str!("../../../docs/operating/log-directories.md").contains(last_step));
     check_success(&alter(last_step));
@@ -180,7 +157,7 @@ fn a_directory_listed_twice_is_rejected() {
     let output = host.server(&["a", "b", "b/"]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(text.starts_with("Duplicate log directory found: "), "{text}");
-    assert!(text.contains("lists the same directory twice"), "{text}");
+    text.assert_contains("lists the same directory twice");
 }
 
 #[test]
@@ -190,7 +167,7 @@ fn a_new_disk_can_be_formatted_with_the_command_from_the_error() {
         let output = host.server(&["a", "b"]).output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1), "{text}");
-        assert!(text.contains(expected), "{text}\nexpected: {expected}");
+        text.assert_contains(expected);
         text
     };
     std::fs::remove_dir_all(host.path("b")).unwrap();

@@ -1,10 +1,12 @@
 //! The integration tests of this crate, linked into one binary.
 
 mod administration;
+mod assertions;
 mod audit;
 mod backup;
 mod balancing;
 mod check;
+mod clients;
 mod cluster;
 mod completions;
 mod console;

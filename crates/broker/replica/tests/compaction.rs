@@ -3,10 +3,10 @@
 use crate::fixture;
 use std::time::Duration;
 
-use crate::fixture::{TestBroker, directory, remove_topic_record, topic_config_record, topic_id};
+use crate::fixture::{TestBroker, directory, remove_topic_record, topic_id};
+use klamm_builders::batches;
 use klamm_io::metrics::{Collect, Reading};
 use klamm_io::{Disk, OpenMode, sim, time};
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_replica::Isolation;
 use klamm_types::Timestamp;
 
@@ -31,10 +31,9 @@ async fn start_broker_with(simulation: &sim::Simulation, properties: &str, polic
 /// Appends records that cycle through ten keys.
 fn append(broker: &TestBroker, numbers: std::ops::Range<i32>) {
     for number in numbers {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
         let (key, value) = (format!("{}", number % 10), number.to_string());
-        builder.push(NOW, Some(key.as_bytes()), Some(value.as_bytes()));
-        broker.append_batch("orders", 0, builder.build()).unwrap();
+        let batch = batches::keyed(NOW, key.as_bytes(), value.as_bytes());
+        broker.append_batch("orders", 0, batch).unwrap();
     }
 }
 
@@ -114,9 +113,7 @@ fn a_full_disk_postpones_compaction() {
         // Wait until the flush and its checkpoints are written.
         time::sleep(Duration::from_secs(1)).await;
         broker.disk().set_capacity(Some(0));
-        broker
-            .apply(&[fixture::topic_config_record("orders", "cleanup.policy", "compact")])
-            .await;
+        broker.set_config("cleanup.policy", "compact").await;
         time::sleep(Duration::from_secs(1)).await;
         assert_eq!(values(&broker).len(), 200, "all records are still served");
         broker.disk().set_capacity(None);
@@ -143,9 +140,8 @@ fn an_uncleanable_log_does_not_stop_the_compaction_of_other_logs() {
         broker.apply(&records).await;
         let before = broker.partition("orders", 0).log_end_offset();
         for _ in 0..100 {
-            let mut builder = BatchBuilder::new(BatchSpec::default());
-            builder.push(NOW, Some(b"one"), Some(b"more"));
-            broker.append_batch("others", 0, builder.build()).unwrap();
+            let batch = batches::keyed(NOW, b"one", b"more");
+            broker.append_batch("others", 0, batch).unwrap();
         }
         time::sleep(Duration::from_secs(2)).await;
         assert!(broker.read("others", 0, 0, Isolation::ReadUncommitted).len() < 20);
@@ -166,8 +162,7 @@ fn an_uncleanable_log_does_not_stop_the_compaction_of_other_logs() {
 #[test]
 fn corruption_that_a_reader_reports_in_the_active_segment_is_checked() {
     sim::run(9, |simulation| async move {
-        let mut broker = TestBroker::new(&simulation, 1);
-        broker.create_topic("orders", topic_id(1), 1).await;
+        let broker = TestBroker::with_topic(&simulation, 1, 1).await;
         for _ in 0..10 {
             broker.append("orders", 0, &["a"]).unwrap();
         }
@@ -203,11 +198,8 @@ fn compaction_leaves_no_files_in_a_recreated_topic() {
 
 /// Creates a log with ten records in segments of 200 bytes.
 async fn broker_with_small_segments(simulation: &sim::Simulation) -> TestBroker {
-    let mut broker = TestBroker::new(simulation, 1);
-    broker.create_topic("orders", topic_id(1), 1).await;
-    broker
-        .apply(&[topic_config_record("orders", "internal.segment.bytes", "200")])
-        .await;
+    let mut broker = TestBroker::with_topic(simulation, 1, 1).await;
+    broker.set_config("internal.segment.bytes", "200").await;
     for _ in 0..10 {
         broker.append("orders", 0, &["a"]).unwrap();
     }
@@ -223,9 +215,7 @@ fn a_corrupt_segment_is_no_longer_counted_after_retention_deletes_it() {
         // The segment stays corrupt, because there is no other replica to repair it from.
         time::sleep(Duration::from_secs(100)).await;
         assert_eq!(broker.gauge("klamm_log_damaged_segments"), Some(1));
-        broker
-            .apply(&[topic_config_record("orders", "retention.bytes", "1")])
-            .await;
+        broker.set_config("retention.bytes", "1").await;
         time::sleep(Duration::from_secs(500)).await;
         assert_eq!(broker.gauge("klamm_log_damaged_segments"), Some(0));
     });
@@ -237,11 +227,8 @@ fn a_corrupt_segment_is_no_longer_counted_after_retention_deletes_it() {
 fn compaction_waits_for_the_recovery_point_checkpoint() {
     sim::run(1, |simulation| async move {
         let mut broker = start_broker(&simulation, "compact").await;
-        broker.disk().inject(sim::Fault {
-            path_contains: "recovery-point".to_owned(),
-            times: u64::MAX,
-            ..sim::Fault::once(sim::DiskOp::Open, sim::FaultKind::OutOfDescriptors)
-        });
+        broker
+            .inject(sim::Fault::always(sim::DiskOp::Open, sim::FaultKind::OutOfDescriptors).on_path("recovery-point"));
         append(&broker, 0..100);
         time::sleep(Duration::from_secs(10)).await;
         broker.disk().clear_faults();
@@ -256,15 +243,13 @@ fn retention_resumes_once_file_descriptors_are_available() {
         let mut broker = broker_with_small_segments(&simulation).await;
         // Wait until everything is flushed.
         time::sleep(Duration::from_secs(10)).await;
-        broker
-            .apply(&[topic_config_record("orders", "retention.bytes", "1")])
-            .await;
+        broker.set_config("retention.bytes", "1").await;
         // Inject the fault again, because the log closes idle files and retries once.
-        broker.disk().inject(sim::Fault {
-            path_contains: "orders-0".to_owned(),
-            times: 2,
-            ..sim::Fault::once(sim::DiskOp::SyncDir, sim::FaultKind::OutOfDescriptors)
-        });
+        broker.inject(
+            sim::Fault::once(sim::DiskOp::SyncDir, sim::FaultKind::OutOfDescriptors)
+                .on_path("orders-0")
+                .times(2),
+        );
         time::sleep(Duration::from_secs(1000)).await;
         let entries = broker.disk().list(&directory(0).join("orders-0")).unwrap();
         let logs = entries.iter().filter(|entry| entry.name.ends_with(".log"));
@@ -276,15 +261,11 @@ fn retention_resumes_once_file_descriptors_are_available() {
 fn a_config_value_from_another_kafka_version_deletes_no_records() {
     sim::run(1, |simulation| async move {
         let mut broker = start_broker(&simulation, "delete").await;
-        broker
-            .apply(&[topic_config_record("orders", "retention.ms", "-1")])
-            .await;
+        broker.set_config("retention.ms", "-1").await;
         append(&broker, 0..100);
         // Wait until everything is flushed.
         time::sleep(Duration::from_secs(10)).await;
-        broker
-            .apply(&[topic_config_record("orders", "segment.bytes", "1000000")])
-            .await;
+        broker.set_config("segment.bytes", "1000000").await;
         time::sleep(Duration::from_secs(1000)).await;
         assert_eq!(values(&broker).len(), 100);
     });

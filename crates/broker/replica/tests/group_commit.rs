@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::fixture::{TestBroker, build_batch, partition_record, topic_config_record, topic_id, topic_records};
+use crate::fixture::{
+    CLIENT_APPEND, TestBroker, build_batch, partition_record, topic_config_record, topic_id, topic_records,
+};
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind, SimHost, Simulation};
 use klamm_io::time;
-use klamm_log::AppendOrigin;
 use klamm_records::BatchSpec;
-use klamm_replica::{Append, Commit};
+use klamm_replica::Commit;
 use klamm_types::{LeaderEpoch, Offset, PartitionId};
 
 #[test]
@@ -43,13 +44,10 @@ fn a_follower_does_not_acknowledge_records_whose_sync_failed() {
     sim::run(31, |simulation| async move {
         let cluster = Cluster::new(&simulation, 2, "log.flush.interval.messages=1\n").await;
         cluster.append_and_commit(1, &["a"]).await;
-        cluster.brokers[&2].host.disk.inject(Fault {
-            op: Some(DiskOp::Sync),
-            path_contains: "orders-0".to_owned(),
-            after: 0,
-            times: 1,
-            kind: FaultKind::Io,
-        });
+        cluster.brokers[&2]
+            .host
+            .disk
+            .inject(Fault::once(DiskOp::Sync, FaultKind::Io).on_path("orders-0"));
         cluster.append(1, &["b"]).unwrap();
         time::sleep(Duration::from_secs(5)).await;
         assert!(!cluster.partition(2).is_online());
@@ -114,13 +112,10 @@ fn a_log_that_cannot_be_synced_does_not_block_other_partitions() {
         records.push(topic_config_record("orders", "flush.messages", "1"));
         cluster.apply(&records).await;
         cluster.append_and_commit(1, &["a"]).await;
-        cluster.brokers[&2].host.disk.inject(Fault {
-            op: Some(DiskOp::Sync),
-            path_contains: "orders-0".to_owned(),
-            after: 0,
-            times: u64::MAX,
-            kind: FaultKind::OutOfDescriptors,
-        });
+        cluster.brokers[&2]
+            .host
+            .disk
+            .inject(Fault::always(DiskOp::Sync, FaultKind::OutOfDescriptors).on_path("orders-0"));
         cluster.append(1, &["b"]).unwrap();
         time::sleep(Duration::from_secs(1)).await;
         let other = |node: i32| {
@@ -129,13 +124,8 @@ fn a_log_that_cannot_be_synced_does_not_block_other_partitions() {
                 .partition_by_name("others", PartitionId(0))
                 .unwrap()
         };
-        let append = Append {
-            needs_in_sync_min: true,
-            origin: AppendOrigin::Client,
-            transaction_version: 0,
-        };
         other(1)
-            .append(&mut build_batch(BatchSpec::default(), &["c"]), append)
+            .append(&mut build_batch(BatchSpec::default(), &["c"]), CLIENT_APPEND)
             .unwrap();
         time::sleep(Duration::from_secs(1)).await;
         assert_eq!(other(2).log_end_offset(), Some(Offset(1)));

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use klamm_client::{
-    Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig, ProducerRecord, ShareConfig, ShareConsumer,
-};
+use klamm_client::{Client, Producer, ProducerConfig, ShareConfig, ShareConsumer};
 use klamm_io::time;
 use serde_json::{Value, json};
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::assertions::AssertText;
+use crate::clients::{broker_client, keyless_record};
 
 /// Imports `/backup.json` with `options`, checks the exit code and some lines, and returns the whole output.
 async fn import(cluster: &SimulatedCluster, options: &str, code: u8, expected: &[&str]) -> String {
@@ -33,17 +33,13 @@ async fn export(cluster: &SimulatedCluster) -> Value {
 }
 
 fn client(cluster: &SimulatedCluster) -> Client {
-    let bootstrap = vec![Endpoint::new("n1", 9092)];
-    Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers))
+    broker_client(cluster.io(), "n1", 9092)
 }
 
 async fn produce(cluster: &SimulatedCluster, topic: &str, count: usize) {
     let producer = Producer::new(client(cluster), ProducerConfig::default());
     for _ in 0..count {
-        let record = ProducerRecord {
-            topic: topic.to_owned(),
-            ..Default::default()
-        };
+        let record = keyless_record(topic, None, None);
         let delivery = producer.send(record, cluster.io().clock.wall().0).await.unwrap();
         delivery.await.unwrap();
         // Each record gets its own timestamp.
@@ -108,10 +104,8 @@ fn an_import_produces_the_cluster_that_the_file_describes() {
             &["topics: 0 applied, 2 unchanged, 0 skipped, 0 failed"],
         )
         .await;
-        assert!(
-            !repeated.contains("applied  ") && !repeated.contains("skipped  "),
-            "{repeated}"
-        );
+        repeated.assert_lacks("applied  ");
+        repeated.assert_lacks("skipped  ");
     });
 }
 
@@ -272,25 +266,17 @@ fn an_import_that_fails_halfway_lists_its_changes_and_can_be_repeated() {
 #[test]
 fn an_export_fails_rather_than_omit_the_groups_of_an_offline_coordinator() {
     with_cluster(|mut cluster| async move {
-        cluster
-            .output("topics --create --topic __consumer_offsets --replica-assignment 1,3")
-            .await;
+        cluster.create_topic("__consumer_offsets", "1,3").await;
         cluster.kill(3);
         time::sleep(Duration::from_secs(30)).await;
         let output = cluster.run("export").await;
         assert_eq!((output.code, output.out.as_str()), (1, ""));
-        assert!(
-            output.err.contains("__consumer_offsets-1 has no leader"),
-            "{}",
-            output.err
-        );
+        output.err.assert_contains("__consumer_offsets-1 has no leader");
         let output = cluster.run("export --only topics,broker-configs").await;
         assert_eq!(output.code, 0);
-        assert!(
-            output.err.contains("the configs of broker 3, which was not running"),
-            "{}",
-            output.err
-        );
+        output
+            .err
+            .assert_contains("the configs of broker 3, which was not running");
     });
 }
 
@@ -314,7 +300,7 @@ fn a_topic_may_exceed_one_request_and_one_page() {
         import(&cluster, "", 0, &[step]).await;
         assert_eq!(export(&cluster).await["topics"], topics);
         let status = cluster.run("status").await.out;
-        assert!(status.contains("Partitions: 2102 in 3 topics"), "{status}");
+        status.assert_contains("Partitions: 2102 in 3 topics");
     });
 }
 
@@ -353,12 +339,8 @@ fn the_offsets_of_a_group_with_members_are_not_changed() {
 #[test]
 fn a_partition_without_a_leader_does_not_block_the_other_offsets() {
     with_cluster(|mut cluster| async move {
-        cluster
-            .output("topics --create --topic __consumer_offsets --replica-assignment 1")
-            .await;
-        cluster
-            .output("topics --create --topic one --replica-assignment 1,3")
-            .await;
+        cluster.create_topic("__consumer_offsets", "1").await;
+        cluster.create_topic("one", "1,3").await;
         cluster.kill(3);
         time::sleep(Duration::from_secs(30)).await;
         let offsets = json!([{"group": "g", "topic": "one", "partitions": {"0": 0, "1": 0}}]);
@@ -367,7 +349,7 @@ fn a_partition_without_a_leader_does_not_block_the_other_offsets() {
             let started_at = cluster.now();
             let change = format!("{label}  set the offsets of group g in 1 of its partitions");
             let text = import(&cluster, options, 1, &["one-1 has no leader", &change]).await;
-            assert!(!text.contains("imported"), "{text}");
+            text.assert_lacks("imported");
             assert!(cluster.now() - started_at < Duration::from_secs(15));
         }
     });

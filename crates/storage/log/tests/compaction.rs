@@ -8,17 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log_fixture::find_by_time;
-use crate::simulated::{env, leader};
+use crate::simulated::{AppendFrom, env, read_region};
+use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind, SimClock, SimDisk};
 use klamm_log::TruncationReason::LeaderEnd;
-use klamm_log::{
-    AppendOrigin, CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog,
-};
 use klamm_log::{CleanableRange, LogStartReason::DeleteRecords};
-use klamm_records::control::EndTransactionMarker;
+use klamm_log::{CleaningRound, CleaningStep, FetchIsolation, LogConfig, LogError, OpenState, PartitionLog};
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const DIR: &str = "/logs/orders-0";
@@ -63,9 +61,7 @@ impl Fixture {
     }
 
     fn append(&mut self, mut batch: Vec<u8>) {
-        self.log
-            .append_as_leader(&mut batch, leader(AppendOrigin::Coordinator))
-            .unwrap();
+        self.log.append_from_coordinator(&mut batch).unwrap();
         self.log.set_high_watermark(self.log.log_end_offset());
     }
 
@@ -83,12 +79,8 @@ impl Fixture {
     }
 
     fn end_transaction(&mut self, producer: i64, is_commit: bool) {
-        let marker = EndTransactionMarker {
-            is_commit,
-            coordinator_epoch: 0,
-        };
-        let batch = marker.batch(ProducerId(producer), ProducerEpoch(0), self.now());
-        self.append(batch.unwrap());
+        let batch = batches::marker(producer, 0, is_commit, self.now());
+        self.append(batch);
     }
 
     fn now(&self) -> Timestamp {
@@ -152,8 +144,7 @@ impl Fixture {
     fn for_each_batch(&self, mut visit: impl FnMut(&Batch<'_>)) {
         let mut next = self.log.log_start_offset();
         while let Some(region) = self.log.read(next, 1, FetchIsolation::LogEnd, true).unwrap().region {
-            let mut bytes = vec![0; region.len as usize];
-            region.file.read_exact_at(&mut bytes, region.position).unwrap();
+            let bytes = read_region(&region);
             for batch in Batches::new(&bytes) {
                 let batch = batch.unwrap();
                 assert!(
@@ -201,10 +192,7 @@ fn the_latest_value_of_each_key_stays_at_its_offset() {
 fn compressed_batches_are_rewritten_only_if_they_change() {
     for kind in CompressionType::ALL {
         let mut fixture = Fixture::new();
-        let spec = BatchSpec {
-            compression: Compression::with_default_level(kind),
-            ..BatchSpec::default()
-        };
+        let spec = batches::compressed(Compression::with_default_level(kind));
         let unchanged = batch(spec, NOW, &["a=1", "b=1"]);
         fixture.append(unchanged.clone());
         fixture.append(batch(spec, NOW, &["c=1", "d=1"]));
@@ -386,7 +374,7 @@ fn a_producer_keeps_its_sequence_after_all_its_records_are_superseded() {
     fixture.reopen();
     fixture.produce(7, 2, &["c=1"]);
     let mut gap = batch(producer_spec(7, 9, false), NOW, &["c=2"]);
-    let rejected = fixture.log.append_as_leader(&mut gap, leader(AppendOrigin::Client));
+    let rejected = fixture.log.append_from_client(&mut gap);
     assert!(matches!(rejected, Err(LogError::OutOfOrderSequence(_))), "{rejected:?}");
 }
 
@@ -477,11 +465,7 @@ fn segments_are_not_merged_if_relative_offsets_would_overflow() {
     let mut fixture = Fixture::new();
     let far = [0, 1, i64::from(i32::MAX) + 10, 3 * i64::from(i32::MAX)];
     for (number, offset) in far.into_iter().enumerate() {
-        let spec = BatchSpec {
-            base_offset: Offset(offset),
-            leader_epoch: LeaderEpoch(0),
-            ..BatchSpec::default()
-        };
+        let spec = batches::replicated(Offset(offset), 0);
         let copied = batch(spec, NOW, &[&format!("{number}=1")]);
         fixture.log.append_as_follower(&copied, LeaderEpoch(0)).unwrap();
         fixture.log.roll().unwrap();
@@ -660,11 +644,8 @@ fn open(disk: &SimDisk, clock: &SimClock, config: &LogConfig, state: OpenState) 
 
 fn producer_spec(producer: i64, sequence: i32, is_transactional: bool) -> BatchSpec {
     BatchSpec {
-        producer_id: ProducerId(producer),
-        producer_epoch: ProducerEpoch(0),
-        base_sequence: Sequence(sequence),
         is_transactional,
-        ..BatchSpec::default()
+        ..batches::idempotent(producer, 0, sequence)
     }
 }
 
@@ -694,10 +675,9 @@ fn a_full_disk_aborts_the_round_and_leaves_no_files() {
     fixture.put(&["a=2"]);
     fixture.log.roll().unwrap();
     let mut cleaning = fixture.start(MAP_BYTES);
-    fixture.disk.inject(Fault {
-        path_contains: ".cleaned".to_owned(),
-        ..Fault::once(DiskOp::Write, FaultKind::NoSpace)
-    });
+    fixture
+        .disk
+        .inject(Fault::once(DiskOp::Write, FaultKind::NoSpace).on_path(".cleaned"));
     let error = loop {
         match cleaning.advance(1 << 20) {
             Ok(CleaningStep::Progress(_)) => {}
@@ -731,11 +711,11 @@ fn a_swap_without_file_descriptors_completes_or_rolls_back() {
             }
         };
         // Make the operation fail twice, because the log closes idle files and retries once.
-        fixture.disk.inject(Fault {
-            after,
-            times: 2,
-            ..Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
-        });
+        fixture.disk.inject(
+            Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)
+                .after(after)
+                .times(2),
+        );
         let replaced = fixture.log.replace_segments(segment);
         fixture.disk.clear_faults();
         assert_eq!(replaced.is_ok(), after > 0, "{after}: {replaced:?}");

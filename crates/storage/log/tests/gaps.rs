@@ -4,14 +4,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk};
 use klamm_io::{Disk, OpenMode};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{LogConfig, LogEnd, LogError, OpenState, PartitionLog, Result};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_records::BatchBuilder;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
-use crate::simulated::env;
+use crate::simulated::{after_crash, after_shutdown, env};
 
 const DIR: &str = "/logs/orders-0";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -24,12 +25,8 @@ fn open(disk: &SimDisk, state: OpenState) -> Result<PartitionLog> {
         is_compact: true,
         ..LogConfig::default()
     };
-    PartitionLog::open(
-        env(disk, &SimClock::manual(NOW)),
-        Path::new(DIR),
-        Arc::new(config),
-        state,
-    )
+    let env = env(disk, &SimClock::manual(NOW));
+    PartitionLog::open(env, Path::new(DIR), Arc::new(config), state)
 }
 
 /// Returns a disk with a closed log that has two batches per segment. Each batch is given as (offset, leader epoch).
@@ -37,11 +34,7 @@ fn disk_with(batches: &[(i64, i32)]) -> SimDisk {
     let disk = SimDisk::new(1);
     let mut log = open(&disk, OpenState::default()).unwrap();
     for (offset, epoch) in batches {
-        let mut builder = BatchBuilder::new(BatchSpec {
-            base_offset: Offset(*offset),
-            leader_epoch: LeaderEpoch(*epoch),
-            ..BatchSpec::default()
-        });
+        let mut builder = BatchBuilder::new(batches::replicated(Offset(*offset), *epoch));
         builder.push(NOW, None, Some(&[7; 400]));
         log.append_as_follower(&builder.build(), LeaderEpoch(i32::MAX)).unwrap();
     }
@@ -52,10 +45,7 @@ fn disk_with(batches: &[(i64, i32)]) -> SimDisk {
 }
 
 fn unclean(recovery_point: i64) -> OpenState {
-    OpenState {
-        recovery_point: Offset(recovery_point),
-        ..OpenState::default()
-    }
+    after_crash(Offset(recovery_point))
 }
 
 const WITH_GAPS: [(i64, i32); 5] = [(0, 0), (1, 0), (9, 0), (10, 0), (20, 0)];
@@ -189,11 +179,7 @@ fn a_violated_invariant_stops_the_log_and_changes_nothing() {
 #[test]
 fn a_follower_rejects_batches_whose_offsets_run_backward() {
     let batch = |base_offset, records| {
-        let mut builder = BatchBuilder::new(BatchSpec {
-            base_offset: Offset(base_offset),
-            leader_epoch: LeaderEpoch(0),
-            ..BatchSpec::default()
-        });
+        let mut builder = BatchBuilder::new(batches::replicated(Offset(base_offset), 0));
         (0..records).for_each(|_| builder.push(NOW, None, Some(&[7; 400])));
         builder.build()
     };
@@ -240,11 +226,7 @@ fn a_stale_clean_shutdown_marker_loses_no_leader_epoch() {
     new.replace(&checkpoint, &old.read(&checkpoint).unwrap()).unwrap();
     // The second startup trusts the leader epoch checkpoint that the first startup wrote.
     for recovery_point in [1, 4] {
-        let state = OpenState {
-            is_clean: true,
-            recovery_point: Offset(recovery_point),
-            ..OpenState::default()
-        };
+        let state = after_shutdown(Offset(recovery_point));
         let log = open(&new, state).unwrap();
         let epochs = [0, 1, 2, 3].map(|offset| log.epochs().epoch_for_offset(Offset(offset)).unwrap().0);
         assert_eq!(epochs, [0, 2, 2, 5]);

@@ -3,22 +3,20 @@
 use std::path::Path;
 use std::time::Duration;
 
+use klamm_builders::batches;
 use klamm_io::{Disk, OpenMode};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, PartitionLog, ReadStart};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_log::{FetchIsolation, LogConfig, PartitionLog, ReadStart};
 use klamm_types::{Offset, Timestamp};
 
-use crate::simulated::{leader, new_log};
+use crate::simulated::{AppendFrom, new_log};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const BATCH_BYTES: u64 = 10_000;
 
 fn append(log: &mut PartitionLog, batches: usize) {
     for _ in 0..batches {
-        let mut builder = BatchBuilder::new(BatchSpec::default());
-        builder.push(NOW, None, Some(&[7; BATCH_BYTES as usize]));
-        log.append_as_leader(&mut builder.build(), leader(AppendOrigin::Client))
-            .unwrap();
+        let mut batch = batches::keyless(NOW, &[7; BATCH_BYTES as usize]);
+        log.append_from_client(&mut batch).unwrap();
     }
 }
 
