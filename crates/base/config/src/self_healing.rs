@@ -9,7 +9,8 @@ pub struct SelfHealingConfig {
     pub is_enabled: bool,
     /// `None` if only the session timeout applies to a silent broker.
     pub silence_timeout: Option<Duration>,
-    /// `None` if only `replica.lag.time.max.ms` applies to a stalled follower.
+    /// `None` if only `replica.lag.time.max.ms` applies to a stalled follower. The value is in whole seconds, because the
+    /// leader checks once a second.
     pub stall_timeout: Option<Duration>,
     /// The period within which a healthy follower fetches several times.
     pub fetch_period: Duration,
@@ -30,8 +31,23 @@ impl SelfHealingConfig {
                 keys::KLAMM_SELF_HEALING_SILENCE_MS,
                 keys::BROKER_SESSION_TIMEOUT_MS.name(),
             ),
-            stall_timeout: stall_timeout.map(|timeout| timeout.max(fetch_period)),
+            stall_timeout: stall_timeout.map(|timeout| round_up_to_seconds(timeout.max(fetch_period))),
             fetch_period,
         }
+    }
+}
+
+fn round_up_to_seconds(duration: Duration) -> Duration {
+    Duration::from_secs(duration.as_secs() + u64::from(duration.subsec_nanos() > 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounding_never_shortens_the_stall_timeout() {
+        let rounded = [3000, 3001, 3999].map(|ms| round_up_to_seconds(Duration::from_millis(ms)));
+        assert_eq!(rounded, [3, 4, 4].map(Duration::from_secs));
     }
 }

@@ -51,8 +51,9 @@ keys! {
     /// The controller fences a Klamm broker that sends neither a heartbeat nor a metadata fetch for this long. The default
     /// does not apply if the controller sets broker.session.timeout.ms.
     KLAMM_SELF_HEALING_SILENCE_MS: i32 = low("klamm.self.healing.silence.ms", "2500").at_least(2500).internal();
-    /// A Klamm follower counts as stalled if writes wait for it and it makes no progress for this long. The default does
-    /// not apply if the leader sets replica.lag.time.max.ms.
+    /// A Klamm follower leaves the ISR if writes wait for it and it makes no progress for this long, and is excluded if its
+    /// repeated delays add up to half of this time. A leader, even an idle one, hands over if no follower replicates for this
+    /// long. Rounded up to seconds. The default does not apply if the leader sets replica.lag.time.max.ms.
     KLAMM_SELF_HEALING_STALL_MS: i32 = low("klamm.self.healing.stall.ms", "5000").at_least(3000).internal();
     /// A starting broker exits if it cannot register with the controller within this time.
     INITIAL_BROKER_REGISTRATION_TIMEOUT_MS: i32 = medium("initial.broker.registration.timeout.ms", "60000");
