@@ -1,94 +1,157 @@
 //! Tracks whether the fetch requests of each Klamm follower arrive on time, without visiting any partition.
+//!
+//! Recording a fetch takes no lock, and under load it rarely writes to shared memory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use klamm_io::Monotonic;
 use klamm_types::{BrokerEpoch, NodeId};
+use parking_lot::Mutex;
 
 use crate::partition::ActiveBrokers;
 
 #[derive(Debug, Default)]
 pub(crate) struct FollowerContacts {
-    followers: BTreeMap<NodeId, Contact>,
-    /// The number of checks since the last fetch at which all followers were overdue.
-    silent_checks: u64,
-    /// The number of partitions that this broker led at the last check.
-    leaderships: usize,
+    /// Replaced only at the first fetch of a broker incarnation.
+    followers: ArcSwap<BTreeMap<NodeId, Arc<Contact>>>,
+    /// Only the periodic check takes this lock.
+    silence: Mutex<Silence>,
 }
 
+/// The fetch times of one broker incarnation, on their own cache lines.
 #[derive(Debug)]
+#[repr(align(128))]
 struct Contact {
     epoch: BrokerEpoch,
     /// The time at which the maximum wait of the last fetch expires, so that the next fetch is due.
-    due_at: Monotonic,
-    /// The arrival time of the last late fetch.
-    late_at: Option<Monotonic>,
+    due_at: AtomicU64,
+    /// The time until which the last late fetch counts as recent.
+    late_until: AtomicU64,
 }
 
-impl Contact {
-    /// Returns whether the next fetch is late. After a long gap, the broker has probably stopped following this one.
-    fn is_late(&self, now: Monotonic) -> bool {
-        (LATENESS_MIN..LATENESS_MEMORY).contains(&now.since(self.due_at))
-    }
+#[derive(Debug, Default)]
+struct Silence {
+    /// The number of checks since the last fetch at which all followers were overdue.
+    checks: u64,
+    /// The number of partitions that this broker led at the last check.
+    leaderships: usize,
+    /// The latest due time of any follower at the last check. A fetch that ends a silence advances it.
+    due_at: Option<Monotonic>,
 }
 
 impl FollowerContacts {
     pub(crate) fn is_empty(&self) -> bool {
-        self.followers.is_empty()
+        self.followers.load().is_empty()
     }
 
-    pub(crate) fn record_fetch(&mut self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration, now: Monotonic) {
-        let mut contact = Contact {
-            epoch,
-            due_at: now.plus(max_wait),
-            late_at: None,
-        };
-        if let Some(known) = self.followers.get(&replica).filter(|known| known.epoch == epoch) {
-            contact.due_at = contact.due_at.max(known.due_at);
-            contact.late_at = known.is_late(now).then_some(now).or(known.late_at);
+    pub(crate) fn record_fetch(&self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration, now: Monotonic) {
+        let due_at = Monotonic(
+            now.plus(max_wait)
+                .0
+                .div_ceil(RESOLUTION_NS)
+                .saturating_mul(RESOLUTION_NS),
+        );
+        let followers = self.followers.load();
+        match followers.get(&replica).filter(|known| known.epoch == epoch) {
+            Some(known) => known.record_fetch(due_at, now),
+            None => self.insert(replica, epoch, due_at),
         }
-        self.followers.insert(replica, contact);
-        self.silent_checks = 0;
+    }
+
+    /// Adds an incarnation. If two first fetches race, the due time of either one applies until the next fetch.
+    fn insert(&self, replica: NodeId, epoch: BrokerEpoch, due_at: Monotonic) {
+        let contact = Arc::new(Contact {
+            epoch,
+            due_at: AtomicU64::new(due_at.0),
+            late_until: AtomicU64::new(0),
+        });
+        self.followers.rcu(|current| {
+            let mut followers = BTreeMap::clone(current);
+            followers.insert(replica, contact.clone());
+            followers
+        });
     }
 
     /// Returns the active brokers whose current incarnation is known to run Klamm.
     pub(crate) fn monitored(&self, active: &ActiveBrokers) -> BTreeSet<NodeId> {
-        let followers = self.followers.iter();
-        let current = followers.filter(|(id, contact)| active.get(*id) == Some(&contact.epoch));
+        let followers = self.followers.load();
+        let current = followers
+            .iter()
+            .filter(|(id, contact)| active.get(*id) == Some(&contact.epoch));
         current.map(|(id, _)| *id).collect()
     }
 
     /// Returns each follower's broker epoch, and the time by which its next fetch is overdue.
     pub(crate) fn overdue(&self, now: Monotonic) -> BTreeMap<NodeId, (BrokerEpoch, Duration)> {
-        let followers = self.followers.iter();
+        let followers = self.followers.load();
         followers
-            .map(|(id, contact)| (*id, (contact.epoch, now.since(contact.due_at))))
+            .iter()
+            .map(|(id, contact)| (*id, (contact.epoch, now.since(contact.due_at()))))
             .collect()
     }
 
     /// Returns the followers that recently had a late fetch.
     pub(crate) fn late(&self, now: Monotonic) -> BTreeSet<NodeId> {
-        let is_recent = |at: Monotonic| now.since(at) < LATENESS_MEMORY;
-        let followers = self.followers.iter();
-        let late = followers.filter(|(_, contact)| contact.is_late(now) || contact.late_at.is_some_and(is_recent));
+        let followers = self.followers.load();
+        let late = followers.iter().filter(|(_, contact)| contact.was_recently_late(now));
         late.map(|(id, _)| *id).collect()
     }
 
     /// Counts one check, and returns the number of consecutive checks without any fetch. A change of `leaderships` restarts
     /// the count, because the followers may have had nothing to fetch before.
-    pub(crate) fn count_silence(&mut self, now: Monotonic, leaderships: usize) -> u64 {
-        let is_unchanged = std::mem::replace(&mut self.leaderships, leaderships) == leaderships;
-        let is_silent = self.followers.len() > 1 && self.followers.values().all(|contact| contact.due_at < now);
-        self.silent_checks = if is_unchanged && is_silent && leaderships > 0 {
-            self.silent_checks + 1
-        } else {
+    pub(crate) fn count_silence(&self, now: Monotonic, leaderships: usize) -> u64 {
+        let followers = self.followers.load();
+        let due_at = followers.values().map(|contact| contact.due_at()).max();
+        let is_silent = followers.len() > 1 && leaderships > 0 && due_at < Some(now);
+        let mut silence = self.silence.lock();
+        let checks = if !is_silent || silence.leaderships != leaderships {
             0
+        } else if silence.due_at == due_at {
+            silence.checks + 1
+        } else {
+            1
         };
-        self.silent_checks
+        *silence = Silence {
+            checks,
+            leaderships,
+            due_at,
+        };
+        checks
     }
 }
 
+impl Contact {
+    fn record_fetch(&self, due_at: Monotonic, now: Monotonic) {
+        if self.is_late(now) {
+            self.late_until
+                .fetch_max(now.plus(LATENESS_MEMORY).0, Ordering::Relaxed);
+        }
+        // Load first, because a store on every fetch would move the cache line between the request threads.
+        if due_at > self.due_at() {
+            self.due_at.fetch_max(due_at.0, Ordering::Relaxed);
+        }
+    }
+
+    fn due_at(&self) -> Monotonic {
+        Monotonic(self.due_at.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether the next fetch is late. After a long gap, the broker has probably stopped following this one.
+    fn is_late(&self, now: Monotonic) -> bool {
+        (LATENESS_MIN..LATENESS_MEMORY).contains(&now.since(self.due_at()))
+    }
+
+    fn was_recently_late(&self, now: Monotonic) -> bool {
+        self.is_late(now) || now.0 < self.late_until.load(Ordering::Relaxed)
+    }
+}
+
+/// Due times are rounded up to 10 ms, so that they change at most that often.
+const RESOLUTION_NS: u64 = 10_000_000;
 /// Slightly less than Linux's minimum TCP retransmission timeout.
 const LATENESS_MIN: Duration = Duration::from_millis(150);
 const LATENESS_MEMORY: Duration = Duration::from_secs(10);
@@ -101,29 +164,51 @@ mod tests {
         Monotonic::default().plus(Duration::from_secs(seconds))
     }
 
-    fn fetch(contacts: &mut FollowerContacts, replica: i32, seconds: u64) {
+    fn fetch(contacts: &FollowerContacts, replica: i32, seconds: u64) {
         contacts.record_fetch(NodeId(replica), BrokerEpoch(1), Duration::from_secs(2), at(seconds));
     }
 
     #[test]
     fn silence_counts_only_while_all_fetches_are_overdue() {
-        let mut contacts = FollowerContacts::default();
-        fetch(&mut contacts, 2, 0);
-        fetch(&mut contacts, 3, 1);
+        let contacts = FollowerContacts::default();
+        fetch(&contacts, 2, 0);
+        fetch(&contacts, 3, 1);
         let counts = [2, 3, 4, 60].map(|second| contacts.count_silence(at(second), 1));
         assert_eq!(counts, [0, 0, 1, 2], "a pause of this process counts once");
-        fetch(&mut contacts, 2, 60);
+        fetch(&contacts, 2, 60);
         assert_eq!(contacts.count_silence(at(63), 1), 1);
         assert_eq!(contacts.count_silence(at(64), 2), 0);
     }
 
     #[test]
     fn a_late_fetch_is_remembered_for_a_limited_time() {
-        let mut contacts = FollowerContacts::default();
+        let contacts = FollowerContacts::default();
         for (replica, second) in [(2, 0), (3, 0), (3, 2), (2, 3)] {
-            fetch(&mut contacts, replica, second);
+            fetch(&contacts, replica, second);
         }
         assert_eq!(contacts.late(at(4)), BTreeSet::from([NodeId(2)]));
         assert!(contacts.late(at(20)).is_empty());
+    }
+
+    #[test]
+    fn concurrent_fetches_need_no_lock_and_keep_the_latest_due_time() {
+        let contacts = &FollowerContacts::default();
+        fetch(contacts, 0, 0);
+        let _check = contacts.silence.lock();
+        std::thread::scope(|scope| {
+            for thread in 0..4_i32 {
+                scope.spawn(move || {
+                    for step in 1..=50_i32 {
+                        let number = 4 * step - thread;
+                        fetch(contacts, number, 200);
+                        fetch(contacts, 0, u64::from(number.unsigned_abs()));
+                    }
+                });
+            }
+        });
+        let expected: BTreeMap<_, _> = (0..=200)
+            .map(|id| (NodeId(id), (BrokerEpoch(1), Duration::from_secs(1))))
+            .collect();
+        assert_eq!(contacts.overdue(at(203)), expected);
     }
 }

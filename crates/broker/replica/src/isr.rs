@@ -45,7 +45,7 @@ pub struct IsrTracker {
     /// broker leads.
     pending: Mutex<BTreeMap<(Uuid, PartitionId), IsrChange>>,
     has_pending: Notify,
-    contacts: Mutex<FollowerContacts>,
+    contacts: FollowerContacts,
     /// The result of the last [`FollowerContacts::count_silence`].
     silent_checks: AtomicU64,
     /// Whether the last check found that no in-sync follower fetches.
@@ -73,7 +73,7 @@ impl IsrTracker {
             throttles: throttles.clone(),
             pending: Mutex::default(),
             has_pending: Notify::new(),
-            contacts: Mutex::default(),
+            contacts: FollowerContacts::default(),
             silent_checks: AtomicU64::default(),
             is_unfollowed: AtomicBool::default(),
             packet_loss: Mutex::default(),
@@ -129,12 +129,12 @@ impl IsrTracker {
     pub fn record_klamm_follower(&self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration) {
         if self.cluster.active_brokers().get(&replica) == Some(&epoch) {
             let now = self.context.io.clock.monotonic();
-            self.contacts.lock().record_fetch(replica, epoch, max_wait, now);
+            self.contacts.record_fetch(replica, epoch, max_wait, now);
         }
     }
 
     pub fn has_klamm_followers(&self) -> bool {
-        !self.contacts.lock().is_empty()
+        !self.contacts.is_empty()
     }
 
     /// Returns whether [`Self::check_delays`] has partitions to sample.
@@ -160,7 +160,7 @@ impl IsrTracker {
                 }
             }
         }
-        let overdue = self.contacts.lock().overdue(now);
+        let overdue = self.contacts.overdue(now);
         let checks_max = stall_timeout.as_secs() * u64::from(DELAY_CHECKS_PER_SECOND) / 2;
         let mut delays = self.delays.lock();
         let excluded = delays.check(&samples, &overdue, checks_max);
@@ -203,12 +203,12 @@ impl IsrTracker {
     pub fn start_stall_check(&self, checks_max: u64) -> bool {
         let now = self.context.io.clock.monotonic();
         let leaderships = self.context.work.count(Count::Leaders);
-        let silent_checks = self.contacts.lock().count_silence(now, leaderships);
+        let silent_checks = self.contacts.count_silence(now, leaderships);
         self.silent_checks.store(silent_checks, Ordering::Relaxed);
         if silent_checks <= checks_max {
             self.is_unfollowed.store(false, Ordering::Relaxed);
         }
-        if self.contacts.lock().late(now).len() > 1 {
+        if self.contacts.late(now).len() > 1 {
             return true;
         }
         self.packet_loss.lock().record(None);
@@ -227,8 +227,8 @@ impl IsrTracker {
     /// Checks whether followers are stalled or this leader is unreachable, after `checks_max` checks with the same symptom.
     /// Takes partition locks.
     pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration) -> StallVerdict {
-        let monitored = self.contacts.lock().monitored(&self.cluster.active_brokers());
-        let mut late = self.contacts.lock().late(self.context.io.clock.monotonic());
+        let monitored = self.contacts.monitored(&self.cluster.active_brokers());
+        let mut late = self.contacts.late(self.context.io.clock.monotonic());
         late.retain(|replica| monitored.contains(replica));
         let counters = if late.len() > 1 {
             TcpCounters::read(&*self.context.io.disk)
