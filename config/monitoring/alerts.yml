@@ -50,6 +50,27 @@ groups:
         annotations:
           summary: The controller moved leadership away from a broker that was silent or could not lead.
           action: Search the controller's log for "Fencing broker" and "Demoting broker", and check that broker's network and disks.
+      - alert: BrokerIsolated
+        expr: klamm_broker_isolated > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches no other node, so writes to it with acks=1 can be lost."
+          action: Repair the broker's network. If the other nodes are running, stop the broker until then.
+      - alert: BrokerUnreachable
+        expr: klamm_broker_unreachable > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The other brokers cannot replicate from {{ $labels.instance }}."
+          action: Check the firewall rules, the MTU and the advertised address of its inter-broker listener.
+      - alert: FollowerExcluded
+        expr: klamm_replica_excluded_followers > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps a slow follower out of its ISRs."
+          action: Search this broker's log for "excluding a follower", and check that follower's disks and network path.
       - alert: BrokerFenced
         expr: max by (job) (kafka_controller_kafkacontroller_fencedbrokercount) > 0
         for: 10m

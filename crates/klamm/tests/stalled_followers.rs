@@ -80,6 +80,7 @@ fn leadership_returns_only_after_a_follower_reaches_the_broker() {
                 .await;
             let health = HealthReport::of(&response.unwrap()).unwrap();
             assert_eq!(health.impairment.is_some(), is_impaired, "{health:?}");
+            assert_eq!(cluster.metric(1, "klamm_broker_unreachable"), i64::from(is_impaired));
             simulation.net.heal();
         }
     });
@@ -138,7 +139,9 @@ fn a_follower_that_repeatedly_delays_commits_is_excluded_until_it_keeps_up() {
         }
         sleep_seconds(5).await;
         assert_eq!(leader_and_isr_size(&cluster).await, (1, 2));
+        assert_eq!(cluster.metric(1, "klamm_replica_excluded_followers"), 1);
         sleep_seconds(10).await;
+        assert_eq!(cluster.metric(1, "klamm_replica_excluded_followers"), 0);
         assert_eq!(leader_and_isr_size(&cluster).await, (1, 3));
     });
 }
@@ -164,6 +167,20 @@ fn a_leader_with_late_fetches_hands_over_only_if_its_host_loses_packets() {
             };
             tokio::join!(count_segments, delay_fetches);
             assert_eq!(leader_and_isr_size(&cluster).await.0, leader);
+        }
+    });
+}
+
+#[test]
+fn a_metric_reports_an_isolated_broker() {
+    sim::run(1, |simulation| async move {
+        let cluster = start_cluster(&simulation).await;
+        let others = [0_usize, 2, 3].map(|id| cluster.hosts[id].ip);
+        simulation.net.partition(&[cluster.hosts[1].ip], &others);
+        for expected in [1, 0] {
+            sleep_seconds(25).await;
+            assert_eq!(cluster.metric(1, "klamm_broker_isolated"), expected);
+            simulation.net.heal();
         }
     });
 }

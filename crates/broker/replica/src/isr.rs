@@ -94,6 +94,16 @@ impl IsrTracker {
         self.pending.lock().len()
     }
 
+    /// Returns the number of active brokers that are excluded from this leader's ISRs.
+    pub(crate) fn excluded_count(&self) -> usize {
+        let active = self.cluster.active_brokers();
+        let excluded = self.excluded.load();
+        excluded
+            .iter()
+            .filter(|(id, epoch)| active.get(*id) == Some(*epoch))
+            .count()
+    }
+
     /// Records a follower's fetch positions. Call this once per partition, before reading. If a partition gets an error,
     /// return that error in the fetch response. `clock` belongs to the request's fetch session, if the request has a
     /// session.

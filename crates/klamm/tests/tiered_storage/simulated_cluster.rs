@@ -294,7 +294,7 @@ impl Cluster {
     }
 
     /// Returns the largest value among a broker's samples of a metric.
-    pub(super) fn metric(&self, id: usize, name: &str) -> i64 {
+    pub(crate) fn metric(&self, id: usize, name: &str) -> i64 {
         let samples = self.hosts[id].io().metrics.list().into_iter();
         let values = samples
             .filter(|sample| sample.metric.name == name)

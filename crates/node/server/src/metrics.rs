@@ -269,6 +269,9 @@ metrics! {
     BROKER_STATE "kafka_server_kafkaserver_brokerstate"
         Some("kafka.server:type=KafkaServer,name=BrokerState"),
         "Broker state: 2 recovering logs, 3 running, 6 pending controlled shutdown, 7 shutting down";
+    BROKER_ISOLATED "klamm_broker_isolated" None, "1 if this broker reaches neither an active controller nor another broker";
+    BROKER_UNREACHABLE "klamm_broker_unreachable" None,
+        "1 from this broker's request to hand over leadership until one of its former followers reaches it";
     THROTTLE_FACTOR "io_strimzi_kafka_quotas_throttlefactor_throttlefactor"
         Some("io.strimzi.kafka.quotas:type=ThrottleFactor,name=ThrottleFactor"),
         "Factor for the static produce quota; 0 while a log directory in the cluster has reached its storage limit";

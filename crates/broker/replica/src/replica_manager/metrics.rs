@@ -26,6 +26,7 @@ impl Collect for ReplicaManager {
             (&UNCLEANABLE, self.maintenance.cleaner.uncleanable_count()),
             (&DAMAGED, self.maintenance.scrubber.damaged_count()),
             (&ISR_CHANGES, self.isr.pending_count()),
+            (&EXCLUDED_FOLLOWERS, self.isr.excluded_count()),
             (&OPEN_FILES, self.context.open_files.count()),
             (&OPEN_FILES_MAX, self.context.open_files.files_max()),
             (&TAIL_CACHE, self.context.tail_cache().size_bytes()),
@@ -308,6 +309,8 @@ metrics! {
         "ISR expansions requested by this broker as leader";
     ISR_CHANGES "klamm_replica_isr_changes_wanted" None,
         "Partitions led by this broker with an ISR change that has not been sent to the controller yet";
+    EXCLUDED_FOLLOWERS "klamm_replica_excluded_followers" None,
+        "Brokers that this leader keeps out of its ISRs because they repeatedly delay commits";
     TAIL_CACHE "klamm_log_tail_cache_bytes" None, "Memory that caches recent small batches";
     TAIL_CACHE_MAX "klamm_log_tail_cache_max_bytes" None, "Maximum memory for caching recent small batches";
     OPEN_FILES "klamm_log_open_files" None, "Number of open log files";

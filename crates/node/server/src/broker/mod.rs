@@ -239,6 +239,13 @@ impl Collect for BrokerState {
         }
         let state = self.lifecycle.status().state as i64;
         samples.push(Sample::gauge(&metrics::BROKER_STATE, Vec::new(), state));
+        let session = self.lifecycle.session();
+        for (metric, reason) in [
+            (&metrics::BROKER_ISOLATED, session.isolation()),
+            (&metrics::BROKER_UNREACHABLE, session.demotion()),
+        ] {
+            samples.push(Sample::gauge(metric, Vec::new(), reason.is_some().into()));
+        }
     }
 }
 
