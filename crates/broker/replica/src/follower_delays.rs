@@ -28,6 +28,8 @@ pub(crate) struct LagSample {
 #[derive(Debug, Default)]
 pub(crate) struct DelayDetector {
     followers: BTreeMap<NodeId, (BrokerEpoch, DelayHistory)>,
+    /// The number of checks that were skipped since the last samples.
+    skipped_checks: u64,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +51,14 @@ struct DelayHistory {
 }
 
 impl DelayDetector {
+    /// Starts a check, and returns whether it may sample this many partitions. Otherwise the check is skipped, and the next
+    /// samples also count for it.
+    pub(crate) fn start_check(&mut self, partitions: usize) -> bool {
+        let is_due = partitions as u64 <= (self.skipped_checks + 1) * PARTITIONS_PER_CHECK_MAX;
+        self.skipped_checks += u64::from(!is_due);
+        is_due
+    }
+
     /// Evaluates one round of samples and returns the excluded followers. `overdue` lists the Klamm followers. One is
     /// excluded after it has delayed commits for about `checks_max` checks in total.
     pub(crate) fn check(
@@ -59,6 +69,7 @@ impl DelayDetector {
     ) -> BTreeMap<NodeId, BrokerEpoch> {
         let mut excluded = BTreeMap::new();
         let mut is_another_stalled = false;
+        let checks = std::mem::take(&mut self.skipped_checks) + 1;
         for (&replica, &(epoch, overdue)) in overdue {
             let (known_epoch, history) = self
                 .followers
@@ -72,11 +83,11 @@ impl DelayDetector {
                 .filter(|sample| sample.replica == replica)
                 .copied()
                 .collect();
-            history.record_positions(&own);
+            history.record_positions(&own, checks);
             if history.remaining_checks > 0 {
-                history.update_backoff(overdue);
+                history.update_backoff(overdue, checks);
             } else {
-                history.update_score(&own, checks_max);
+                history.update_score(&own, checks, checks_max);
             }
             if history.remaining_checks > 0 {
                 excluded.insert(replica, epoch);
@@ -100,10 +111,10 @@ impl DelayDetector {
 }
 
 impl DelayHistory {
-    fn record_positions(&mut self, samples: &[LagSample]) {
+    fn record_positions(&mut self, samples: &[LagSample], checks: u64) {
         let positions: BTreeSet<_> = samples.iter().map(|sample| sample.position).collect();
         if !self.positions.is_empty() && self.positions.is_subset(&positions) {
-            self.unchanged_checks += 1;
+            self.unchanged_checks += checks;
         } else {
             let bytes: u64 = samples.iter().map(|sample| sample.bytes + PARTITION_COST_BYTES).sum();
             self.unchanged_checks = 0;
@@ -117,20 +128,20 @@ impl DelayHistory {
         self.unchanged_checks.saturating_sub(self.transfer_checks)
     }
 
-    fn update_score(&mut self, samples: &[LagSample], checks_max: u64) {
-        self.checks_since_exclusion += 1;
+    fn update_score(&mut self, samples: &[LagSample], checks: u64, checks_max: u64) {
+        self.checks_since_exclusion += checks;
         let blocking = || {
             samples
                 .iter()
                 .filter(|sample| sample.blocks_commits && sample.is_outlier)
         };
         if self.delayed_checks() == 0 || blocking().next().is_none() {
-            self.score = self.score.saturating_sub(1);
+            self.score = self.score.saturating_sub(checks);
             return;
         }
         // A single pause of an ISR member cannot reach the limit, because the stall timeout applies to it.
         if 3 * self.delayed_checks() <= 2 * checks_max || blocking().any(|sample| !sample.is_in_isr) {
-            self.score += DELAY_WEIGHT;
+            self.score += DELAY_WEIGHT * checks.min(self.delayed_checks());
         }
         if self.score >= checks_max * DELAY_WEIGHT {
             if std::mem::take(&mut self.checks_since_exclusion) > BACKOFF_MEMORY_CHECKS {
@@ -142,16 +153,18 @@ impl DelayHistory {
         }
     }
 
-    fn update_backoff(&mut self, overdue: Duration) {
+    fn update_backoff(&mut self, overdue: Duration, checks: u64) {
         // An overdue fetch reveals the fault while no records are written.
         if self.delayed_checks() > 0 || (self.positions.is_empty() && overdue > OVERDUE_MAX) {
-            self.remaining_checks = (self.remaining_checks + DELAY_WEIGHT).min(self.backoff_checks);
+            self.remaining_checks = (self.remaining_checks + DELAY_WEIGHT * checks).min(self.backoff_checks);
         } else if self.unchanged_checks == 0 {
-            self.remaining_checks -= 1;
+            self.remaining_checks = self.remaining_checks.saturating_sub(checks);
         }
     }
 }
 
+/// The limit on the average number of partitions that a check samples, each under its lock.
+const PARTITIONS_PER_CHECK_MAX: u64 = 500;
 /// One delayed check outweighs this many prompt ones.
 const DELAY_WEIGHT: u64 = 8;
 /// A follower that copies 1 MiB per second is busy and not delayed.
@@ -242,5 +255,21 @@ mod tests {
         assert!(check(&mut detector, &[], 1));
         let restarted = BTreeMap::from([(NodeId(2), (BrokerEpoch(2), Duration::ZERO))]);
         assert!(detector.check(&[], &restarted, 10).is_empty());
+    }
+
+    #[test]
+    fn many_partitions_are_sampled_less_often_without_a_longer_backoff() {
+        for (partitions, expected_scans) in [(500, 40), (501, 20), (10_000, 2)] {
+            let mut detector = DelayDetector::default();
+            assert!(repeat_delays(&mut detector, LAG, 2));
+            let mut scans = 0;
+            for number in 1..=BACKOFF_CHECKS_MIN {
+                if detector.start_check(partitions) {
+                    scans += 1;
+                    assert_eq!(check(&mut detector, &[], 1), number < BACKOFF_CHECKS_MIN);
+                }
+            }
+            assert_eq!(scans, expected_scans);
+        }
     }
 }

@@ -155,6 +155,9 @@ impl IsrTracker {
     /// Accumulates the time for which single followers delay commits, and excludes a follower from the ISRs once that time
     /// reaches half of `stall_timeout`. Takes partition locks if `samples_partitions` is set.
     pub fn check_delays(&self, stall_timeout: Duration, samples_partitions: bool) {
+        if !self.delays.lock().start_check(self.context.work.len(Work::IsrReview)) {
+            return;
+        }
         let now = self.context.io.clock.monotonic();
         let mut samples: Vec<LagSample> = Vec::new();
         let mut blocked = Vec::new();
