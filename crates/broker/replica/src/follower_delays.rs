@@ -48,6 +48,10 @@ struct DelayHistory {
     /// The number of prompt checks until the exclusion ends; zero if the follower is not excluded.
     remaining_checks: u64,
     checks_since_exclusion: u64,
+    /// The number of consecutive checks of the current exclusion without a delay above [`STEADY_DELAY_CHECKS_MAX`].
+    steady_checks: u64,
+    /// The delay that has proven to be this follower's normal latency. It applies until the next exclusion.
+    latency_checks: u64,
 }
 
 impl DelayDetector {
@@ -125,7 +129,8 @@ impl DelayHistory {
     }
 
     fn delayed_checks(&self) -> u64 {
-        self.unchanged_checks.saturating_sub(self.transfer_checks)
+        self.unchanged_checks
+            .saturating_sub(self.transfer_checks + self.latency_checks)
     }
 
     fn update_score(&mut self, samples: &[LagSample], checks: u64, checks_max: u64) {
@@ -150,12 +155,28 @@ impl DelayHistory {
             self.backoff_checks = (2 * self.backoff_checks).clamp(BACKOFF_CHECKS_MIN, BACKOFF_CHECKS_MAX);
             self.remaining_checks = self.backoff_checks;
             self.score = 0;
+            self.steady_checks = 0;
+            self.latency_checks = 0;
         }
     }
 
     fn update_backoff(&mut self, overdue: Duration, checks: u64) {
         // An overdue fetch reveals the fault while no records are written.
-        if self.delayed_checks() > 0 || (self.positions.is_empty() && overdue > OVERDUE_MAX) {
+        let delay = if self.positions.is_empty() {
+            overdue.as_millis() as u64 * u64::from(DELAY_CHECKS_PER_SECOND) / 1000
+        } else {
+            self.unchanged_checks.saturating_sub(self.transfer_checks)
+        };
+        self.steady_checks = if delay > STEADY_DELAY_CHECKS_MAX {
+            0
+        } else {
+            self.steady_checks + checks
+        };
+        if delay > 0 && self.steady_checks > BACKOFF_CHECKS_MAX {
+            // Heavy packet loss also causes long delays, so this follower is only distant.
+            self.latency_checks = STEADY_DELAY_CHECKS_MAX;
+        }
+        if delay > self.latency_checks {
             self.remaining_checks = (self.remaining_checks + DELAY_WEIGHT * checks).min(self.backoff_checks);
         } else if self.unchanged_checks == 0 {
             self.remaining_checks = self.remaining_checks.saturating_sub(checks);
@@ -174,7 +195,8 @@ const PARTITION_COST_BYTES: u64 = 4096;
 const BACKOFF_CHECKS_MIN: u64 = 10 * DELAY_CHECKS_PER_SECOND as u64;
 const BACKOFF_CHECKS_MAX: u64 = 8 * BACKOFF_CHECKS_MIN;
 const BACKOFF_MEMORY_CHECKS: u64 = 600 * DELAY_CHECKS_PER_SECOND as u64;
-const OVERDUE_MAX: Duration = Duration::from_millis(250);
+/// The longest delay that can be a follower's normal latency.
+const STEADY_DELAY_CHECKS_MAX: u64 = DELAY_CHECKS_PER_SECOND as u64;
 /// After this time without a fetch, a broker no longer counts as a follower.
 const ABSENCE_MAX: Duration = Duration::from_secs(600);
 
@@ -270,6 +292,24 @@ mod tests {
                 }
             }
             assert_eq!(scans, expected_scans);
+        }
+    }
+
+    #[test]
+    fn a_distant_follower_rejoins_and_stays_unless_it_also_has_long_delays() {
+        for has_long_delays in [false, true] {
+            let mut detector = DelayDetector::default();
+            let mut exclusions = Vec::new();
+            for round_trip in 1..=400_i64 {
+                let sample = LagSample {
+                    position: (Uuid::ZERO, PartitionId(0), Offset(round_trip)),
+                    ..LAG
+                };
+                let is_long = has_long_delays && round_trip % 50 == 0;
+                exclusions.push(check(&mut detector, &[sample], if is_long { 8 } else { 2 }));
+            }
+            assert!(exclusions[20]);
+            assert_eq!(exclusions[250..], [has_long_delays; 150]);
         }
     }
 }
