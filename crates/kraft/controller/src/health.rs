@@ -110,11 +110,7 @@ impl ClusterHealth {
         let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !request.want_fence;
         health.stalled_since = is_stalled.then_some(health.stalled_since.unwrap_or(now));
         health.requests_fencing = request.want_fence && (!is_fenced || health.has_open_incident);
-        if request
-            .unknown_tagged_fields
-            .iter()
-            .any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
-        {
+        if reports_unreachable(request) {
             health.unreachable_at = Some(now);
         }
         if health.has_open_incident {
@@ -243,6 +239,12 @@ impl ClusterHealth {
             is_within(health.unstable_at, period_ms, now) || is_within(health.unreachable_at, PROBATION_MS, now)
         })
     }
+}
+
+/// Returns whether the broker reports that its former followers cannot connect to it.
+pub(crate) fn reports_unreachable(heartbeat: &BrokerHeartbeatRequest) -> bool {
+    let mut fields = heartbeat.unknown_tagged_fields.iter();
+    fields.any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
 }
 
 fn unfenced_ids(cluster: &ClusterImage) -> impl Iterator<Item = NodeId> {

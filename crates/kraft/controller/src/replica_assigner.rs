@@ -96,12 +96,15 @@ impl<'a> ReplicaAssigner<'a> {
     }
 
     /// Returns the record for a new partition, with all active replicas in the ISR. The leader is the first active replica,
-    /// but brokers that are receiving metadata are preferred over brokers with stale metadata.
+    /// but brokers that are unreachable or have stale metadata come last.
     pub(crate) fn new_partition(&self, topic_id: Uuid, id: PartitionId, replicas: &[NodeId]) -> MetadataRecord {
         let image = self.image;
         let isr = self.active_replicas(replicas);
         let stale_brokers = self.sessions.stale_brokers();
-        let leader = isr.iter().min_by_key(|replica| stale_brokers.contains(*replica));
+        let unreachable = self.sessions.unreachable_brokers();
+        let leader = isr
+            .iter()
+            .min_by_key(|replica| (stale_brokers.contains(*replica), unreachable.contains(*replica)));
         let directories = replicas.iter().map(|replica| image.cluster.default_directory(*replica));
         let partition = PartitionRegistration {
             leader: leader.copied().unwrap_or(NodeId::NONE),

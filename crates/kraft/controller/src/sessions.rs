@@ -17,7 +17,7 @@ use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, NodeId, Offset, Timestamp};
 
 use crate::ControllerConfig;
-use crate::health::ClusterHealth;
+use crate::health::{ClusterHealth, reports_unreachable};
 use crate::request::{Connectivity, ConnectivityChange};
 
 #[derive(Clone, Debug)]
@@ -36,6 +36,8 @@ pub(crate) struct BrokerSessions {
     shutdown_offsets: BTreeMap<NodeId, Offset>,
     /// Brokers that should not lead but remain unfenced, because some partitions need them.
     stale_brokers: BTreeSet<NodeId>,
+    /// Brokers whose last heartbeat reported that their former followers cannot connect to them.
+    unreachable_brokers: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug)]
@@ -118,6 +120,7 @@ impl BrokerSessions {
             metadata_offsets: BTreeMap::new(),
             shutdown_offsets: BTreeMap::new(),
             stale_brokers: BTreeSet::new(),
+            unreachable_brokers: BTreeSet::new(),
         }
     }
 
@@ -127,6 +130,7 @@ impl BrokerSessions {
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
         self.stale_brokers.clear();
+        self.unreachable_brokers.clear();
     }
 
     /// Starts the broker sessions when this controller becomes active. Unfenced brokers are treated as if they had just
@@ -176,6 +180,11 @@ impl BrokerSessions {
             self.stale_brokers.insert(broker);
         } else {
             self.stale_brokers.remove(&broker);
+        }
+        if reports_unreachable(heartbeat) {
+            self.unreachable_brokers.insert(broker);
+        } else {
+            self.unreachable_brokers.remove(&broker);
         }
     }
 
@@ -328,6 +337,10 @@ impl BrokerSessions {
         &self.stale_brokers
     }
 
+    pub(crate) fn unreachable_brokers(&self) -> &BTreeSet<NodeId> {
+        &self.unreachable_brokers
+    }
+
     /// Returns the lowest metadata offset among the active brokers that are receiving metadata.
     pub(crate) fn lowest_active_offset(&self, cluster: &ClusterImage) -> Option<Offset> {
         let is_reading_metadata =
@@ -360,6 +373,7 @@ impl BrokerSessions {
         self.metadata_offsets.remove(&broker);
         self.shutdown_offsets.remove(&broker);
         self.stale_brokers.remove(&broker);
+        self.unreachable_brokers.remove(&broker);
     }
 }
 

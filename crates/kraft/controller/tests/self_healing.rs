@@ -2,6 +2,7 @@
 //! controller's process.
 
 use klamm_controller::Connectivity;
+use klamm_metadata::STAY_DEMOTED_TAG;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 
 use crate::cluster::Cluster;
@@ -116,6 +117,27 @@ fn a_demoted_broker_keeps_the_partitions_without_a_successor() {
     request_fencing(&mut cluster, 2);
     assert!(leads(&cluster, 2, "alone") && !leads(&cluster, 2, "t") && !leads(&cluster, -1, "t"));
     assert!(request_fencing(&mut cluster, 2).is_empty());
+}
+
+#[test]
+fn an_unreachable_broker_leads_only_if_no_other_replica_can() {
+    let mut cluster = start(&[1, 2, 3], "");
+    let mut heartbeat = cluster.heartbeat_request(2);
+    heartbeat
+        .unknown_tagged_fields
+        .push((STAY_DEMOTED_TAG, Default::default()));
+    cluster.request(heartbeat);
+    cluster.create("t", 9, 3);
+    cluster.create("alone", 3, 1);
+    assert!(leads(&cluster, 2, "alone") && !leads(&cluster, 2, "t"));
+    request_fencing(&mut cluster, 3);
+    assert_eq!(
+        [1, 2, 3].map(|broker| leads(&cluster, broker, "t")),
+        [true, false, false]
+    );
+    cluster.heartbeat(2);
+    cluster.create("later", 9, 3);
+    assert!(leads(&cluster, 2, "later"));
 }
 
 #[test]
