@@ -192,9 +192,29 @@ impl Controller {
             .any(|(_, _, partition)| partition.leader == broker && !self.has_successor(partition))
     }
 
+    /// Returns whether fencing the broker would leave a partition with only out-of-sync candidates. The topic's settings are
+    /// irrelevant, because the properties file of a later controller may enable unclean elections.
+    pub(crate) fn prevents_unclean_election(&self, broker: NodeId) -> bool {
+        partitions_of(self.image().topics.iter()).any(|(_, _, partition)| {
+            partition.leader == broker && partition.replicas.len() > 1 && !self.has_successor(partition)
+        })
+    }
+
     fn has_successor(&self, partition: &PartitionRegistration) -> bool {
-        let mut followers = partition.isr.iter().filter(|replica| **replica != partition.leader);
-        followers.any(|id| self.image().cluster.is_active(*id) && !self.sessions.stale_brokers().contains(id))
+        self.can_be_led_without(partition, partition.leader)
+    }
+
+    /// Returns whether an in-sync replica other than `broker` can lead. A Kafka controller admits replicas in offline
+    /// directories to the ISR, so membership alone is not enough.
+    pub(crate) fn can_be_led_without(&self, partition: &PartitionRegistration, broker: NodeId) -> bool {
+        let cluster = &self.image().cluster;
+        partition.isr.iter().any(|id| {
+            let is_online = |directory| cluster.has_online_directory(*id, directory);
+            *id != broker
+                && cluster.is_active(*id)
+                && !self.sessions.stale_brokers().contains(id)
+                && partition.directory(*id).is_some_and(is_online)
+        })
     }
 
     /// Returns whether fencing the broker would take an ISR that has other members below its minimum.

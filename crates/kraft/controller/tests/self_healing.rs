@@ -166,3 +166,25 @@ fn a_fencing_request_waits_while_another_broker_is_impaired() {
     run(&mut cluster, 500, &[1, 2, 3, 4, 5]);
     assert!(!request_fencing(&mut cluster, 3).is_empty());
 }
+
+#[test]
+fn stuck_metadata_causes_no_unclean_election_and_no_isr_below_its_minimum() {
+    for (properties, is_last_in_sync) in [
+        ("unclean.leader.election.enable=true", true),
+        ("min.insync.replicas=2", false),
+    ] {
+        let mut cluster = Cluster::with_brokers(2, properties);
+        cluster.create("t", 2, 2);
+        if is_last_in_sync {
+            cluster.fence_broker(1);
+        }
+        run(&mut cluster, 500, &[1, 2]);
+        let before = cluster.partitions("t");
+        let stuck = cluster.heartbeat_request(2);
+        for _ in 0..20 {
+            run(&mut cluster, 1_000, &[1]);
+            cluster.request(stuck.clone());
+        }
+        assert_eq!(cluster.partitions("t"), before, "{properties}");
+    }
+}

@@ -250,7 +250,8 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let id = broker.id;
     let state = match (broker.state, &broker.error) {
         (BrokerState::Fenced, _) => Some(format!(
-            "Broker {id} is fenced. Start it, or decommission it if it was removed permanently"
+            "Broker {id} is fenced. Start it, or decommission it if it was removed permanently. If it is running, \
+             the active controller's log has the reason"
         )),
         (BrokerState::Unreachable, Some(error)) => Some(format!(
             "Broker {id} is unreachable: {error}. If it runs, check that clients can connect to its advertised address {}",
