@@ -73,13 +73,39 @@ impl ReplicationMonitor {
 
     /// Waits until a handover is needed and possible, and returns the stalled followers.
     async fn wait_until_unreachable(&self) -> BTreeSet<NodeId> {
+        // The time that followers have left to resume fetching after their disks were last reported as blocked.
+        let mut grace = Duration::ZERO;
         loop {
-            if let StallVerdict::LeaderUnreachable(followers) = self.next_verdict().await
-                && self.has_klamm_controller().await
-            {
+            grace = grace.saturating_sub(CHECK_INTERVAL);
+            let StallVerdict::LeaderUnreachable(followers) = self.next_verdict().await else {
+                continue;
+            };
+            let (are_blocked, has_klamm_controller) = tokio::join!(
+                Box::pin(self.are_blocked_by_disks(&followers)),
+                self.has_klamm_controller()
+            );
+            if are_blocked {
+                if grace.is_zero() {
+                    tracing::warn!(
+                        ?followers,
+                        "replication is stalled because the followers' disks are slow or full"
+                    );
+                }
+                grace = self.stall_timeout;
+            } else if has_klamm_controller && grace.is_zero() {
                 return followers;
             }
         }
+    }
+
+    /// Returns whether their own disks explain the stall of all `followers`, or of all but one, so that this broker is not
+    /// the outlier.
+    async fn are_blocked_by_disks(&self, followers: &BTreeSet<NodeId>) -> bool {
+        // Use new connections, because a hung disk may block the thread of an earlier one.
+        let brokers = self.brokers.with_client_id(CLIENT_ID.to_owned());
+        let reports = brokers.query_health(followers, HEALTH_TIMEOUT).await;
+        let blocked = reports.iter().filter(|report| report.has_blocked_disk).count();
+        followers.len() - blocked < 2
     }
 
     async fn hand_over(&self, followers: &BTreeSet<NodeId>) {
@@ -178,6 +204,8 @@ impl ReplicationMonitor {
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Leaves time for several retransmissions, because this broker may be losing packets.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Short, because it delays the handover of a broker that reaches no follower.
+const HEALTH_TIMEOUT: Duration = Duration::from_millis(700);
 const CLIENT_ID: &str = "klamm-self-healing";
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const FENCED_PERIOD: Duration = Duration::from_secs(10);

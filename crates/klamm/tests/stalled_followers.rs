@@ -184,3 +184,30 @@ fn a_metric_reports_an_isolated_broker() {
         }
     });
 }
+
+#[test]
+fn a_leader_whose_followers_have_stalled_disks_stays() {
+    sim::run(1, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 3, TIMEOUTS).await;
+        cluster.create("t", &[1, 2, 3], &[("min.insync.replicas", "3")]).await;
+        cluster.produce("t", 3).await;
+        for follower in &cluster.hosts[2..] {
+            follower
+                .disk
+                .inject(sim::Fault::once(sim::DiskOp::Write, sim::FaultKind::Hang));
+        }
+        let writes = async {
+            // A simulated hang takes effect only after a write.
+            cluster.produce("t", 1).await;
+            sleep_seconds(2).await;
+            cluster.produce("t", 1).await;
+        };
+        assert!(time::timeout(Duration::from_secs(15), writes).await.is_err());
+        assert_eq!(cluster.metric(1, "klamm_broker_unreachable"), 0);
+        for follower in &cluster.hosts[2..] {
+            follower.disk.clear_faults();
+        }
+        sleep_seconds(10).await;
+        assert_eq!(leader_and_isr_size(&cluster).await.0, 1);
+    });
+}

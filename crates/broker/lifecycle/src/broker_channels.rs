@@ -3,13 +3,14 @@
 //! A connection belongs to one registration of its broker. It closes, and its requests fail, when the metadata shows that
 //! the broker is fenced or has registered again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{
-    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, ReadPosition, UnreadByPosition, find_unread,
+    BrokerSender, ClientError, Connection, ConnectionConfig, GroupPosition, HealthReport, ReadPosition,
+    UnreadByPosition, find_unread,
 };
 use klamm_io::{Io, LogRateLimiter, Monotonic, time};
 use klamm_protocol::Request;
@@ -83,6 +84,20 @@ impl BrokerChannels {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         self.0.connection(to, lane).await?.send(request).await
+    }
+
+    /// Queries `brokers` concurrently, and returns the health reports that arrive within `timeout`.
+    pub async fn query_health(&self, brokers: &BTreeSet<NodeId>, timeout: Duration) -> Vec<HealthReport> {
+        let request = HealthReport::request();
+        let mut queries = Vec::new();
+        for broker in brokers {
+            queries.push(time::timeout(timeout, self.send(*broker, &request)));
+        }
+        let results = join_all(queries).await;
+        results
+            .into_iter()
+            .filter_map(|result| HealthReport::of(&result.ok()?.ok()?))
+            .collect()
     }
 
     /// Returns the partition's leader and topic id from the latest metadata, or `None` if it has no leader.

@@ -24,6 +24,8 @@ pub(crate) struct DiskGuard {
     allowance: AtomicI64,
     /// The bytes that each thread has admitted but not yet subtracted from `allowance`, which all threads share.
     uncharged: Striped<AtomicI64>,
+    /// Whether the last check of free space found too little for producers.
+    is_full: AtomicBool,
     latency: WriteLatency,
     backlog: WriteBacklog,
     /// The leaders on this disk whose acknowledgements wait for a sync, each listed once.
@@ -49,6 +51,7 @@ impl DiskGuard {
             reserve_percent: AtomicU64::new(0),
             allowance: AtomicI64::new(0),
             uncharged: Striped::default(),
+            is_full: AtomicBool::new(false),
             latency: WriteLatency::default(),
             backlog: WriteBacklog::default(),
             group_commits: PartitionQueue::default(),
@@ -76,6 +79,11 @@ impl DiskGuard {
 
     pub(crate) fn backlog(&self) -> &WriteBacklog {
         &self.backlog
+    }
+
+    /// Returns whether the disk is too slow or too full for appends. Makes no disk call.
+    pub(crate) fn blocks_appends(&self) -> bool {
+        self.latency.is_stalled() || self.backlog.is_full() || self.is_full.load(Ordering::Relaxed)
     }
 
     pub(crate) fn group_commits(&self) -> &PartitionQueue {
@@ -145,6 +153,8 @@ impl DiskGuard {
             return Some(0);
         }
         let threshold = self.reserve(space).min(THROTTLE_THRESHOLD_BYTES_MAX);
+        let is_full = throttle_ms(space.usable, threshold, bytes, Writer::Producer).is_none();
+        self.is_full.store(is_full, Ordering::Relaxed);
         let spare_bytes = i64::try_from(space.usable.saturating_sub(threshold)).unwrap_or(i64::MAX);
         // Allow at most half of the spare space before the next check, because other writers may share the disk.
         self.allowance

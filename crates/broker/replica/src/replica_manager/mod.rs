@@ -291,6 +291,13 @@ impl ReplicaManager {
         hung.cloned().collect()
     }
 
+    /// Returns whether an online log directory is too slow or too full for appends.
+    pub fn has_blocked_disk(&self) -> bool {
+        self.directories
+            .online()
+            .any(|directory| directory.disk_guard().blocks_appends())
+    }
+
     /// Waits until the disk work for all metadata changes so far has finished.
     pub async fn wait_for_disk_work(&self) {
         self.metadata.settled().await;

@@ -110,6 +110,7 @@ fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
         .map(|directory| absolute(broker, directory.log_dir().path()));
     HealthReport {
         impairment: impairment.map(str::to_owned),
+        has_blocked_disk: replicas.has_blocked_disk(),
         hung_directories: paths.collect(),
     }
 }
