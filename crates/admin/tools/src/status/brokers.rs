@@ -117,7 +117,25 @@ pub(super) async fn query_all(
 ) -> Vec<BrokerStatus> {
     let mut brokers = join_all(registered.iter().map(|broker| query(admin, broker, barrier))).await;
     brokers.sort_by_key(|broker| broker.id);
+    report_shared_addresses(&mut brokers);
     brokers
+}
+
+/// Marks the responding brokers that advertise the same address as impaired, because one of them has responded for all.
+fn report_shared_addresses(brokers: &mut [BrokerStatus]) {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for broker in brokers.iter().filter(|broker| broker.state == BrokerState::Up) {
+        *counts.entry(broker.address.clone()).or_default() += 1;
+    }
+    for broker in brokers {
+        if broker.state == BrokerState::Up && counts[&broker.address] > 1 {
+            let reason = format!(
+                "another broker also advertises {}; correct advertised.listeners",
+                broker.address
+            );
+            broker.impairments.get_or_insert_default().push(reason);
+        }
+    }
 }
 
 async fn query(admin: &Admin, registered: &DescribeClusterBroker, barrier: Option<i64>) -> BrokerStatus {
@@ -252,5 +270,18 @@ mod tests {
         check(30, "Kafka 4.3");
         check(999, "Kafka (metadata.version 999)");
         assert_eq!(describe_version(&ApiVersionsResponse::default()), "Kafka");
+    }
+
+    #[test]
+    fn running_brokers_that_share_an_address_are_impaired() {
+        use BrokerState::{Fenced, Up};
+        let mut brokers =
+            [("a:1", Up), ("a:1", Fenced), ("b:1", Up), ("b:1", Up)].map(|(address, state)| BrokerStatus {
+                address: address.to_owned(),
+                state,
+                ..BrokerStatus::default()
+            });
+        report_shared_addresses(&mut brokers);
+        assert_eq!(brokers.map(|broker| broker.is_impaired()), [false, false, true, true]);
     }
 }
