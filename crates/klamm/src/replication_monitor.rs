@@ -24,6 +24,8 @@ pub(crate) struct ReplicationMonitor {
     controller: ControllerChannel,
     brokers: BrokerChannels,
     disk_threads: DiskThreads,
+    /// Whether stalls cause ISR changes and handovers. Otherwise, an unreachable listener is only reported.
+    is_healing: bool,
     stall_timeout: Duration,
     fetch_period: Duration,
 }
@@ -31,9 +33,6 @@ pub(crate) struct ReplicationMonitor {
 impl ReplicationMonitor {
     pub(crate) fn start(shared: &SharedServer, replicas: &Arc<ReplicaManager>, session: &BrokerSession) {
         let config = SelfHealingConfig::new(&shared.config);
-        let Some(stall_timeout) = config.stall_timeout else {
-            return;
-        };
         let monitor = Self {
             node_id: shared.config.node_id(),
             replicas: replicas.clone(),
@@ -42,7 +41,8 @@ impl ReplicationMonitor {
             controller: membership::controller_channel(shared, "self-healing", CONTROLLER_TIMEOUT),
             brokers: shared.broker_channels(CLIENT_ID),
             disk_threads: shared.io.disk_threads.clone(),
-            stall_timeout,
+            is_healing: config.stall_timeout.is_some(),
+            stall_timeout: config.stall_timeout.unwrap_or(config.fetch_period.max(PROBE_INTERVAL)),
             fetch_period: config.fetch_period,
         };
         let tasks = shared.io.tasks.child("replication-monitor");
@@ -50,7 +50,61 @@ impl ReplicationMonitor {
     }
 
     async fn run(self) {
-        let mut followers = self.wait_until_unreachable().await;
+        if self.is_healing {
+            return self.heal().await;
+        }
+        self.check_listener_at_startup().await;
+        loop {
+            if let StallVerdict::LeaderUnreachable(followers) = self.next_verdict().await {
+                self.check_listener(&followers).await;
+            }
+        }
+    }
+
+    /// Checks the listener of a broker that has no followers yet, before a rolling restart makes it a leader.
+    async fn check_listener_at_startup(&self) {
+        time::sleep(PROBE_INTERVAL).await;
+        while !self.is_active(self.node_id) {
+            time::sleep(PROBE_INTERVAL).await;
+        }
+        let peers = self.active_peers();
+        if peers.len() > 1 && !self.replicas.isr().has_klamm_followers() {
+            self.check_listener(&peers).await;
+        }
+    }
+
+    /// Requests probes from `peers`. If two fail before one succeeds, reports this broker as unreachable until one succeeds.
+    async fn check_listener(&self, peers: &BTreeSet<NodeId>) {
+        let mut failed = Vec::new();
+        for peer in peers {
+            match self.probe_from(*peer).await {
+                Some(true) => return,
+                Some(false) => failed.push(*peer),
+                None => {}
+            }
+            if failed.len() > 1 && self.is_active(self.node_id) {
+                tracing::warn!(
+                    brokers = ?failed,
+                    "other brokers cannot reach the inter-broker listener; check its advertised address and the firewall"
+                );
+                self.session.set_demoted(true);
+                self.wait_until_reached(peers).await;
+                self.session.set_demoted(false);
+                return;
+            }
+        }
+    }
+
+    async fn heal(&self) {
+        let startup_check = async {
+            self.check_listener_at_startup().await;
+            std::future::pending::<BTreeSet<NodeId>>().await
+        };
+        let mut followers = tokio::select! {
+            biased;
+            stalled = self.wait_until_unreachable() => stalled,
+            never = startup_check => never,
+        };
         loop {
             self.session.set_demoted(true);
             self.hand_over(&followers).await;
@@ -127,7 +181,7 @@ impl ReplicationMonitor {
     async fn wait_until_reached(&self, followers: &BTreeSet<NodeId>) {
         while self.is_any_registered(followers) {
             for follower in followers {
-                if self.is_reached_by(*follower).await {
+                if self.probe_from(*follower).await == Some(true) {
                     return;
                 }
             }
@@ -135,18 +189,28 @@ impl ReplicationMonitor {
         }
     }
 
-    /// A follower that now runs Kafka cannot probe. It counts as successful, or the demotion would never end.
-    async fn is_reached_by(&self, follower: NodeId) -> bool {
+    /// Returns whether `follower` reaches this broker, or `None` if it does not respond. A Kafka broker cannot probe.
+    /// It counts as successful, or the demotion would never end.
+    async fn probe_from(&self, follower: NodeId) -> Option<bool> {
         let request = ReachabilityProbe::request(self.node_id);
         // Use a new connection, because a lost large packet blocks the previous one.
         let brokers = self.brokers.with_client_id(CLIENT_ID.to_owned());
         let probe = Box::pin(brokers.send(follower, &request));
         let result = time::timeout(ReachabilityProbe::TIMEOUT * 2, probe).await;
-        matches!(result, Ok(Ok(response)) if ReachabilityProbe::read_result(&response) != Some(false))
+        Some(ReachabilityProbe::read_result(&result.ok()?.ok()?).unwrap_or(true))
     }
 
     fn is_active(&self, broker: NodeId) -> bool {
         self.metadata.load().image.cluster.is_active(broker)
+    }
+
+    fn active_peers(&self) -> BTreeSet<NodeId> {
+        let published = self.metadata.load();
+        let cluster = &published.image.cluster;
+        let brokers = cluster.brokers.keys().copied();
+        brokers
+            .filter(|id| *id != self.node_id && cluster.is_active(*id))
+            .collect()
     }
 
     fn is_any_registered(&self, brokers: &BTreeSet<NodeId>) -> bool {
@@ -161,7 +225,7 @@ impl ReplicationMonitor {
 
     /// Waits for [`CHECK_INTERVAL`], and checks for followers that delay commits in the meantime.
     async fn watch_delays(&self) {
-        if !self.replicas.isr().has_klamm_followers() {
+        if !self.is_healing || !self.replicas.isr().has_klamm_followers() {
             time::sleep(CHECK_INTERVAL).await;
             return;
         }
@@ -187,8 +251,9 @@ impl ReplicationMonitor {
         }
         let replicas = self.replicas.clone();
         let fetch_period = self.fetch_period;
+        let shrinks_isrs = self.is_healing;
         self.disk_threads
-            .run(move || replicas.isr().check_stalls(checks_max, fetch_period))
+            .run(move || replicas.isr().check_stalls(checks_max, fetch_period, shrinks_isrs))
             .await
     }
 

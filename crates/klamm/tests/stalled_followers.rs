@@ -211,3 +211,38 @@ fn a_leader_whose_followers_have_stalled_disks_stays() {
         assert_eq!(leader_and_isr_size(&cluster).await.0, 1);
     });
 }
+
+#[test]
+fn an_unreachable_leader_is_only_reported_if_healing_is_off() {
+    sim::run(1, |simulation| async move {
+        let properties = format!("{TIMEOUTS}klamm.self.healing.enable=false\n");
+        let cluster = Cluster::start(&simulation, 3, &properties).await;
+        cluster.create("t", &[1, 2, 3], &[]).await;
+        cluster.produce("t", 3).await;
+        sleep_seconds(6).await;
+        for follower in &cluster.hosts[2..] {
+            simulation.net.refuse(follower.ip, cluster.hosts[1].ip);
+        }
+        for expected in [1, 0] {
+            sleep_seconds(15).await;
+            assert_eq!(cluster.metric(1, "klamm_broker_unreachable"), expected);
+            assert_eq!(leader_and_isr_size(&cluster).await, (1, 3));
+            simulation.net.heal();
+        }
+    });
+}
+
+#[test]
+fn a_broker_that_starts_with_an_unreachable_listener_is_not_elected() {
+    sim::run(1, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 3, TIMEOUTS).await;
+        for peer in &cluster.hosts[1..3] {
+            simulation.net.refuse(peer.ip, cluster.hosts[3].ip);
+        }
+        sleep_seconds(15).await;
+        assert_eq!(cluster.metric(3, "klamm_broker_unreachable"), 1);
+        cluster.create("t", &[3, 1, 2], &[]).await;
+        sleep_seconds(1).await;
+        assert_eq!(leader_and_isr_size(&cluster).await.0, 1);
+    });
+}

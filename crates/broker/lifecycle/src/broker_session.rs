@@ -124,7 +124,7 @@ impl BrokerSession {
         is_unreachable.then_some("the followers cannot replicate from this broker")
     }
 
-    /// Records whether this broker has handed over its leaderships, and no former follower has reached it since.
+    /// Records whether this broker has handed over its leaderships or failed its probes, and no probe has succeeded since.
     pub fn set_demoted(&self, is_demoted: bool) {
         self.is_demoted.store(is_demoted, Ordering::Relaxed);
     }
@@ -132,7 +132,7 @@ impl BrokerSession {
     /// Returns the reason why this broker's leaderships must not return yet, or `None` if they may.
     pub fn demotion(&self) -> Option<&'static str> {
         let is_demoted = self.is_demoted.load(Ordering::Relaxed);
-        is_demoted.then_some("this broker is demoted until its followers reach its inter-broker listener")
+        is_demoted.then_some("other brokers have failed to reach this broker's inter-broker listener")
     }
 
     /// Records whether this broker reaches no other node. That requests no fencing, because a heartbeat that arrives

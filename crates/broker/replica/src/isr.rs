@@ -238,8 +238,8 @@ impl IsrTracker {
     }
 
     /// Checks whether followers are stalled or this leader is unreachable, after `checks_max` checks with the same symptom.
-    /// Takes partition locks.
-    pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration) -> StallVerdict {
+    /// Takes partition locks. Changes no ISR unless `shrinks_isrs` is set.
+    pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration, shrinks_isrs: bool) -> StallVerdict {
         let monitored = self.contacts.monitored(&self.cluster.active_brokers());
         let mut late = self.contacts.late(self.context.io.clock.monotonic());
         late.retain(|replica| monitored.contains(replica));
@@ -249,7 +249,7 @@ impl IsrTracker {
             None
         };
         self.packet_loss.lock().record(counters);
-        let verdict = self.check_progress(checks_max, fetch_period, &monitored);
+        let verdict = self.check_progress(checks_max, fetch_period, &monitored, shrinks_isrs);
         let is_lossy = self.packet_loss.lock().is_confirmed();
         let mut unreached = None;
         if self.is_silence_suspicious(checks_max) {
@@ -289,7 +289,13 @@ impl IsrTracker {
 
     /// Samples the partitions with uncommitted records, and requests the removal of followers that have made no progress
     /// in `checks_max` calls.
-    fn check_progress(&self, checks_max: u64, fetch_period: Duration, monitored: &BTreeSet<NodeId>) -> StallVerdict {
+    fn check_progress(
+        &self,
+        checks_max: u64,
+        fetch_period: Duration,
+        monitored: &BTreeSet<NodeId>,
+        shrinks_isrs: bool,
+    ) -> StallVerdict {
         let now = self.context.io.clock.monotonic();
         let mut samples = Vec::new();
         let mut waiting = Vec::new();
@@ -306,6 +312,7 @@ impl IsrTracker {
             .check(&samples, checks_max, |id| monitored.contains(&id));
         let is_lossy = self.packet_loss.lock().is_suspected();
         if let StallVerdict::FollowersStalled(stalled) = &verdict
+            && shrinks_isrs
             && !is_lossy
         {
             let mut partitions = 0_usize;

@@ -102,6 +102,7 @@ impl ClusterHealth {
     pub(crate) fn on_heartbeat(&mut self, now: Timestamp, request: &BrokerHeartbeatRequest, is_fenced: bool) {
         let offset = Offset(request.current_metadata_offset);
         let is_ahead = |other: &BrokerHealth| other.heartbeat.is_some_and(|(_, reached)| reached > offset);
+        let is_unreachable = self.is_unreachable(request);
         let is_lagging = self.brokers.values().any(is_ahead);
         let health = self.record_contact(now, NodeId(request.broker_id));
         let previous = health.heartbeat.replace((now, offset));
@@ -110,13 +111,19 @@ impl ClusterHealth {
         let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !request.want_fence;
         health.stalled_since = is_stalled.then_some(health.stalled_since.unwrap_or(now));
         health.requests_fencing = request.want_fence && (!is_fenced || health.has_open_incident);
-        if reports_unreachable(request) {
+        if is_unreachable {
             health.unreachable_at = Some(now);
         }
         if health.has_open_incident {
             health.unstable_at = Some(now);
             health.has_open_incident = health.requests_fencing || is_stalled;
         }
+    }
+
+    /// Returns whether elections must avoid the broker, because it reports that other brokers cannot connect to it.
+    pub(crate) fn is_unreachable(&self, heartbeat: &BrokerHeartbeatRequest) -> bool {
+        let mut fields = heartbeat.unknown_tagged_fields.iter();
+        self.is_enabled && fields.any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
     }
 
     fn record_contact(&mut self, now: Timestamp, broker: NodeId) -> &mut BrokerHealth {
@@ -239,12 +246,6 @@ impl ClusterHealth {
             is_within(health.unstable_at, period_ms, now) || is_within(health.unreachable_at, PROBATION_MS, now)
         })
     }
-}
-
-/// Returns whether the broker reports that its former followers cannot connect to it.
-pub(crate) fn reports_unreachable(heartbeat: &BrokerHeartbeatRequest) -> bool {
-    let mut fields = heartbeat.unknown_tagged_fields.iter();
-    fields.any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
 }
 
 fn unfenced_ids(cluster: &ClusterImage) -> impl Iterator<Item = NodeId> {

@@ -17,7 +17,7 @@ use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_types::{BrokerEpoch, NodeId, Offset, Timestamp};
 
 use crate::ControllerConfig;
-use crate::health::{ClusterHealth, reports_unreachable};
+use crate::health::ClusterHealth;
 use crate::request::{Connectivity, ConnectivityChange};
 
 #[derive(Clone, Debug)]
@@ -181,7 +181,7 @@ impl BrokerSessions {
         } else {
             self.stale_brokers.remove(&broker);
         }
-        if reports_unreachable(heartbeat) {
+        if self.health.is_unreachable(heartbeat) {
             self.unreachable_brokers.insert(broker);
         } else {
             self.unreachable_brokers.remove(&broker);

@@ -271,7 +271,7 @@ metrics! {
         "Broker state: 2 recovering logs, 3 running, 6 pending controlled shutdown, 7 shutting down";
     BROKER_ISOLATED "klamm_broker_isolated" None, "1 if this broker reaches neither an active controller nor another broker";
     BROKER_UNREACHABLE "klamm_broker_unreachable" None,
-        "1 from this broker's request to hand over leadership until one of its former followers reaches it";
+        "1 if other brokers have failed to reach this broker's inter-broker listener, until a probe succeeds";
     THROTTLE_FACTOR "io_strimzi_kafka_quotas_throttlefactor_throttlefactor"
         Some("io.strimzi.kafka.quotas:type=ThrottleFactor,name=ThrottleFactor"),
         "Factor for the static produce quota; 0 while a log directory in the cluster has reached its storage limit";
