@@ -250,8 +250,7 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let id = broker.id;
     let state = match (broker.state, &broker.error) {
         (BrokerState::Fenced, _) => Some(format!(
-            "Broker {id} is fenced. Start it, or decommission it if it was removed permanently. If it is running, \
-             the active controller's log has the reason"
+            "Broker {id} is fenced. Start it, or decommission it if it was removed permanently"
         )),
         (BrokerState::Unreachable, Some(error)) => Some(format!(
             "Broker {id} is unreachable: {error}. If it runs, check that clients can connect to its advertised address {}",
