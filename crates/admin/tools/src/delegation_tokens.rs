@@ -22,10 +22,10 @@ use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::java;
 use crate::json_output::{self, JSON};
-use crate::options::{Opt, Options, ValueKind, flag, text};
+use crate::options::{Opt, Options, flag, optional_long, optional_text, text};
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -69,22 +69,6 @@ pub(crate) const OPTIONS: &[Opt] = &[
 
 const ACTIONS: [&str; 4] = ["create", "renew", "expire", "describe"];
 
-const fn optional_text(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalText,
-        help,
-    }
-}
-
-const fn optional_long(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalLong,
-        help,
-    }
-}
-
 /// A principal's type and name, as in `User:alice`.
 type Principal = (String, String);
 
@@ -114,7 +98,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 }
 
 fn check(options: &Options) -> Outcome {
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if options.count(&ACTIONS) != 1 {
         let message = "Command must include exactly one action: --create, --renew, --expire or --describe";
         return Err(Failure::usage(message));
     }
@@ -296,9 +280,9 @@ fn parse_principals(options: &Options, name: &str) -> Result<Vec<Principal>, Fai
     let given = options.values(name).map(str::trim);
     let parsed = given.map(|text| match text.split_once(':') {
         Some((kind, name)) => Ok((kind.to_owned(), name.to_owned())),
-        None => Err(Failure::message(format!(
+        None => Err(failure!(
             "expected a string in format principalType:principalName but got {text}"
-        ))),
+        )),
     });
     parsed.collect()
 }
@@ -328,7 +312,7 @@ fn parse_period(options: &Options, name: &str) -> Result<i64, Failure> {
 fn parse_hmac(options: &Options) -> Result<Vec<u8>, Failure> {
     let text = options.value("hmac")?.unwrap_or_default();
     let decoded = STANDARD.decode(text);
-    decoded.map_err(|error| Failure::message(format!("--hmac is not valid base64: {error}")))
+    decoded.map_err(|error| failure!("--hmac is not valid base64: {error}"))
 }
 
 fn print(tokens: &[DescribedDelegationToken], out: &mut dyn Write) -> io::Result<()> {

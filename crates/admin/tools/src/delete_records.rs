@@ -6,10 +6,10 @@ use klamm_client::{Admin, ClientError, LeaderCache, Target};
 use klamm_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use klamm_types::{ErrorCode, TopicPartition};
+use klamm_types::TopicPartition;
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::options::{Opt, Options, text};
 use crate::terminal::Terminal;
 use crate::{java, json_file};
@@ -49,21 +49,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let mut outcomes = delete(&admin, &offsets).await?;
     terminal.line("Records delete operation completed:")?;
     let count = outcomes.len();
-    java::sort_in_hash_order(&mut outcomes, count, |(tp, _)| {
-        java::hash_topic_partition(&tp.topic, tp.partition.0)
-    });
+    java::sort_in_hash_order(&mut outcomes, count, |(tp, _)| java::hash_partition(tp));
     for (tp, outcome) in outcomes {
-        let (topic, partition) = (&tp.topic, tp.partition);
         match outcome {
-            Ok(low_watermark) => terminal.line(format!(
-                "partition: {topic}-{partition}\tlow_watermark: {low_watermark}"
-            ))?,
-            Err(error) => {
-                terminal.line(format!(
-                    "partition: {topic}-{partition}\terror: {}",
-                    java::format_exception(&error)
-                ))?;
-            }
+            Ok(low_watermark) => terminal.line(format!("partition: {tp}\tlow_watermark: {low_watermark}"))?,
+            Err(error) => terminal.line(format!("partition: {tp}\terror: {}", java::format_exception(&error)))?,
         }
     }
     Ok(())
@@ -79,18 +69,17 @@ fn parse(bytes: &[u8]) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let mut repeated = Vec::new();
     for entry in json_file::array(partitions)? {
         let entry = json_file::object(entry)?;
-        let topic = json_file::text(json_file::field(entry, "topic")?)?;
-        let partition = json_file::integer(json_file::field(entry, "partition")?)?;
+        let partition = json_file::partition(entry)?;
         let offset = json_file::long(json_file::field(entry, "offset")?)?;
-        if offsets.insert(TopicPartition::new(&topic, partition), offset).is_some() {
-            repeated.push(format!("{topic}-{partition}"));
+        if offsets.insert(partition.clone(), offset).is_some() {
+            repeated.push(partition.to_string());
         }
     }
     if !repeated.is_empty() {
-        return Err(Failure::message(format!(
+        bail!(
             "Offset json file contains duplicate topic partitions: {}",
             repeated.join(",")
-        )));
+        );
     }
     Ok(offsets)
 }
@@ -142,14 +131,7 @@ async fn delete_once(
     let mut by_node: BTreeMap<i32, BTreeMap<String, Vec<DeleteRecordsPartition>>> = BTreeMap::new();
     for tp in pending {
         let Some(leader) = leaders.leader(&tp.topic, tp.partition.0) else {
-            let error = leaders
-                .topic(&tp.topic)
-                .map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |t| t.error);
-            let code = if error.is_none() {
-                ErrorCode::LEADER_NOT_AVAILABLE
-            } else {
-                error
-            };
+            let code = leaders.missing_leader_error(&tp.topic);
             outcomes.insert(tp.clone(), Err(ClientError::Code { code, message: None }));
             continue;
         };

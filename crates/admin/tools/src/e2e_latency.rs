@@ -14,8 +14,8 @@ use klamm_config::Properties;
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
 use klamm_types::ErrorCode;
 
-use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, ValueKind, integer, text};
+use crate::failure::{Failure, Outcome, bail, bail_usage};
+use crate::options::{Opt, Options, integer, optional_long, optional_text, text};
 use crate::progress_bar::ProgressBar;
 use crate::terminal::Terminal;
 use crate::{admin, client_properties, consumer_config, java, offset_reset, producer_config, properties};
@@ -38,27 +38,18 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "REQUIRED: The producer's acks: 1 or all.",
     ),
     integer("record-size", "bytes", "REQUIRED: The size of each record's value."),
-    optional_number("record-key-size", "The size of each record's key. (default: 0)"),
-    optional_number("record-header-key-size", "The size of each header's key. (default: 0)"),
-    optional_number(
+    optional_long("record-key-size", "The size of each record's key. (default: 0)"),
+    optional_long("record-header-key-size", "The size of each header's key. (default: 0)"),
+    optional_long(
         "record-header-size",
         "The size of each header's value, or -1 for null. (default: 0)",
     ),
-    optional_number("num-headers", "The number of headers in each record. (default: 0)"),
-    Opt {
-        name: "command-config",
-        value_kind: ValueKind::OptionalText,
-        help: "A properties file for the producer, the consumer and the admin client.",
-    },
+    optional_long("num-headers", "The number of headers in each record. (default: 0)"),
+    optional_text(
+        "command-config",
+        "A properties file for the producer, the consumer and the admin client.",
+    ),
 ];
-
-const fn optional_number(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::OptionalLong,
-        help,
-    }
-}
 
 const ABOUT: &str = "This tool measures end-to-end latency in Kafka by sending messages and timing their reception.";
 /// The options that the deprecated positional arguments stand for, in their order. All but the last are required.
@@ -97,9 +88,9 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.require(&POSITIONAL[..5])?;
     let acks = options.value("producer-acks")?.unwrap_or_default();
     if !["1", "all"].contains(&acks) {
-        return Err(Failure::usage(
-            "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'.",
-        ));
+        bail_usage!(
+            "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'."
+        );
     }
     let workload = Workload::from_options(&options)?;
     let mut properties = properties::from_option(&options, "command-config", terminal)?;
@@ -126,11 +117,11 @@ fn name_positional_arguments(args: &[String], terminal: &mut Terminal<'_>) -> Re
         return Ok(args.to_vec());
     }
     if !(5..=6).contains(&args.len()) {
-        return Err(Failure::message(format!(
+        bail!(
             "Invalid number of arguments. Expected 5 or 6 positional arguments, but got {}. Usage: bootstrap-server topic \
              num-records producer-acks record-size [optional] command-config",
             args.len()
-        )));
+        );
     }
     terminal.line(format!(
         "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named \
@@ -175,10 +166,10 @@ impl Workload {
             .saturating_mul(header_bytes)
             .saturating_add(self.key_bytes + self.value_bytes);
         if bytes > request_bytes_max {
-            return Err(Failure::message(format!(
+            bail!(
                 "Each record has at least {bytes} bytes, which exceeds max.request.size ({request_bytes_max}). Raise it in \
                  --command-config."
-            )));
+            );
         }
         Ok(())
     }

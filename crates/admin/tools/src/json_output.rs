@@ -9,7 +9,7 @@ use klamm_protocol::messages::list_groups_response::ListedGroup;
 use klamm_types::TopicPartition;
 use serde_json::{Value, json};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::options::{Opt, Options, flag};
 use crate::subcommands::{Arg, switch};
 use crate::terminal::Terminal;
@@ -19,8 +19,8 @@ pub(crate) const JSON_ARG: Arg = switch("--json", "Print the result as JSON. Kla
 
 /// Returns whether the command line has `--json`. Fails if it has `--json` but none of `actions`.
 pub(crate) fn is_requested(options: &Options, actions: &[&str]) -> Result<bool, Failure> {
-    if options.has("json") && !actions.iter().any(|action| options.has(action)) {
-        return Err(Failure::usage(format!("--json requires --{}", actions.join(" or --"))));
+    if options.has("json") && !options.has_any(actions) {
+        bail_usage!("--json requires --{}", actions.join(" or --"));
     }
     Ok(options.has("json"))
 }
@@ -72,8 +72,18 @@ pub(crate) fn known(number: impl Into<i64>) -> Option<i64> {
     Some(number.into()).filter(|number| *number >= 0)
 }
 
-/// Prints an event of a verifiable consumer as one line of JSON.
+/// Like [`write_event`], and flushes the output.
 pub(crate) fn print_event(
+    terminal: &mut Terminal<'_>,
+    name: &str,
+    fields: impl IntoIterator<Item = (&'static str, Value)>,
+) -> Outcome {
+    write_event(terminal, name, fields)?;
+    Ok(terminal.out.flush()?)
+}
+
+/// Writes an event of a verifiable client as one line of JSON.
+pub(crate) fn write_event(
     terminal: &mut Terminal<'_>,
     name: &str,
     fields: impl IntoIterator<Item = (&'static str, Value)>,
@@ -82,6 +92,5 @@ pub(crate) fn print_event(
     line.insert("timestamp".to_owned(), json!(terminal.io.clock.wall().0));
     line.insert("name".to_owned(), json!(name));
     line.extend(fields.into_iter().map(|(field, value)| (field.to_owned(), value)));
-    terminal.line(Value::Object(line))?;
-    Ok(terminal.out.flush()?)
+    Ok(terminal.line(Value::Object(line))?)
 }

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::{Admin, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP};
 use klamm_types::{ErrorCode, TopicPartition};
 
+use crate::admin::PARTITIONS_PER_PAGE;
 use crate::date_time;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, bail_usage, failure};
 use crate::java;
 use crate::options::Options;
 use crate::reset_file;
@@ -28,16 +29,11 @@ pub(crate) const SCENARIOS: [&str; 8] = [
     "from-file",
 ];
 
-/// The maximum number of partitions per response when describing topics.
-const PARTITIONS_PER_PAGE: i32 = 2_000;
-
 /// Parses `topic:0,1,2`.
 pub(crate) fn parse_partitions(text: &str) -> Result<Vec<TopicPartition>, Failure> {
     let parts: Vec<&str> = text.split(':').collect();
     let [topic, partitions] = parts.as_slice() else {
-        return Err(Failure::usage(format!(
-            "Invalid topic arg '{text}', expected topic name and partitions"
-        )));
+        bail_usage!("Invalid topic arg '{text}', expected topic name and partitions");
     };
     let parse = |partition: &str| {
         let number = partition.parse().map_err(|_| {
@@ -93,13 +89,10 @@ pub(crate) async fn check_partitions_exist(admin: &Admin, partitions: &BTreeSet<
     for (with_leader, problem) in [(false, "do not exist"), (true, "have no leader")] {
         let missing: Vec<String> = (partitions.iter())
             .filter(|tp| !exists(tp, with_leader))
-            .map(|tp| format!("{}-{}", tp.topic, tp.partition))
+            .map(ToString::to_string)
             .collect();
         if !missing.is_empty() {
-            return Err(Failure::message(format!(
-                "The partitions \"{}\" {problem}",
-                missing.join(",")
-            )));
+            bail!("The partitions \"{}\" {problem}", missing.join(","));
         }
     }
     Ok(())
@@ -133,8 +126,7 @@ pub(crate) async fn build_plan(
         let shifted = partitions.into_iter().map(|tp| match current.get(&tp) {
             Some(offset) => Ok((tp, offset.saturating_add(count))),
             None => Err(Failure::usage(format!(
-                "Cannot shift offset for partition {}-{} since there is no current committed offset",
-                tp.topic, tp.partition
+                "Cannot shift offset for partition {tp} since there is no current committed offset"
             ))),
         });
         return clamp_to_log(admin, shifted.collect::<Result<_, _>>()?, terminal).await;
@@ -246,11 +238,11 @@ async fn plan_from_file(
     let mut plan = ResetPlan::new();
     for row in reset_file::read(path, terminal)? {
         if row.group.is_none() && !is_single {
-            return Err(Failure::message(format!(
+            bail!(
                 "The row for {} in {path} names no group. Without exactly one --group, each row must be \
                  GROUP,TOPIC,PARTITION,OFFSET.",
                 row.partition
-            )));
+            );
         }
         if row.group.is_none_or(|named| named == group) {
             plan.insert(row.partition, row.offset);
@@ -289,9 +281,7 @@ async fn check_topics_exist(admin: &Admin, plan: &ResetPlan, path: &str) -> Outc
     let hint = closest
         .map(|name| format!(" Did you mean '{name}'?"))
         .unwrap_or_default();
-    Err(Failure::message(format!(
-        "The topic '{missing}' in {path} does not exist.{hint}"
-    )))
+    Err(failure!("The topic '{missing}' in {path} does not exist.{hint}"))
 }
 
 pub(crate) fn print(plans: &[(String, ResetPlan)], terminal: &mut Terminal<'_>) -> Outcome {
@@ -340,9 +330,7 @@ pub(crate) fn export(options: &Options, plans: &[(String, ResetPlan)], terminal:
 
 pub(crate) fn in_java_order(plan: &ResetPlan) -> Vec<(&TopicPartition, i64)> {
     let mut rows: Vec<_> = plan.iter().map(|(tp, offset)| (tp, *offset)).collect();
-    java::sort_in_hash_order(&mut rows, 16, |(tp, _)| {
-        java::hash_topic_partition(tp.topic.as_str(), tp.partition.0)
-    });
+    java::sort_in_hash_order(&mut rows, 16, |(tp, _)| java::hash_partition(tp));
     rows
 }
 
@@ -358,10 +346,10 @@ fn quote_csv_field(text: &str) -> String {
 
 /// Formats an error as Kafka prints it when it is wrapped in an `ExecutionException`.
 pub(crate) fn execution_failure(error: &ClientError) -> Failure {
-    Failure::message(format!(
+    failure!(
         "java.util.concurrent.ExecutionException: {}",
         java::format_exception(error)
-    ))
+    )
 }
 
 /// The maximum length of an unquoted CSV field. Jackson, which Kafka's tools use, quotes every longer field regardless of

@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage, failure};
 use crate::suggestion;
 use crate::terminal::Terminal;
 
@@ -34,35 +34,31 @@ pub(crate) enum ValueKind {
 }
 
 pub(crate) const fn flag(name: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::None,
-        help,
-    }
+    option(name, ValueKind::None, help)
 }
 
 pub(crate) const fn text(name: &'static str, description: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::Text(description),
-        help,
-    }
+    option(name, ValueKind::Text(description), help)
 }
 
 pub(crate) const fn integer(name: &'static str, description: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::Integer(description),
-        help,
-    }
+    option(name, ValueKind::Integer(description), help)
 }
 
 pub(crate) const fn long(name: &'static str, description: &'static str, help: &'static str) -> Opt {
-    Opt {
-        name,
-        value_kind: ValueKind::Long(description),
-        help,
-    }
+    option(name, ValueKind::Long(description), help)
+}
+
+pub(crate) const fn optional_text(name: &'static str, help: &'static str) -> Opt {
+    option(name, ValueKind::OptionalText, help)
+}
+
+pub(crate) const fn optional_long(name: &'static str, help: &'static str) -> Opt {
+    option(name, ValueKind::OptionalLong, help)
+}
+
+const fn option(name: &'static str, value_kind: ValueKind, help: &'static str) -> Opt {
+    Opt { name, value_kind, help }
 }
 
 /// The parsed options, in command line order.
@@ -119,7 +115,7 @@ impl Options {
                 (_, None) => Some(
                     rest.next()
                         .cloned()
-                        .ok_or_else(|| Failure::message(format!("Option {} requires an argument", option.name)))?,
+                        .ok_or_else(|| failure!("Option {} requires an argument", option.name))?,
                 ),
             };
             options.given.push((option.name, value));
@@ -151,7 +147,7 @@ impl Options {
             let names = self.table.iter().chain([&HELP, &VERSION]).map(|option| option.name);
             let hint = suggestion::closest(name, names).map(|name| format!("\nDid you mean --{name}?"));
             let hint = hint.unwrap_or_default();
-            Failure::message(format!("{reported_name} is not a recognized option{hint}"))
+            failure!("{reported_name} is not a recognized option{hint}")
         })
     }
 
@@ -173,6 +169,15 @@ impl Options {
         self.given.iter().any(|(given, _)| *given == name)
     }
 
+    /// Returns how many of the options in `names` are given.
+    pub(crate) fn count(&self, names: &[&str]) -> usize {
+        names.iter().filter(|name| self.has(name)).count()
+    }
+
+    pub(crate) fn has_any(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.has(name))
+    }
+
     fn is_known(&self, name: &str) -> bool {
         self.table.iter().chain([&HELP, &VERSION]).any(|o| o.name == name)
     }
@@ -183,9 +188,9 @@ impl Options {
         let first = values.next();
         match values.next() {
             None => Ok(first),
-            Some(_) => Err(Failure::message(format!(
+            Some(_) => Err(failure!(
                 "Found multiple arguments for option {name}, but you asked for only one"
-            ))),
+            )),
         }
     }
 
@@ -202,7 +207,7 @@ impl Options {
         let parse = |value: &str| {
             value
                 .parse()
-                .map_err(|_| Failure::message(format!("Cannot parse argument '{value}' of option {name}")))
+                .map_err(|_| failure!("Cannot parse argument '{value}' of option {name}"))
         };
         self.value(name)?.map(parse).transpose()
     }
@@ -226,9 +231,7 @@ impl Options {
 
     pub(crate) fn require_exactly_one(&self, one: &str, other: &str) -> Outcome {
         if self.has(one) == self.has(other) {
-            return Err(Failure::usage(format!(
-                "Exactly one of the following arguments is required: [{one}], [{other}]"
-            )));
+            bail_usage!("Exactly one of the following arguments is required: [{one}], [{other}]");
         }
         Ok(())
     }
@@ -350,11 +353,7 @@ mod tests {
             "# of partitions",
             "How many partitions the topic is to have, all in all, in the end.",
         ),
-        Opt {
-            name: "decoder",
-            value_kind: ValueKind::OptionalText,
-            help: "Decoder.",
-        },
+        optional_text("decoder", "Decoder."),
     ];
 
     fn parse(line: &str) -> Result<Options, Failure> {

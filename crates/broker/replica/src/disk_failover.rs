@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_config::SelfHealingConfig;
 use klamm_metadata::{MetadataImage, PartitionRegistration};
 use klamm_types::{NodeId, Uuid};
 
@@ -23,14 +24,20 @@ pub struct DiskFailover {
     move_table: Arc<MoveTable>,
     disks: Vec<(Arc<Directory>, Suspension)>,
     timeout: Duration,
+    /// False if the operator's `replica.lag.time.max.ms` decides when a follower leaves the ISR.
+    suspends_followers: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct FailoverActions {
-    /// The assignments to report to the controller.
+    /// The assignments to offline aliases, which only a Klamm controller may receive.
+    pub suspensions: Vec<DirectoryAssignment>,
+    /// The assignments that return replicas to their directories.
     pub assignments: Vec<DirectoryAssignment>,
     /// Whether assignments have not moved all leaderships that have a successor, so that the whole broker must resign.
     pub needs_fencing: bool,
+    /// The number of partitions that were compared with the metadata.
+    pub checked_count: usize,
 }
 
 /// The failover state of one disk.
@@ -42,6 +49,37 @@ struct Suspension {
     hold_checks: u32,
     /// Whether the metadata may have replicas under the alias.
     has_aliases: bool,
+    scan: Option<Scan>,
+    /// The number of consecutive checks during a hang at which this broker led a partition whose log it had not opened.
+    unopened_checks: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Hung,
+    /// The disk responds, but its suspension has not ended yet.
+    Recovering,
+    Resumed,
+}
+
+/// The inputs and the result of a search for the replicas of one disk that need an action.
+#[derive(Debug)]
+struct Scan {
+    image: MetadataImage,
+    hosted_count: usize,
+    phase: Phase,
+    pending: Vec<Arc<Partition>>,
+    leads_unopened: bool,
+}
+
+impl Scan {
+    fn is_current(&self, image: &MetadataImage, hosted_count: usize, phase: Phase) -> bool {
+        self.hosted_count == hosted_count
+            && self.phase == phase
+            && self.image.topics.by_id.ptr_eq(&image.topics.by_id)
+            && self.image.cluster.brokers.ptr_eq(&image.cluster.brokers)
+            && self.image.configs.resources.ptr_eq(&image.configs.resources)
+    }
 }
 
 impl Suspension {
@@ -77,7 +115,13 @@ impl DiskFailover {
                 .map(|directory| (directory.clone(), Suspension::default()))
                 .collect(),
             timeout,
+            suspends_followers: SelfHealingConfig::new(&context.config()).stall_timeout.is_some(),
         }
+    }
+
+    /// Sets the duration of a hang after which a disk is suspended.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
     }
 
     /// Suspends and resumes disks. Call it once a second. If it returns `true`, load the metadata and call [`Self::plan`].
@@ -99,33 +143,88 @@ impl DiskFailover {
         self.disks.iter().any(|(_, suspension)| suspension.has_aliases)
     }
 
-    /// Compares the state of the disks with `image`. Visits all partitions.
+    /// Compares the state of the disks with `image`. Visits all partitions only if one of the two has changed.
     pub fn plan(&mut self, image: &MetadataImage) -> FailoverActions {
-        let (mut actions, partitions) = (FailoverActions::default(), self.table.all());
+        let mut actions = FailoverActions::default();
+        let hosted_count = self.table.partitions_count();
         let mut disks = std::mem::take(&mut self.disks);
         for (directory, suspension) in disks.iter_mut().filter(|(_, suspension)| suspension.has_aliases) {
             let disk = directory.disk_guard();
-            suspension.has_aliases = disk.is_suspended();
-            for partition in partitions
-                .iter()
-                .filter(|partition| partition.disk().directory_id() == directory.id())
-            {
-                let Some(registration) = image.topics.partition(partition.topic_id(), partition.name().partition)
-                else {
-                    continue;
-                };
-                let registered = registration.directory(self.context.node_id);
-                let has_alias = registered == Some(directory.id().offline_alias());
-                suspension.has_aliases |= has_alias;
-                if disk.is_suspended() && disk.latency().has_overdue_call() {
-                    self.suspend_replica(partition, registration, image, &mut actions);
-                } else if !disk.is_suspended() && has_alias {
-                    actions.assign(partition, self.move_table.reported_directory(partition));
-                }
-            }
+            let phase = match (disk.is_suspended(), disk.latency().has_overdue_call()) {
+                (true, true) => Phase::Hung,
+                (true, false) => Phase::Recovering,
+                (false, _) => Phase::Resumed,
+            };
+            let (mut pending, leads_unopened) = match suspension.scan.take() {
+                Some(scan) if scan.is_current(image, hosted_count, phase) => (scan.pending, scan.leads_unopened),
+                _ => (
+                    self.table.all(),
+                    phase == Phase::Hung && self.leads_unopened_partition(image),
+                ),
+            };
+            // An assignment cannot move such a partition, because its replica has no directory yet.
+            suspension.unopened_checks = if leads_unopened {
+                suspension.unopened_checks + 1
+            } else {
+                0
+            };
+            actions.needs_fencing |= suspension.unopened_checks > UNOPENED_CHECKS_MAX;
+            actions.checked_count += pending.len();
+            pending.retain(|partition| {
+                partition.disk().directory_id() == directory.id()
+                    && self.plan_replica(partition, phase, image, &mut actions)
+            });
+            suspension.has_aliases = phase != Phase::Resumed || !pending.is_empty();
+            suspension.scan = suspension.has_aliases.then(|| Scan {
+                image: image.clone(),
+                hosted_count,
+                phase,
+                pending,
+                leads_unopened,
+            });
         }
         self.disks = disks;
         actions
+    }
+
+    fn leads_unopened_partition(&self, image: &MetadataImage) -> bool {
+        image.topics.iter().any(|topic| {
+            topic.partitions.iter().any(|(id, registration)| {
+                registration.leader == self.context.node_id
+                    && registration.isr.len() > 1
+                    && self.table.identified(topic.id, *id).is_none()
+            })
+        })
+    }
+
+    /// Adds a replica's actions. Returns `false` if it needs none until the metadata or the state of its disk changes.
+    fn plan_replica(
+        &self,
+        partition: &Partition,
+        phase: Phase,
+        image: &MetadataImage,
+        actions: &mut FailoverActions,
+    ) -> bool {
+        let Some(registration) = image.topics.partition(partition.topic_id(), partition.name().partition) else {
+            return false;
+        };
+        if phase == Phase::Hung {
+            return self.suspend_replica(partition, registration, image, actions);
+        }
+        let alias = partition.disk().directory_id().offline_alias();
+        let has_alias = registration.directory(self.context.node_id) == Some(alias);
+        let is_below_min_isr = || {
+            let (_, config) = self.context.settings(&partition.name().topic, image);
+            registration.isr.len() < config.in_sync_min.min(registration.replicas.len())
+        };
+        // An in-sync replica under the alias would be skipped in an election.
+        let is_in_isr = registration.isr.contains(&self.context.node_id);
+        let must_return = has_alias && (phase == Phase::Resumed || is_in_isr || is_below_min_isr());
+        if must_return {
+            let directory = self.move_table.reported_directory(partition);
+            actions.assignments.push(assignment(partition, directory));
+        }
+        must_return
     }
 
     fn suspend_replica(
@@ -134,27 +233,27 @@ impl DiskFailover {
         registration: &PartitionRegistration,
         image: &MetadataImage,
         actions: &mut FailoverActions,
-    ) {
+    ) -> bool {
         let (node, disk) = (self.context.node_id, partition.disk());
         // A replica can rejoin the ISR while it is still assigned to an alias, but it cannot be elected.
-        let is_offline = |replica: NodeId| {
+        let can_lead = |replica: NodeId| {
             let known = image.cluster.broker(replica).zip(registration.directory(replica));
-            known.is_some_and(|(broker, directory)| !broker.has_online_directory(directory))
+            known.is_some_and(|(broker, directory)| broker.is_active() && broker.has_online_directory(directory))
         };
         let has_successor = registration
             .isr
             .iter()
-            .any(|replica| *replica != node && !is_offline(*replica));
+            .any(|replica| *replica != node && can_lead(*replica));
         if !has_successor || !registration.isr.contains(&node) {
-            return;
+            return false;
         }
         let is_leader = registration.leader == node;
         let (_, config) = self.context.settings(&partition.name().topic, image);
-        // Kafka's controller also removes the last in-sync replica, which a late or concurrent request may concern. If an
-        // unclean election can follow, only the leader resigns, and only while every replica has all committed records.
+        // A smaller ISR makes an unclean election at the next failure more likely. If the topic allows one, only the leader
+        // resigns, and only while every replica has all committed records.
         let has_no_lagging_replica = registration.isr.len() == registration.replicas.len();
         if config.allows_unclean_election && !(is_leader && has_no_lagging_replica) {
-            return;
+            return false;
         }
         // During a move, the assignment identifies the valid copy after a crash.
         let can_assign = image.metadata_version().supports_directory_assignment()
@@ -162,23 +261,26 @@ impl DiskFailover {
             && self.move_table.copy_of(partition).is_none();
         let is_overdue = disk.latency().hung_for() >= self.timeout + ASSIGNMENT_TIMEOUT;
         actions.needs_fencing |= is_leader && (!can_assign || is_overdue);
-        if can_assign && (is_leader || registration.isr.len() > config.in_sync_min) {
-            actions.assign(partition, disk.directory_id().offline_alias());
+        let must_leave = is_leader || (self.suspends_followers && registration.isr.len() > config.in_sync_min);
+        if can_assign && must_leave {
+            actions
+                .suspensions
+                .push(assignment(partition, disk.directory_id().offline_alias()));
         }
+        must_leave
     }
 }
 
-impl FailoverActions {
-    fn assign(&mut self, partition: &Partition, directory: Uuid) {
-        self.assignments.push(DirectoryAssignment {
-            topic_id: partition.topic_id(),
-            partition: partition.name().partition,
-            directory,
-        });
+fn assignment(partition: &Partition, directory: Uuid) -> DirectoryAssignment {
+    DirectoryAssignment {
+        topic_id: partition.topic_id(),
+        partition: partition.name().partition,
+        directory,
     }
 }
 
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(4);
+const UNOPENED_CHECKS_MAX: u32 = 3;
 const HOLD_CHECKS_MIN: u32 = 3;
 const HOLD_CHECKS_MAX: u32 = 24;
 

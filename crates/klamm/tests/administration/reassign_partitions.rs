@@ -7,11 +7,13 @@ use klamm_io::time;
 use klamm_tools::Terminal;
 
 use super::cluster::{ToolOutput, with_cluster, with_log_dirs, with_properties};
+use crate::assertions::AssertText;
+use crate::clients::reassignment_json;
 
 #[test]
 fn reassignments_are_generated_executed_verified_and_cancelled() {
     with_properties("broker.session.timeout.ms=9000", |mut cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
+        cluster.create_topic("t", "1").await;
         assert_eq!(
             cluster.output("reassign-partitions --list").await,
             "No partition reassignments found.\n"
@@ -30,10 +32,7 @@ fn reassignments_are_generated_executed_verified_and_cancelled() {
 
         // A broker that just lost power is still registered, but a reassignment to it never completes.
         cluster.power_off(3);
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[3]}]}"#,
-        );
+        cluster.write("/moves", &reassignment_json("t", &[3]));
         assert_eq!(
             cluster
                 .output("reassign-partitions --execute --reassignment-json-file /moves")
@@ -77,13 +76,8 @@ fn reassignments_are_generated_executed_verified_and_cancelled() {
 #[test]
 fn throttles_are_set_for_a_reassignment_and_removed_after_it() {
     with_cluster(|cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1:2")
-            .await;
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}"#,
-        );
+        cluster.create_topic("t", "1:2").await;
+        cluster.write("/moves", &reassignment_json("t", &[1]));
         let execute = "reassign-partitions --execute --throttle 1000 --reassignment-json-file /moves";
         let output = cluster.output(execute).await;
         let expected = "option during rollback\nWarning: You must run --verify periodically, until the reassignment \
@@ -92,16 +86,10 @@ fn throttles_are_set_for_a_reassignment_and_removed_after_it() {
         assert!(output.ends_with(expected), "{output}");
         let configs = async |entity: &str| cluster.output(&format!("configs --describe {entity}")).await;
         let topic = configs("--topic t").await;
-        assert!(
-            topic.contains("\n  leader.replication.throttled.replicas=0:1,0:2 "),
-            "{topic}"
-        );
+        topic.assert_contains("\n  leader.replication.throttled.replicas=0:1,0:2 ");
         for broker in ["--broker 1", "--broker 2"] {
             let limits = configs(broker).await;
-            assert!(
-                limits.contains("\n  follower.replication.throttled.rate=1000 "),
-                "{limits}"
-            );
+            limits.assert_contains("\n  follower.replication.throttled.rate=1000 ");
         }
         assert_eq!(
             cluster
@@ -118,9 +106,7 @@ fn throttles_are_set_for_a_reassignment_and_removed_after_it() {
 #[test]
 fn a_replica_moves_to_another_log_directory() {
     with_log_dirs(&["/log", "/more"], |cluster| async move {
-        cluster
-            .output("topics --create --topic t --replica-assignment 1:2")
-            .await;
+        cluster.create_topic("t", "1:2").await;
         for directory in ["/log", "/more", "/log"] {
             let moves = format!(
                 r#"{{"partitions":[{{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any","{directory}"]}}]}}"#
@@ -135,10 +121,7 @@ fn a_replica_moves_to_another_log_directory() {
             let output = cluster
                 .output("reassign-partitions --verify --preserve-throttles --reassignment-json-file /moves")
                 .await;
-            assert!(
-                output.contains("Reassignment of replica t-0-2 completed successfully."),
-                "{output}"
-            );
+            output.assert_contains("Reassignment of replica t-0-2 completed successfully.");
         }
     });
 }
@@ -146,10 +129,7 @@ fn a_replica_moves_to_another_log_directory() {
 #[test]
 fn a_missing_topic_is_reported_immediately() {
     with_cluster(|cluster| async move {
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"nosuch","partition":0,"replicas":[1]}]}"#,
-        );
+        cluster.write("/moves", &reassignment_json("nosuch", &[1]));
         let start_time = cluster.now();
         let output = cluster
             .run("reassign-partitions --verify --reassignment-json-file /moves")
@@ -179,11 +159,8 @@ fn a_missing_topic_is_reported_immediately() {
 #[test]
 fn an_offline_broker_does_not_block_throttle_removal() {
     with_cluster(|mut cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
-        cluster.write(
-            "/moves",
-            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[3]}]}"#,
-        );
+        cluster.create_topic("t", "1").await;
+        cluster.write("/moves", &reassignment_json("t", &[3]));
         cluster.kill(3);
         while !cluster.run("log-dirs --describe").await.out.contains("brokers 1,2\n") {}
         let start_time = cluster.now();
@@ -205,7 +182,7 @@ fn an_offline_broker_does_not_block_throttle_removal() {
 #[test]
 fn the_rollback_plan_is_printed_before_the_reassignment_starts() {
     with_properties("broker.session.timeout.ms=9000", |mut cluster| async move {
-        cluster.output("topics --create --topic t --replica-assignment 1").await;
+        cluster.create_topic("t", "1").await;
         cluster.power_off(3);
         cluster.write(
             "/moves",
@@ -227,6 +204,6 @@ fn the_rollback_plan_is_printed_before_the_reassignment_starts() {
         let execute = klamm_tools::execute("reassign-partitions", &args, &mut terminal);
         assert!(time::timeout(Duration::from_secs(5), execute).await.is_err());
         let message = String::from_utf8_lossy(out.get_ref());
-        assert!(message.contains("option during rollback"), "{message}");
+        message.assert_contains("option during rollback");
     });
 }

@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use klamm_client::{Client, ClientConfig, CoordinatorKey, Endpoint, EndpointKind};
+use klamm_client::CoordinatorKey;
 use klamm_io::time;
 use klamm_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 use klamm_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use klamm_types::ErrorCode;
 
 use super::cluster::{SimulatedCluster, with_cluster};
+use crate::assertions::AssertText;
+use crate::clients::broker_client;
 
 const CHANGELOG: &str = "app-counts-changelog";
 
@@ -40,8 +42,7 @@ async fn heartbeat(cluster: &SimulatedCluster, member_epoch: i32) {
         warmup_tasks: Some(Vec::new()),
         ..Default::default()
     };
-    let bootstrap = vec![Endpoint::new("n1", 9092)];
-    let client = Client::new(cluster.io(), ClientConfig::new(bootstrap, EndpointKind::Brokers));
+    let client = broker_client(cluster.io(), "n1", 9092);
     let code = |response: &StreamsGroupHeartbeatResponse| ErrorCode(response.error_code);
     let response = client
         .send_to_coordinator(CoordinatorKey::Group("app"), &request, code)
@@ -94,7 +95,7 @@ fn an_offset_reset_deletes_only_internal_topics() {
         heartbeat(&cluster, -1).await;
         let all = [CHANGELOG, "orders", "payments"];
         let described = check(&cluster, "streams-groups --group app --describe", 0, &all).await;
-        assert!(described.contains("klamm lag --group app"), "{described}");
+        described.assert_contains("klamm lag --group app");
         let reset = "streams-groups --group app --reset-offsets --to-earliest --execute";
         for foreign in ["orders", "payments"] {
             let line = format!("{reset} --input-topic orders --delete-internal-topic {foreign}");
@@ -112,10 +113,7 @@ fn an_offset_reset_deletes_only_internal_topics() {
         );
         let line = format!("{reset} --input-topic orders --delete-internal-topic {CHANGELOG}");
         let output = check(&cluster, &line, 0, &all[1..]).await;
-        assert!(
-            output.contains("Deleted internal topic app-counts-changelog."),
-            "{output}"
-        );
+        output.assert_contains("Deleted internal topic app-counts-changelog.");
     });
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
+use klamm_builders::requests;
 use klamm_client::{
     Admin, Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, IsolationLevel, PartitionConsumer, Producer,
     ProducerConfig, ProducerRecord, StartOffset, Target, new_topic, resource_type,
@@ -15,13 +16,11 @@ use klamm_io::object_store::StoreErrorKind;
 use klamm_io::sim::{BucketBehavior, SimBucket, SimHost, Simulation};
 use klamm_io::{Disk, TaskKind, time};
 use klamm_protocol::messages::create_topics_request::CreatableReplicaAssignment;
-use klamm_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use klamm_remote::{SegmentStorage, StorageSettings, tools};
 use klamm_types::{NodeId, TopicPartition};
 use tokio::sync::oneshot;
 
+use crate::clients::transactional_config;
 use crate::simulated_storage::format_disks;
 
 pub(super) const EARLIEST: i64 = -2;
@@ -163,20 +162,7 @@ impl Cluster {
 
     /// Deletes the records below `offset` from the first partition of a topic, which broker 1 must lead.
     pub(super) async fn delete_records(&self, topic: &str, offset: i64) {
-        let partition = DeleteRecordsPartition {
-            offset,
-            ..Default::default()
-        };
-        let topic = DeleteRecordsTopic {
-            name: topic.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = DeleteRecordsRequest {
-            topics: vec![topic],
-            timeout_ms: 10_000,
-            ..Default::default()
-        };
+        let request = requests::delete_records(topic, 0, offset, 10_000);
         let response = self.client.send_once(Target::Node(1), &request).await.unwrap();
         assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
     }
@@ -235,10 +221,7 @@ impl Cluster {
     }
 
     pub(super) async fn transactional_producer(&self) -> Producer {
-        let config = ProducerConfig {
-            transactional_id: Some("id".to_owned()),
-            ..ProducerConfig::default()
-        };
+        let config = transactional_config("id");
         let producer = Producer::new(self.client.clone(), config);
         producer.init_transactions().await.unwrap();
         producer
@@ -294,7 +277,7 @@ impl Cluster {
     }
 
     /// Returns the largest value among a broker's samples of a metric.
-    pub(super) fn metric(&self, id: usize, name: &str) -> i64 {
+    pub(crate) fn metric(&self, id: usize, name: &str) -> i64 {
         let samples = self.hosts[id].io().metrics.list().into_iter();
         let values = samples
             .filter(|sample| sample.metric.name == name)
@@ -309,6 +292,13 @@ impl Cluster {
     pub(super) fn set_outage(&self, is_down: bool) {
         self.bucket.set_behavior(BucketBehavior {
             outage: is_down.then_some(StoreErrorKind::Unavailable),
+            ..BucketBehavior::default()
+        });
+    }
+
+    pub(super) fn set_latency(&self, latency: Duration) {
+        self.bucket.set_behavior(BucketBehavior {
+            latency,
             ..BucketBehavior::default()
         });
     }

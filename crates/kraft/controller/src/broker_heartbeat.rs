@@ -5,7 +5,7 @@
 //! its leaderships and then waits until all other brokers have read that change. Version 1 adds offline log directories
 //! (KIP-858), and version 2 adds cordoned ones (KIP-1066).
 
-use klamm_metadata::BrokerRegistration;
+use klamm_metadata::{BrokerRegistration, FORCE_FENCING_TAG, SESSION_TIMEOUT_TAG};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -81,11 +81,21 @@ impl Controller {
         let is_outlier = || health.is_outlier(now, id, &self.image().cluster);
         if !request.want_fence {
             let symptom = health.metadata_stall(id)?;
+            if self.prevents_unclean_election(id) || self.is_needed_for_min_isr(id) {
+                // The broker still serves the partitions that it knows.
+                return None;
+            }
             return is_outlier().then_some((Remedy::Fence, symptom));
         }
         let remedy = if !health.can_be_demoted(now, id, context.next_offset) {
-            // A leader with stale metadata is better than no leader.
-            (!self.is_irreplaceable(id)).then_some(Remedy::Fence)?
+            let mut fields = request.unknown_tagged_fields.iter();
+            let must_stay = if fields.any(|(tag, _)| *tag == FORCE_FENCING_TAG) {
+                self.prevents_unclean_election(id)
+            } else {
+                // A leader with stale metadata is better than no leader.
+                self.is_irreplaceable(id)
+            };
+            (!must_stay).then_some(Remedy::Fence)?
         } else if !is_outlier() || self.reports_directory_failure(broker, request) {
             // A directory failure changes the same partitions, so the request waits for the next heartbeat.
             return None;
@@ -137,12 +147,19 @@ impl Controller {
         if self.version().supports_cordoned_log_dirs() {
             cordon_directories(broker, request.cordoned_log_dirs.as_deref(), &mut records);
         }
-        let response = BrokerHeartbeatResponse {
+        let mut response = BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced: matches!(next, BrokerState::Fenced | BrokerState::ShutdownNow),
             should_shut_down: next == BrokerState::ShutdownNow,
             ..Default::default()
         };
+        let mut fields = request.unknown_tagged_fields.iter();
+        if fields.any(|(tag, _)| *tag == SESSION_TIMEOUT_TAG) {
+            let timeout = self.config.session_timeout_ms.to_be_bytes().to_vec();
+            response
+                .unknown_tagged_fields
+                .push((SESSION_TIMEOUT_TAG, timeout.into()));
+        }
         Ok((records, response, next))
     }
 

@@ -1,6 +1,8 @@
 //! Tests that the last replicas of a leaderless partition to fail lead again when they return, despite metadata changes in
 //! the meantime. See docs/decisions/0009-leaderless-partitions.md.
 
+mod hung_disks;
+
 use klamm_controller::{ControllerRequest, RequestContext};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataVersion};

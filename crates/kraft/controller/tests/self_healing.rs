@@ -2,6 +2,7 @@
 //! controller's process.
 
 use klamm_controller::Connectivity;
+use klamm_metadata::STAY_DEMOTED_TAG;
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 
 use crate::cluster::Cluster;
@@ -109,6 +110,42 @@ fn a_broker_whose_metadata_is_stuck_is_fenced_until_it_advances() {
 }
 
 #[test]
+fn the_session_timeout_is_reported_only_on_request() {
+    let mut cluster = start(&[1], "broker.session.timeout.ms=30000");
+    assert!(cluster.heartbeat(1).unknown_tagged_fields.is_empty());
+    let request = BrokerHeartbeatRequest {
+        unknown_tagged_fields: vec![(klamm_metadata::SESSION_TIMEOUT_TAG, Default::default())],
+        ..cluster.heartbeat_request(1)
+    };
+    let response: klamm_protocol::messages::BrokerHeartbeatResponse = cluster.request_response(request);
+    assert_eq!(response.unknown_tagged_fields[0].1[..], 30_000_i64.to_be_bytes());
+}
+
+#[test]
+fn forced_fencing_spares_the_last_in_sync_replica_of_a_replicated_partition() {
+    for replicas in [1, 2] {
+        let mut cluster = start(&[1, 2], "");
+        let stuck = BrokerHeartbeatRequest {
+            want_fence: true,
+            ..cluster.heartbeat_request(1)
+        };
+        cluster.create("t", 2, replicas);
+        // Broker 2 loses its session in the meantime.
+        run(&mut cluster, 10_000, &[1]);
+        for _ in 0..12 {
+            advance(&mut cluster, 500);
+            cluster.request(stuck.clone());
+        }
+        assert!(is_fenced(&cluster, 2) && !is_fenced(&cluster, 1));
+        cluster.request(BrokerHeartbeatRequest {
+            unknown_tagged_fields: vec![(klamm_metadata::FORCE_FENCING_TAG, Default::default())],
+            ..stuck
+        });
+        assert_eq!(is_fenced(&cluster, 1), replicas == 1);
+    }
+}
+
+#[test]
 fn a_demoted_broker_keeps_the_partitions_without_a_successor() {
     let mut cluster = start(&[1, 2, 3], "");
     cluster.create("alone", 3, 1);
@@ -116,6 +153,27 @@ fn a_demoted_broker_keeps_the_partitions_without_a_successor() {
     request_fencing(&mut cluster, 2);
     assert!(leads(&cluster, 2, "alone") && !leads(&cluster, 2, "t") && !leads(&cluster, -1, "t"));
     assert!(request_fencing(&mut cluster, 2).is_empty());
+}
+
+#[test]
+fn an_unreachable_broker_leads_only_if_no_other_replica_can() {
+    let mut cluster = start(&[1, 2, 3], "");
+    let mut heartbeat = cluster.heartbeat_request(2);
+    heartbeat
+        .unknown_tagged_fields
+        .push((STAY_DEMOTED_TAG, Default::default()));
+    cluster.request(heartbeat);
+    cluster.create("t", 9, 3);
+    cluster.create("alone", 3, 1);
+    assert!(leads(&cluster, 2, "alone") && !leads(&cluster, 2, "t"));
+    request_fencing(&mut cluster, 3);
+    assert_eq!(
+        [1, 2, 3].map(|broker| leads(&cluster, broker, "t")),
+        [true, false, false]
+    );
+    cluster.heartbeat(2);
+    cluster.create("later", 9, 3);
+    assert!(leads(&cluster, 2, "later"));
 }
 
 #[test]
@@ -143,4 +201,26 @@ fn a_fencing_request_waits_while_another_broker_is_impaired() {
     assert!(request_fencing(&mut cluster, 3).is_empty(), "4 and 5 are silent");
     run(&mut cluster, 500, &[1, 2, 3, 4, 5]);
     assert!(!request_fencing(&mut cluster, 3).is_empty());
+}
+
+#[test]
+fn stuck_metadata_causes_no_unclean_election_and_no_isr_below_its_minimum() {
+    for (properties, is_last_in_sync) in [
+        ("unclean.leader.election.enable=true", true),
+        ("min.insync.replicas=2", false),
+    ] {
+        let mut cluster = Cluster::with_brokers(2, properties);
+        cluster.create("t", 2, 2);
+        if is_last_in_sync {
+            cluster.fence_broker(1);
+        }
+        run(&mut cluster, 500, &[1, 2]);
+        let before = cluster.partitions("t");
+        let stuck = cluster.heartbeat_request(2);
+        for _ in 0..20 {
+            run(&mut cluster, 1_000, &[1]);
+            cluster.request(stuck.clone());
+        }
+        assert_eq!(cluster.partitions("t"), before, "{properties}");
+    }
 }

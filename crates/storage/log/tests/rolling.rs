@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
+use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::{AppendOrigin, LogConfig};
-use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_types::Timestamp;
 
-use crate::simulated::{leader, new_log};
+use crate::simulated::{AppendFrom, new_log};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
@@ -23,18 +23,17 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
         let dir = Path::new("/logs/orders-0");
         let (mut log, disk, _) = new_log(dir, NOW, config);
         for number in 1..=40 {
-            let mut builder = BatchBuilder::new(BatchSpec::default());
-            builder.push(NOW, None, Some(&[7; 150]));
-            let mut batch = builder.build();
+            let mut batch = batches::keyless(NOW, &[7; 150]);
             let checked = log.batch_validator().check(&mut batch, AppendOrigin::Client).unwrap();
             let (may_sync, base) = (log.append_may_sync([&checked]), log.segments().active_base_offset());
+            assert_eq!(log.follower_append_may_sync(&batch), may_sync);
             if may_sync {
                 let plan = log.start_roll_flush().unwrap();
                 log.finish_flush(&plan, plan.run()).unwrap();
             }
             disk.inject(Fault::once(DiskOp::Sync, FaultKind::Io));
             disk.inject(Fault::once(DiskOp::SyncDir, FaultKind::Io));
-            log.append_as_leader(&mut batch, leader(AppendOrigin::Client)).unwrap();
+            log.append_from_client(&mut batch).unwrap();
             assert_eq!(disk.faults(), 2, "the append synced");
             disk.clear_faults();
             let has_rolled = log.segments().active_base_offset() > base;

@@ -5,13 +5,13 @@ use crate::simulated;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::simulated::{leader, new_log};
+use crate::simulated::{AppendFrom, new_log};
+use klamm_builders::batches;
 use klamm_io::sim::{SimClock, SimDisk, SimRandom};
 use klamm_io::{Disk, OpenMode, Random};
-use klamm_log::{AppendOrigin, FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
-use klamm_records::control::EndTransactionMarker;
+use klamm_log::{FetchIsolation, LogConfig, OpenState, PartitionLog, Repair, Scrub, ScrubStep};
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
-use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{Offset, Timestamp};
 
 const DIR: &str = "/logs/orders-0";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -50,8 +50,7 @@ impl Replica {
         while log.segments().count() < 6 {
             // Use out-of-order timestamps, as producers with unsynchronized clocks do.
             let mut records = batch(number, NOW.0 + number * 7 % 50 * 1000);
-            log.append_as_leader(&mut records, leader(AppendOrigin::Client))
-                .unwrap();
+            log.append_from_client(&mut records).unwrap();
             number += 1;
         }
         log.set_high_watermark(log.log_end_offset());
@@ -142,10 +141,7 @@ impl Replica {
 }
 
 fn batch(number: i64, timestamp: i64) -> Vec<u8> {
-    let spec = BatchSpec {
-        compression: [Compression::None, Compression::Snappy][number as usize % 2],
-        ..BatchSpec::default()
-    };
+    let spec = batches::compressed([Compression::None, Compression::Snappy][number as usize % 2]);
     let mut builder = BatchBuilder::new(spec);
     for record in 0..number % 3 + 1 {
         let value = format!("{number} {record} of a value that is long enough to be worth a name");
@@ -284,28 +280,14 @@ fn transactions() -> Replica {
     let mut sequences = [0; 4];
     for number in 0..60 {
         let producer = number % 4;
-        let spec = BatchSpec {
-            producer_id: ProducerId(producer as i64),
-            producer_epoch: ProducerEpoch(0),
-            base_sequence: Sequence(sequences[producer]),
-            is_transactional: true,
-            ..BatchSpec::default()
-        };
+        let spec = batches::transactional(producer as i64, 0, sequences[producer]);
         let mut builder = BatchBuilder::new(spec);
         builder.push(NOW, None, Some(b"of a transaction"));
-        log.append_as_leader(&mut builder.build(), leader(AppendOrigin::Client))
-            .unwrap();
+        log.append_from_client(&mut builder.build()).unwrap();
         sequences[producer] += 1;
         if number % 5 == 4 {
-            let marker = EndTransactionMarker {
-                is_commit: number % 15 != 4,
-                coordinator_epoch: 0,
-            };
-            let mut marker = marker
-                .batch(ProducerId(producer as i64), ProducerEpoch(0), NOW)
-                .unwrap();
-            log.append_as_leader(&mut marker, leader(AppendOrigin::Coordinator))
-                .unwrap();
+            let mut marker = batches::marker(producer as i64, 0, number % 15 != 4, NOW);
+            log.append_from_coordinator(&mut marker).unwrap();
         }
     }
     log.set_high_watermark(log.log_end_offset());

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{Admin, ClientError};
+use klamm_client::Admin;
 use klamm_types::{ErrorCode, TopicPartition};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::group_command::print_error;
 use crate::group_listing::GroupKind;
 use crate::java;
@@ -18,10 +18,7 @@ pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Termi
     for group in GroupKind::Consumer.requested_groups(admin, options).await? {
         let state = match admin.describe_group(&group).await {
             Ok(description) => description.state,
-            Err(ClientError::Code {
-                code: ErrorCode::GROUP_ID_NOT_FOUND,
-                ..
-            }) => "Dead".to_owned(),
+            Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => "Dead".to_owned(),
             Err(error) => return Err(execution_failure(&error)),
         };
         let plan = match state.as_str() {
@@ -86,9 +83,7 @@ async fn requested_partitions(
             partitions.extend(offset_reset::named_partitions(admin, topic).await?);
         }
     } else if !options.has("from-file") {
-        return Err(Failure::usage(
-            "One of the reset scopes should be defined: --all-topics, --topic.",
-        ));
+        bail_usage!("One of the reset scopes should be defined: --all-topics, --topic.");
     }
     Ok(partitions)
 }

@@ -9,10 +9,8 @@ mod moves;
 mod throttle;
 mod verify;
 
-use klamm_client::EndpointKind;
-
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::json_output::JSON;
 use crate::options::{Opt, Options, flag, long, text};
 use crate::terminal::Terminal;
@@ -148,20 +146,14 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 fn check(options: &Options) -> Result<&'static str, Failure> {
     let mut given = ACTIONS.iter().filter(|(action, ..)| options.has(action));
     let (Some((action, required, permitted)), None) = (given.next(), given.next()) else {
-        return Err(Failure::usage(
-            "Command must include exactly one action: --generate, --execute, --verify, --cancel, --list",
-        ));
+        bail_usage!("Command must include exactly one action: --generate, --execute, --verify, --cancel, --list");
     };
     match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
         (true, true) => {
-            return Err(Failure::usage(
-                "Please don't specify both --bootstrap-server and --bootstrap-controller",
-            ));
+            bail_usage!("Please don't specify both --bootstrap-server and --bootstrap-controller");
         }
         (false, false) => {
-            return Err(Failure::usage(
-                "Please specify either --bootstrap-server or --bootstrap-controller",
-            ));
+            bail_usage!("Please specify either --bootstrap-server or --bootstrap-controller");
         }
         _ => {}
     }
@@ -177,35 +169,14 @@ fn check(options: &Options) -> Result<&'static str, Failure> {
 
 async fn run_action(action: &str, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let mut properties = properties::from_option(options, "command-config", terminal)?;
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "reassign-partitions-tool");
-    }
-    let (servers, kind) = match options.value("bootstrap-controller")? {
-        Some(controllers) => (controllers, EndpointKind::Controllers),
-        None => (
-            options.value("bootstrap-server")?.unwrap_or_default(),
-            EndpointKind::Brokers,
-        ),
-    };
-    let admin = admin::connect(&terminal.io, servers, kind, &properties)?;
+    properties::set_default(&mut properties, "client.id", "reassign-partitions-tool");
+    let admin = admin::connect_with_options(&terminal.io, options, &properties)?;
     let mut file = |name| json_file::read(options.value(name)?.unwrap_or_default(), terminal);
     match action {
-        "generate" => {
-            let topics = file("topics-to-move-json-file")?;
-            generate::generate(&admin, &topics, options, terminal).await
-        }
-        "execute" => {
-            let reassignment = file("reassignment-json-file")?;
-            execute::execute(&admin, &reassignment, options, terminal).await
-        }
-        "verify" => {
-            let reassignment = file("reassignment-json-file")?;
-            verify::verify(&admin, &reassignment, options, terminal).await
-        }
-        "cancel" => {
-            let reassignment = file("reassignment-json-file")?;
-            execute::cancel(&admin, &reassignment, options, terminal).await
-        }
+        "generate" => generate::generate(&admin, &file("topics-to-move-json-file")?, options, terminal).await,
+        "execute" => execute::execute(&admin, &file("reassignment-json-file")?, options, terminal).await,
+        "verify" => verify::verify(&admin, &file("reassignment-json-file")?, options, terminal).await,
+        "cancel" => execute::cancel(&admin, &file("reassignment-json-file")?, options, terminal).await,
         _ => verify::list(&admin, options, terminal).await,
     }
 }

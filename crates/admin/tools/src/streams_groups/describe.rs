@@ -19,7 +19,7 @@ use crate::json_output;
 use crate::lists::join;
 use crate::options::Options;
 use crate::progress_bar::ProgressBar;
-use crate::streams_topics::subtopologies;
+use crate::streams_topics::{consumed_topics, subtopologies};
 use crate::terminal::Terminal;
 
 pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
@@ -51,7 +51,7 @@ pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Te
 }
 
 async fn print_json(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
-    let has_offsets = !["members", "state", "topology"].iter().any(|view| options.has(view));
+    let has_offsets = !options.has_any(&["members", "state", "topology"]);
     let requested = BTreeSet::from_iter(GroupKind::Streams.requested_groups(admin, options).await?);
     let mut groups = Vec::new();
     let mut bar = ProgressBar::new("groups described", requested.len() as u64, terminal);
@@ -165,22 +165,13 @@ async fn fetch_rows(admin: &Admin, described: &DescribedGroup) -> Result<Vec<Row
             lag: log_end_offset - committed.map_or(start, |committed| committed.offset),
         });
     }
-    java::sort_in_hash_order(&mut rows, 16, |row| {
-        java::hash_topic_partition(row.partition.topic.as_str(), row.partition.partition.0)
-    });
+    java::sort_in_hash_order(&mut rows, 16, |row| java::hash_partition(&row.partition));
     Ok(rows)
 }
 
 fn active_partitions(described: &DescribedGroup) -> BTreeSet<TopicPartition> {
     let topics: BTreeMap<&str, Vec<&str>> = subtopologies(described)
-        .map(|subtopology| {
-            let repartition = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
-            let topics = subtopology.source_topics.iter().chain(repartition);
-            (
-                subtopology.subtopology_id.as_str(),
-                topics.map(String::as_str).collect(),
-            )
-        })
+        .map(|part| (part.subtopology_id.as_str(), consumed_topics(part).collect()))
         .collect();
     let tasks = described
         .members
@@ -283,18 +274,9 @@ fn print_state(
 #[cfg(test)]
 mod tests {
     use klamm_client::Endpoint;
-    use klamm_io::sim;
 
     use super::*;
-
-    fn capture_output(print: impl Fn(&mut Terminal<'_>) -> Outcome + 'static) -> String {
-        sim::run(1, |simulation| async move {
-            let (mut out, mut err) = (Vec::new(), Vec::new());
-            let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
-            print(&mut terminal).unwrap();
-            String::from_utf8(out).unwrap()
-        })
-    }
+    use crate::testing::capture_output;
 
     fn group() -> DescribedGroup {
         let tasks = |ids: [&str; 2]| {
@@ -337,14 +319,14 @@ mod tests {
             rack: None,
         };
         assert_eq!(
-            capture_output(move |terminal| print_state(&node, &group(), true, terminal)),
+            capture_output(move |terminal| print_state(&node, &group(), true, terminal)).0,
             "\
 GROUP           COORDINATOR (ID)          ASSIGNOR        STATE                     GROUP-EPOCH     TARGET-ASSIGNMENT-EPOCH   #MEMBERS
 app1            127.0.0.1:23092 (1)       sticky          Stable                    3               3                         1
 "
         );
         assert_eq!(
-            capture_output(|terminal| print_members(&group(), true, terminal)),
+            capture_output(|terminal| print_members(&group(), true, terminal)).0,
             "\
 GROUP           TARGET-ASSIGNMENT-EPOCH   TOPOLOGY-EPOCH MEMBER                 MEMBER-PROTOCOL MEMBER-EPOCH    PROCESS         CLIENT-ID       ASSIGNMENTS
 app1            3                         0              zUXTlk8KQJqI87BpAr7fAQ streams         3               9a2b650d        app1-consumer   ACTIVE: 0:[0,1]; 1:[0,1]; TARGET-ACTIVE: 0:[0,1]; 1:[0,1]; \n"
@@ -360,7 +342,7 @@ app1            3                         0              zUXTlk8KQJqI87BpAr7fAQ 
         };
         let rows = [row(0, None, 0), row(1, Some(6), 6)];
         assert_eq!(
-            capture_output(move |terminal| print_offsets("app1", &rows, true, terminal)),
+            capture_output(move |terminal| print_offsets("app1", &rows, true, terminal)).0,
             "\
 GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LEADER-EPOCH    LOG-END-OFFSET  OFFSET-LAG     \n\
 app1            in1             0          -               -               0               0              \n\

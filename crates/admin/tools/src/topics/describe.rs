@@ -9,7 +9,7 @@ use klamm_types::{ErrorCode, TopicPartition, Uuid};
 use serde_json::{Value, json};
 
 use super::{PARTITION_FILTERS, PARTITIONS_PER_PAGE, existing_topics};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::json_output;
 use crate::lists::join;
@@ -33,7 +33,7 @@ pub(super) async fn describe(admin: &Admin, options: &Options, terminal: &mut Te
                 .filter(|name| !(options.has("exclude-internal") && is_internal(name)))
                 .collect();
             if found.is_empty() && !options.has("if-exists") {
-                return Err(Failure::message(format!("TopicId '{id}' does not exist as expected")));
+                bail!("TopicId '{id}' does not exist as expected");
             }
             found
         }
@@ -105,7 +105,7 @@ fn parse_topic_id(options: &Options) -> Result<Option<Uuid>, Failure> {
     };
     let id: Uuid = text
         .parse()
-        .map_err(|_| Failure::message(format!("Input string with prefix `{text}` is no topic id")))?;
+        .map_err(|_| failure!("Input string with prefix `{text}` is no topic id"))?;
     Ok(Some(id).filter(|id| *id != Uuid::default()))
 }
 
@@ -129,7 +129,7 @@ impl TopicFormatter<'_> {
     fn format_topic(&self, topic: &TopicDescription, configs: Vec<DescribeConfigsResourceResult>) -> String {
         let mut formatted = String::new();
         let overrides = format_overrides(&configs);
-        let is_filtered = PARTITION_FILTERS.iter().any(|filter| self.options.has(filter));
+        let is_filtered = self.options.has_any(&PARTITION_FILTERS);
         let only_overrides = self.options.has("topics-with-overrides");
         if !is_filtered && (!only_overrides || !overrides.is_empty()) {
             let first = topic.partitions.first();
@@ -163,7 +163,7 @@ impl TopicFormatter<'_> {
         let overrides: BTreeMap<&str, Option<&str>> = overrides
             .map(|config| (config.name.as_str(), config.value.as_deref()))
             .collect();
-        let is_filtered = PARTITION_FILTERS.iter().any(|filter| self.options.has(filter));
+        let is_filtered = self.options.has_any(&PARTITION_FILTERS);
         let partitions = topic
             .partitions
             .iter()

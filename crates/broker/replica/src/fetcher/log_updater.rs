@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_client::Connection;
 use klamm_config::keys;
-use klamm_log::{EpochEndOffset, LogError, TruncationReason};
+use klamm_log::{EpochEndOffset, LogError, PartitionLog, TruncationReason};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
@@ -12,7 +12,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 use super::Fetchers;
 use super::leader_offsets::LeaderOffsets;
 use crate::fetcher_table::FetcherId;
-use crate::partition::{FetchPosition, FetchedRecords, FollowerStep, Partition, PartitionError};
+use crate::partition::{FetchPosition, FetchedRecords, FollowerStep, Partition, PartitionError, PendingTruncation};
 
 pub(super) struct LogUpdater<'f> {
     pub(super) fetchers: &'f Fetchers,
@@ -24,7 +24,7 @@ pub(super) struct LogUpdater<'f> {
 pub(super) enum Outcome {
     Done,
     /// The log was truncated below its checkpointed offsets, so the checkpoints must be rewritten.
-    Truncated,
+    Truncated(PendingTruncation),
     /// The partition must back off before it is fetched again.
     Pause,
 }
@@ -36,6 +36,9 @@ impl LogUpdater<'_> {
         position: FetchPosition,
         data: &PartitionData,
     ) -> Outcome {
+        if PendingTruncation::exists_for(partition) {
+            return Outcome::Pause;
+        }
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return self.reset(partition, position).await,
@@ -61,17 +64,21 @@ impl LogUpdater<'_> {
         };
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
+        if needs_roll_flush(partition, &fetched) {
+            let (flusher, partition) = (self.fetchers.flusher.clone(), partition.clone());
+            let flush = move || flusher.flush_for_roll(&partition);
+            self.fetchers.context.io.disk_threads.run(flush).await;
+        }
         match partition.append_fetched(&fetched, &*self.fetchers.context.io.clock) {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,
             Ok(FollowerStep::MarkGap) => {
-                let epoch = position.leader_epoch;
-                self.on_disk(partition, move |partition| partition.follower_log(epoch).mark_gap())
+                self.on_disk(partition, move |partition| partition.follower_log(position).mark_gap())
                     .await
             }
             Ok(FollowerStep::AppendAroundStart) => {
                 let records = fetched.records.to_vec();
-                let epoch = position.leader_epoch;
-                let append = move |partition: &Partition| partition.follower_log(epoch).append_around_start(&records);
+                let append =
+                    move |partition: &Partition| partition.follower_log(position).append_around_start(&records);
                 self.on_disk(partition, append).await
             }
             Ok(FollowerStep::Truncate(offset, reason)) => {
@@ -82,8 +89,7 @@ impl LogUpdater<'_> {
                         partition.name(), diverging_epoch.epoch, diverging_epoch.end_offset
                     );
                 }
-                let epoch = position.leader_epoch;
-                let truncate = move |partition: &Partition| partition.follower_log(epoch).truncate(offset, reason);
+                let truncate = move |partition: &Partition| partition.follower_log(position).truncate(offset, reason);
                 self.on_disk(partition, truncate).await
             }
             Err(error) => self.handle_error(partition, &error),
@@ -102,8 +108,7 @@ impl LogUpdater<'_> {
                 partition.name(), position.offset
             );
             let reason = TruncationReason::LeaderEnd(leader_end);
-            let epoch = position.leader_epoch;
-            let truncate = move |partition: &Partition| partition.follower_log(epoch).truncate(leader_end, reason);
+            let truncate = move |partition: &Partition| partition.follower_log(position).truncate(leader_end, reason);
             return self.on_disk(partition, truncate).await;
         }
         let Some(leader_start) = self.leader(partition, position).log_start().await else {
@@ -119,8 +124,7 @@ impl LogUpdater<'_> {
              {leader_start} because the local replica's end offset is smaller than the current leader's start offsets.",
             partition.name(), position.offset
         );
-        let epoch = position.leader_epoch;
-        let truncate_fully = move |partition: &Partition| partition.follower_log(epoch).truncate_fully(leader_start);
+        let truncate_fully = move |partition: &Partition| partition.follower_log(position).truncate_fully(leader_start);
         self.on_disk(partition, truncate_fully).await
     }
 
@@ -144,8 +148,7 @@ impl LogUpdater<'_> {
         else {
             return Outcome::Pause;
         };
-        let epoch = position.leader_epoch;
-        let restart = move |partition: &Partition| partition.follower_log(epoch).restart_after_remote(&state);
+        let restart = move |partition: &Partition| partition.follower_log(position).restart_after_remote(&state);
         self.on_disk(partition, restart).await
     }
 
@@ -164,6 +167,7 @@ impl LogUpdater<'_> {
         partition: &Arc<Partition>,
         change: impl FnOnce(&Partition) -> Result<bool, PartitionError> + Send + 'static,
     ) -> Outcome {
+        let pending = PendingTruncation::start(partition);
         let changed = partition.clone();
         let done = self
             .fetchers
@@ -173,7 +177,7 @@ impl LogUpdater<'_> {
             .run(move || change(&changed))
             .await;
         match done {
-            Ok(true) => Outcome::Truncated,
+            Ok(true) => Outcome::Truncated(pending),
             Ok(false) => Outcome::Done,
             Err(error) => self.handle_error(partition, &error),
         }
@@ -197,4 +201,14 @@ impl LogUpdater<'_> {
         }
         Outcome::Pause
     }
+}
+
+/// Returns whether appending `fetched` may sync under the partition lock. A stalled disk rejects the append instead.
+fn needs_roll_flush(partition: &Partition, fetched: &FetchedRecords<'_>) -> bool {
+    let may_sync = |log: &PartitionLog| {
+        log.log_end_offset() == fetched.position.offset && log.follower_append_may_sync(fetched.records)
+    };
+    !fetched.records.is_empty()
+        && partition.inspect_log(may_sync) == Some(true)
+        && partition.disk().latency().healthy_period().is_some()
 }

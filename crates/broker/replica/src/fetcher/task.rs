@@ -104,7 +104,7 @@ impl Fetcher {
     /// Fetches once, or waits until there is something to fetch. Backs off before returning an error.
     async fn step(&mut self, current_backoff: &mut Backoff) -> Result<(), ()> {
         if self.fetchers.is_suspended(self.id) {
-            time::sleep(super::DISK_POLL_INTERVAL).await;
+            self.poll_hung_disk().await;
             return Ok(());
         }
         let inbox = self.inbox.clone();
@@ -168,6 +168,14 @@ impl Fetcher {
                 }
                 Err(())
             }
+        }
+    }
+
+    /// Waits briefly. Once the disk responds, pauses the replicas that were assigned to its offline alias in the meantime.
+    async fn poll_hung_disk(&mut self) {
+        time::sleep(super::DISK_POLL_INTERVAL).await;
+        if !self.fetchers.is_suspended(self.id) {
+            self.refresh_all();
         }
     }
 
@@ -276,6 +284,10 @@ impl Fetcher {
             state
                 .paused_until
                 .get_or_insert(now.plus(super::reconciler::POLL_INTERVAL));
+        }
+        if next.is_some_and(|next| next.is_suspended) {
+            let now = self.context.io.clock.monotonic();
+            state.paused_until.get_or_insert(now.plus(SUSPENSION_BACKOFF));
         }
         let is_paused = state.paused_until.is_some();
         self.paused.extend(state.paused_until.map(|until| (until, replica)));
@@ -440,12 +452,12 @@ impl Fetcher {
                 has_missed_high_watermark |=
                     data.error_code == 0 && partition.has_missed_high_watermark(self.id.leader);
                 match outcome {
-                    Outcome::Done | Outcome::Truncated => {
+                    Outcome::Done | Outcome::Truncated(_) => {
                         if let Some(state) = self.partitions.get_mut(&replica) {
                             state.failures = 0;
                         }
                         match outcome {
-                            Outcome::Truncated => truncated.push(replica),
+                            Outcome::Truncated(pending) => truncated.push((replica, pending)),
                             _ => self.refresh(replica),
                         }
                     }
@@ -455,9 +467,10 @@ impl Fetcher {
         }
         if !truncated.is_empty() {
             self.fetchers.checkpoint_truncations(self.id).await;
-            // Refresh the truncated partitions only after the checkpoint is written, because a refresh may hand a partition
-            // to another fetcher, which could append immediately.
-            truncated.into_iter().for_each(|replica| self.refresh(replica));
+            for (replica, pending) in truncated {
+                drop(pending);
+                self.refresh(replica);
+            }
         }
         if has_missed_high_watermark {
             // Restart the session to receive the high watermark again, because a Kafka leader sends an unchanged value only
@@ -506,3 +519,5 @@ const INTERRUPTED_PARTITIONS_MAX: usize = 4000;
 /// The initial time allowed for opening a connection. It doubles each time that it is exceeded.
 const CONNECT_GRACE: Duration = Duration::from_millis(500);
 const CONNECT_GRACE_MAX: Duration = Duration::from_secs(30);
+/// The interval at which a replica under an offline alias checks whether it may fetch again.
+const SUSPENSION_BACKOFF: Duration = Duration::from_millis(500);

@@ -36,6 +36,8 @@ pub(crate) struct NextFetch {
     pub(crate) fetcher: FetcherKind,
     /// Whether the fetch must wait, because it could add a log with compaction gaps to the ISR.
     pub(crate) awaits_reconciliation: bool,
+    /// Whether the replica is under an offline alias, or may be because it has missed a metadata change.
+    pub(crate) is_suspended: bool,
 }
 
 /// The data for one partition in a fetch response, if the partition has no error.
@@ -97,6 +99,7 @@ impl Partition {
         Some(NextFetch {
             position,
             fetcher: follower.choose_fetcher(caller, is_throttled, position.offset),
+            is_suspended: follower.is_suspended || self.is_outdated(),
             awaits_reconciliation: has_gaps && follower.could_join_isr_at(position.offset),
         })
     }
@@ -190,10 +193,10 @@ impl Partition {
         }
         let after = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
         self.traffic.count_replicated_in(fetched.records.len());
-        self.queue_disk_work(&state);
+        self.disk_work.queue(&state);
         drop(state);
         if before.2 != after.2 {
-            self.flush_queue.request_log_start_checkpoint();
+            self.disk_work.flush_queue.request_log_start_checkpoint();
         }
         for (event, has_moved) in [
             (Event::End, before.0 != after.0),
@@ -207,16 +210,20 @@ impl Partition {
         Ok(FollowerStep::Append)
     }
 
-    pub(crate) fn follower_log(&self, epoch: LeaderEpoch) -> FollowerLog<'_> {
-        FollowerLog { partition: self, epoch }
+    pub(crate) fn follower_log(&self, position: FetchPosition) -> FollowerLog<'_> {
+        FollowerLog {
+            partition: self,
+            position,
+        }
     }
 }
 
-/// Changes a follower's log, fenced by a leader epoch. A change does nothing unless the replica is still a follower in that
-/// epoch, and returns `true` if the log checkpoints must be written.
+/// Changes a follower's log, fenced by the position of the fetch that caused the change, because two fetchers can briefly
+/// have the same partition. A change does nothing unless the follower is still at that position, and
+/// returns `true` if the log checkpoints must be written.
 pub(crate) struct FollowerLog<'a> {
     partition: &'a Partition,
-    epoch: LeaderEpoch,
+    position: FetchPosition,
 }
 
 impl FollowerLog<'_> {
@@ -253,7 +260,7 @@ impl FollowerLog<'_> {
                 ..
             } = state;
             let log = log.as_mut().ok_or(PartitionError::Offline)?;
-            log.append_across_log_start(records, self.epoch)?;
+            log.append_across_log_start(records, self.position.leader_epoch)?;
             // The checkpointed start offset belonged to the old log.
             *checkpointed_start = Offset::ZERO;
             // Apply the high watermark from the same fetch response now, because a leader does not send an unchanged high
@@ -296,9 +303,22 @@ impl FollowerLog<'_> {
     /// or as deleted.
     fn change(&self, change: impl FnOnce(&mut State) -> Result<(), PartitionError>) -> Result<bool, PartitionError> {
         let mut state = self.partition.state.lock();
+        let FetchPosition {
+            leader_epoch,
+            offset,
+            last_epoch,
+            ..
+        } = self.position;
+        if state
+            .log
+            .as_ref()
+            .is_some_and(|log| fetch_offset(log) != (offset, last_epoch))
+        {
+            return Ok(false);
+        }
         match &mut state.role {
             // The limit may rest on a divergence that the change removes.
-            Role::Follower(follower) if follower.epoch() == self.epoch => follower.set_fetch_limit(Offset::ZERO),
+            Role::Follower(follower) if follower.epoch() == leader_epoch => follower.set_fetch_limit(Offset::ZERO),
             _ => return Ok(false),
         }
         let before = state.log_mut()?;
@@ -310,7 +330,7 @@ impl FollowerLog<'_> {
         let needs_checkpoint = state.checkpointed_start < start;
         drop(state);
         if needs_checkpoint {
-            self.partition.flush_queue.request_log_start_checkpoint();
+            self.partition.disk_work.flush_queue.request_log_start_checkpoint();
         }
         self.partition
             .waiting
@@ -319,19 +339,25 @@ impl FollowerLog<'_> {
     }
 }
 
-fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
-    let log = state.log.as_ref()?;
+/// Returns the offset to fetch, and the leader epoch of the record before it.
+fn fetch_offset(log: &PartitionLog) -> (Offset, LeaderEpoch) {
     // If recovery suspects data loss, fetch from the first suspect offset. Otherwise the leader would count the suspect
     // records as replicated and add this replica to the ISR before they are fetched again.
     let (offset, last_epoch) = match log.suspect_offset() {
         Some(suspect) => (suspect, log.epochs().epoch_for_offset(suspect - 1)),
         None => (log.log_end_offset(), log.epochs().latest_epoch()),
     };
+    (offset, last_epoch.unwrap_or(LeaderEpoch::NONE))
+}
+
+fn fetch_position(state: &State, leader: NodeId) -> Option<FetchPosition> {
+    let log = state.log.as_ref()?;
+    let (offset, last_epoch) = fetch_offset(log);
     match &state.role {
         Role::Follower(follower) if follower.leader() == Some(leader) => Some(FetchPosition {
             leader_epoch: follower.epoch(),
             offset,
-            last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
+            last_epoch,
             // Report only a checkpointed log start offset, so that deleted records cannot reappear after a crash.
             log_start: log.log_start_offset().min(state.checkpointed_start),
         }),
@@ -382,12 +408,14 @@ mod tests {
 
     use klamm_io::sim::{SimClock, SimDisk, SimRandom};
     use klamm_log::{LogDir, LogEnv, OpenState};
+    use klamm_metadata::PartitionRegistration;
+    use klamm_protocol::messages::PartitionRecord;
     use klamm_records::{BatchBuilder, BatchSpec};
     use klamm_types::{Timestamp, Uuid};
 
     use super::*;
     use crate::disk_guard::DiskGuard;
-    use crate::partition::{PartitionConfig, Work, WorkQueues};
+    use crate::partition::{PartitionConfig, PendingTruncation, Work, WorkQueues};
 
     const EPOCH: LeaderEpoch = LeaderEpoch(0);
     const LEADER: NodeId = NodeId(2);
@@ -434,7 +462,7 @@ mod tests {
     fn checkpointed_after(change: impl FnOnce(&Partition)) -> usize {
         let (partition, flusher) = (empty_follower(), Arc::new(EagerFlusher::default()));
         partition.start_tracking(&flusher.queues);
-        let mut waiting = pin!(partition.flush_queue.wait_for_log_start_work());
+        let mut waiting = pin!(partition.disk_work.flush_queue.wait_for_log_start_work());
         let waker = Waker::from(flusher.clone());
         assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         change(&partition);
@@ -468,10 +496,58 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_under_the_offline_alias_does_not_fetch() {
+        let partition = empty_follower();
+        for (partition_epoch, directory, is_suspended) in
+            [(0, Uuid::ZERO.offline_alias(), true), (1, Uuid::ZERO, false)]
+        {
+            let record = PartitionRecord {
+                partition_id: 0,
+                replicas: vec![1, LEADER.0],
+                isr: vec![LEADER.0],
+                directories: vec![directory, Uuid::ZERO],
+                leader: LEADER.0,
+                leader_epoch: EPOCH.0,
+                partition_epoch,
+                ..PartitionRecord::default()
+            };
+            let registration = PartitionRegistration::from_record(&record).unwrap();
+            assert!(partition.assume_role(&registration, klamm_io::Monotonic(0)));
+            let next = partition.next_fetch(LEADER, FetcherKind::Regular, false).unwrap();
+            assert_eq!(next.is_suspended, is_suspended);
+        }
+    }
+
+    #[test]
     fn a_truncated_log_is_queued_before_the_flusher_is_woken() {
         let truncate = |partition: &Partition| {
-            partition.follower_log(EPOCH).truncate_fully(Offset(5)).unwrap();
+            let position = partition.fetch_position(LEADER).unwrap();
+            partition.follower_log(position).truncate_fully(Offset(5)).unwrap();
         };
         assert_eq!(checkpointed_after(truncate), 1);
+    }
+
+    #[test]
+    fn a_delayed_truncation_does_not_change_a_log_that_has_advanced() {
+        let partition = empty_follower();
+        let position = partition.fetch_position(LEADER).unwrap();
+        partition.follower_log(position).truncate_fully(Offset(9)).unwrap();
+        let log = partition.follower_log(position);
+        assert!(!log.truncate_fully(Offset(5)).unwrap());
+        assert!(
+            !log.truncate(Offset::ZERO, TruncationReason::LeaderEnd(Offset::ZERO))
+                .unwrap()
+        );
+        assert_eq!(partition.fetch_position(LEADER).unwrap().offset, Offset(9));
+    }
+
+    #[test]
+    fn a_truncation_is_pending_until_every_fetcher_has_checkpointed() {
+        let partition = empty_follower();
+        for pending in [&partition, &partition].map(PendingTruncation::start) {
+            assert!(PendingTruncation::exists_for(&partition));
+            drop(pending);
+        }
+        assert!(!PendingTruncation::exists_for(&partition));
     }
 }

@@ -114,7 +114,7 @@ impl ReplicaManager {
     pub fn traffic_by_topic(&self) -> BTreeMap<TopicName, Traffic> {
         let mut topics: BTreeMap<TopicName, Traffic> = BTreeMap::new();
         for partition in self.context.work.partitions(Work::Stored) {
-            let traffic = partition.traffic();
+            let traffic = partition.traffic().snapshot();
             if traffic != Traffic::default() {
                 topics.entry(partition.name().topic.clone()).or_default().add(traffic);
             }
@@ -126,7 +126,7 @@ impl ReplicaManager {
     pub fn client_bytes_by_partition(&self) -> Vec<(TopicPartition, u64)> {
         let partitions = self.context.work.partitions(Work::Stored).into_iter();
         let with_traffic = partitions.filter_map(|partition| {
-            let traffic = partition.traffic();
+            let traffic = partition.traffic().snapshot();
             let bytes = traffic.bytes_in + traffic.bytes_out;
             (bytes > 0).then(|| (partition.name().clone(), bytes))
         });
@@ -289,6 +289,13 @@ impl ReplicaManager {
         let directories = self.directories.all().iter();
         let hung = directories.filter(|directory| directory.disk_guard().latency().hung_for() >= REPORTED_HANG);
         hung.cloned().collect()
+    }
+
+    /// Returns whether an online log directory is too slow or too full for appends.
+    pub fn has_blocked_disk(&self) -> bool {
+        self.directories
+            .online()
+            .any(|directory| directory.disk_guard().blocks_appends())
     }
 
     /// Waits until the disk work for all metadata changes so far has finished.
