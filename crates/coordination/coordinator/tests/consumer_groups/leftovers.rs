@@ -1,6 +1,6 @@
 //! Tests a coordinator whose replica became the leader after being offline for longer than the tombstone retention.
 
-use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, REGEX_RESOLVES_TO_BAR};
+use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, REGEX_MEMBER_RECEIVES_BAR, REGEX_RESOLVES_TO_BAR};
 use super::script::check;
 
 #[test]
@@ -41,11 +41,7 @@ fn a_leftover_member_whose_partitions_were_reassigned_is_removed() {
 fn targets_and_regexes_without_a_member_are_deleted() {
     check(&format!(
         "{REGEX_RESOLVES_TO_BAR}
-         > heartbeat g m1 epoch=1
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-1 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+         {REGEX_MEMBER_RECEIVES_BAR}
          > heartbeat g m1 epoch=-1
          current g m1 tombstone
          target g m1 tombstone

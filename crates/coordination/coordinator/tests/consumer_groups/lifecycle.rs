@@ -1,7 +1,7 @@
 //! Tests joining, heartbeats, partition movement, leaving and rejected requests in consumer groups. The expected records
 //! and responses match those of Kafka 4.3.1's GroupMetadataManager.
 
-use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO};
+use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, SECOND_CONSUMER_JOINS_BAR};
 use super::script::{check, check_with};
 
 #[test]
@@ -309,14 +309,7 @@ fn a_backward_clock_step_does_not_delay_the_assignment() {
             "{CONSUMER_JOINS_BAR}
              > restart
              > wait -300000
-             > heartbeat g m2 topics=bar
-             member g m2 [bar]
-             epoch g 3
-             target g m1 bar:0/1
-             target g m2 bar:2
-             target-epoch g 3
-             current g m2 unreleased 3<-0
-             = m2 3 nothing"
+             {SECOND_CONSUMER_JOINS_BAR}"
         ),
     );
 }
@@ -328,14 +321,7 @@ fn configuration_changes_apply_to_existing_groups() {
         &format!(
             "{CONSUMER_JOINS_BAR}
              > broker-config group.consumer.assignment.interval.ms=0
-             > heartbeat g m2 topics=bar
-             member g m2 [bar]
-             epoch g 3
-             target g m1 bar:0/1
-             target g m2 bar:2
-             target-epoch g 3
-             current g m2 unreleased 3<-0
-             = m2 3 nothing
+             {SECOND_CONSUMER_JOINS_BAR}
              > config g consumer.assignment.interval.ms=5000
              > heartbeat g m3 topics=bar
              member g m3 [bar]

@@ -1,6 +1,6 @@
 //! Tests the migration from a classic group to a consumer group and back.
 
-use super::prefixes::{CONSUMER_JOINS_BAR, STATIC_CONSUMER_JOINS_BAR};
+use super::prefixes::{CLASSIC_MEMBER_JOINS_FOO, CONSUMER_JOINS_BAR, STATIC_CONSUMER_JOINS_BAR};
 use super::script::{check, check_with};
 
 #[test]
@@ -252,13 +252,7 @@ fn a_group_that_cannot_be_downgraded_remains_a_consumer_group() {
             properties,
             &format!(
                 "{CONSUMER_JOINS_BAR}
-                 > join g c1 topics=foo
-                 member g c1 [foo] classic=range
-                 epoch g 3
-                 target g c1 foo:0/1/2/3/4/5
-                 target-epoch g 3
-                 current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
-                 = c1 3 range
+                 {CLASSIC_MEMBER_JOINS_FOO}
                  > join g c2 topics=foo
                  member g c2 [foo] classic=range
                  epoch g 4

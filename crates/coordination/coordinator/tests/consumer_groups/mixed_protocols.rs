@@ -1,6 +1,6 @@
 //! Tests consumer groups that have classic-protocol members.
 
-use super::prefixes::CONSUMER_JOINS_BAR;
+use super::prefixes::{CLASSIC_MEMBER_JOINS_FOO, CONSUMER_JOINS_BAR};
 use super::script::{check, check_with};
 
 #[test]
@@ -64,13 +64,7 @@ fn a_classic_member_joins_syncs_and_leaves() {
 fn a_classic_member_revokes_partitions_by_rejoining() {
     check(&format!(
         "{CONSUMER_JOINS_BAR}
-         > join g c1 topics=foo
-         member g c1 [foo] classic=range
-         epoch g 3
-         target g c1 foo:0/1/2/3/4/5
-         target-epoch g 3
-         current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
-         = c1 3 range
+         {CLASSIC_MEMBER_JOINS_FOO}
          > sync g c1 gen=3
          = assigned foo:0/1/2/3/4/5
          > heartbeat g m1 epoch=2
@@ -192,13 +186,7 @@ fn a_group_of_only_classic_members_rebalances_when_an_assignment_is_due() {
         &format!(
             "{CONSUMER_JOINS_BAR}
              > wait 1000
-             > join g c1 topics=foo
-             member g c1 [foo] classic=range
-             epoch g 3
-             target g c1 foo:0/1/2/3/4/5
-             target-epoch g 3
-             current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
-             = c1 3 range
+             {CLASSIC_MEMBER_JOINS_FOO}
              > sync g c1 gen=3
              = assigned foo:0/1/2/3/4/5
              > join g c2 topics=foo

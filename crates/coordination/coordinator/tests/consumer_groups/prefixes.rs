@@ -56,3 +56,39 @@ pub(super) const STREAMS_MEMBER_JOINS_BAR: &str = "> streams g m1 reads=bar
     target-epoch g 2
     current g m1 stable 2<-0 0:0@2/1@2/2@2
     = m1 2 0:0/1/2";
+
+/// `m1` receives `bar` after its regular expression was resolved.
+pub(super) const REGEX_MEMBER_RECEIVES_BAR: &str = "> heartbeat g m1 epoch=1
+    target g m1 bar:0/1/2
+    target-epoch g 2
+    current g m1 stable 2<-1 bar:0@2/1@2/2@2
+    = m1 2 bar:0/1/2";
+
+/// `c1` joins the consumer group with the classic protocol and receives `foo`.
+pub(super) const CLASSIC_MEMBER_JOINS_FOO: &str = "> join g c1 topics=foo
+    member g c1 [foo] classic=range
+    epoch g 3
+    target g c1 foo:0/1/2/3/4/5
+    target-epoch g 3
+    current g c1 stable 3<-0 foo:0@3/1@3/2@3/3@3/4@3/5@3
+    = c1 3 range";
+
+/// `m2` joins and waits for `m1` to revoke a partition.
+pub(super) const SECOND_CONSUMER_JOINS_BAR: &str = "> heartbeat g m2 topics=bar
+    member g m2 [bar]
+    epoch g 3
+    target g m1 bar:0/1
+    target g m2 bar:2
+    target-epoch g 3
+    current g m2 unreleased 3<-0
+    = m2 3 nothing";
+
+/// `m2` joins and waits for `m1` to revoke a task.
+pub(super) const SECOND_STREAMS_MEMBER_JOINS_BAR: &str = "> streams g m2 reads=bar
+    member g m2 p-m2
+    epoch g 3 ready
+    target g m1 0:0/1
+    target g m2 0:2
+    target-epoch g 3
+    current g m2 unreleased 3<-0
+    = m2 3 nothing";

@@ -1,17 +1,13 @@
 //! Tests consumer group subscriptions by regular expression.
 
-use super::prefixes::REGEX_RESOLVES_TO_BAR;
+use super::prefixes::{REGEX_MEMBER_RECEIVES_BAR, REGEX_RESOLVES_TO_BAR};
 use super::script::check;
 
 #[test]
 fn a_regex_is_resolved_after_the_heartbeat_that_subscribes_to_it() {
     check(&format!(
         "{REGEX_RESOLVES_TO_BAR}
-         > heartbeat g m1 epoch=1
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-1 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+         {REGEX_MEMBER_RECEIVES_BAR}
          > heartbeat g m1 epoch=2 regex=[
          = INVALID_REGULAR_EXPRESSION SubscribedTopicRegex `[` is not a valid regular expression: missing closing ].
          > heartbeat g m2 regex=ba.
@@ -60,11 +56,7 @@ fn new_topics_are_matched_after_a_backward_clock_step() {
          > restart
          > wait -300000
          > topics baz=1
-         > heartbeat g m1 epoch=1
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-1 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+         {REGEX_MEMBER_RECEIVES_BAR}
          > wait 0
          regex g ba. [bar,baz]
          epoch g 3"
@@ -75,11 +67,7 @@ fn new_topics_are_matched_after_a_backward_clock_step() {
 fn new_topics_are_matched_at_most_every_ten_seconds() {
     check(&format!(
         "{REGEX_RESOLVES_TO_BAR}
-         > heartbeat g m1 epoch=1
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-1 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+         {REGEX_MEMBER_RECEIVES_BAR}
          > topics baz=1 other=1
          > wait 10000
          > heartbeat g m1 epoch=2

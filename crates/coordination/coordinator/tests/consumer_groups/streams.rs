@@ -1,7 +1,7 @@
 //! Tests streams groups: task movement, standby tasks, static members and application shutdown. The expected records and
 //! responses match those of Kafka 4.4.0's GroupMetadataManager.
 
-use super::prefixes::STREAMS_MEMBER_JOINS_BAR;
+use super::prefixes::{SECOND_STREAMS_MEMBER_JOINS_BAR, STREAMS_MEMBER_JOINS_BAR};
 use super::script::{Script, check, check_with};
 
 #[test]
@@ -17,14 +17,7 @@ fn a_member_gets_the_tasks_of_its_topology() {
 fn a_task_is_revoked_before_it_is_reassigned() {
     check(&format!(
         "{STREAMS_MEMBER_JOINS_BAR}
-         > streams g m2 reads=bar
-         member g m2 p-m2
-         epoch g 3 ready
-         target g m1 0:0/1
-         target g m2 0:2
-         target-epoch g 3
-         current g m2 unreleased 3<-0
-         = m2 3 nothing
+         {SECOND_STREAMS_MEMBER_JOINS_BAR}
          > streams g m1 epoch=2
          current g m1 unrevoked 2<-2 0:0@2/1@2 revoking 0:2@2
          = m1 2 0:0/1
@@ -199,14 +192,7 @@ fn a_static_member_keeps_its_tasks_across_a_restart() {
 fn a_member_can_request_the_shutdown_of_the_application() {
     check(&format!(
         "{STREAMS_MEMBER_JOINS_BAR}
-         > streams g m2 reads=bar
-         member g m2 p-m2
-         epoch g 3 ready
-         target g m1 0:0/1
-         target g m2 0:2
-         target-epoch g 3
-         current g m2 unreleased 3<-0
-         = m2 3 nothing
+         {SECOND_STREAMS_MEMBER_JOINS_BAR}
          > streams g m2 epoch=3 shutdown=1
          current g m2 unreleased 3<-3
          = m2 3
@@ -358,14 +344,7 @@ fn offset_commits_are_validated_against_the_member_epoch() {
          = UNKNOWN_MEMBER_ID
          > commit g at=bar:0
          = UNKNOWN_MEMBER_ID
-         > streams g m2 reads=bar
-         member g m2 p-m2
-         epoch g 3 ready
-         target g m1 0:0/1
-         target g m2 0:2
-         target-epoch g 3
-         current g m2 unreleased 3<-0
-         = m2 3 nothing
+         {SECOND_STREAMS_MEMBER_JOINS_BAR}
          > streams g m1 epoch=2 owned=0:0/1
          current g m1 stable 3<-2 0:0@2/1@2
          = m1 3 0:0/1

@@ -5,6 +5,15 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use super::fixture::{Fixture, V0, V2, added, assigned, id, producer, rejected};
 
+/// Returns a coordinator whose only transaction waits for its commit markers.
+fn prepared_commit() -> Fixture {
+    let mut fixture = Fixture::new(V2);
+    fixture.init(None);
+    fixture.add(producer(71, 0), 0, V2);
+    fixture.end(producer(71, 0), true, V2);
+    fixture
+}
+
 #[test]
 fn a_transaction_completes_when_its_markers_are_written() {
     let mut fixture = Fixture::new(V0);
@@ -102,10 +111,7 @@ fn a_retried_end_txn_is_recognized_by_its_epoch() {
 
 #[test]
 fn add_partitions_waits_for_the_previous_transaction_to_complete() {
-    let mut fixture = Fixture::new(V2);
-    fixture.init(None);
-    fixture.add(producer(71, 0), 0, V2);
-    fixture.end(producer(71, 0), true, V2);
+    let mut fixture = prepared_commit();
     let markers = fixture.take_markers();
     assert_eq!(fixture.add(producer(71, 1), 0, V2), TransactionResponse::Parked);
     assert_eq!(fixture.add(producer(71, 1), 1, V2), TransactionResponse::Parked);
@@ -125,10 +131,7 @@ fn add_partitions_waits_for_the_previous_transaction_to_complete() {
 
 #[test]
 fn a_call_that_waits_too_long_fails_with_concurrent_transactions() {
-    let mut fixture = Fixture::new(V2);
-    fixture.init(None);
-    fixture.add(producer(71, 0), 0, V2);
-    fixture.end(producer(71, 0), true, V2);
+    let mut fixture = prepared_commit();
     fixture.sent.clear();
     assert_eq!(fixture.add(producer(71, 1), 0, V2), TransactionResponse::Parked);
     fixture.advance_time(99);
@@ -142,10 +145,7 @@ fn a_call_that_waits_too_long_fails_with_concurrent_transactions() {
 
 #[test]
 fn a_new_coordinator_resends_the_markers() {
-    let mut fixture = Fixture::new(V2);
-    fixture.init(None);
-    fixture.add(producer(71, 0), 0, V2);
-    fixture.end(producer(71, 0), true, V2);
+    let mut fixture = prepared_commit();
     let sent = fixture.take_markers();
     let mut successor = Fixture::from_log(V2, fixture.log);
     assert_eq!(successor.take_markers(), sent);
@@ -223,10 +223,7 @@ fn a_late_marker_acknowledgement_does_not_complete_the_next_transaction() {
 
 #[test]
 fn a_call_that_may_not_wait_fails_immediately() {
-    let mut fixture = Fixture::new(V2);
-    fixture.init(None);
-    fixture.add(producer(71, 0), 0, V2);
-    fixture.end(producer(71, 0), true, V2);
+    let mut fixture = prepared_commit();
     let response = fixture.call(TransactionCall::AddPartitions {
         transactional_id: id(),
         producer: producer(71, 1),
