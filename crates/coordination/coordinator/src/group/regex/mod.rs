@@ -8,8 +8,6 @@
 mod ascii_set;
 mod translate;
 
-use std::fmt;
-
 /// A compiled regular expression that matches entire names.
 #[derive(Debug)]
 pub struct NameRegex {
@@ -17,22 +15,35 @@ pub struct NameRegex {
 }
 
 /// An error in a regular expression, displayed with RE2/J's message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegexError {
+    #[error("invalid character class range")]
     CharRange,
+    #[error("invalid escape sequence")]
     Escape,
+    #[error("invalid named capture")]
     NamedCapture,
+    #[error("invalid or unsupported Perl syntax")]
     PerlOp,
+    #[error("invalid nested repetition operator")]
     RepeatOp,
+    #[error("invalid repeat count")]
     RepeatSize,
+    #[error("missing closing ]")]
     MissingBracket,
+    #[error("missing closing )")]
     MissingParen,
     /// An unmatched `)`, which RE2/J reports as an internal error.
+    #[error("regexp/syntax: internal error")]
     UnopenedParen,
+    #[error("missing argument to repetition operator")]
     MissingRepeatArgument,
+    #[error("trailing backslash at end of expression")]
     TrailingBackslash,
+    #[error("duplicate capture group name")]
     DuplicateNamedCapture,
     /// The expression exceeds Klamm's size limits. Kafka would accept it, whatever the memory cost.
+    #[error("expression too large")]
     TooLarge,
 }
 
@@ -56,26 +67,6 @@ impl NameRegex {
     /// Returns whether the entire name matches.
     pub fn is_match(&self, name: &str) -> bool {
         self.regex.is_match(name.as_bytes())
-    }
-}
-
-impl fmt::Display for RegexError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::CharRange => "invalid character class range",
-            Self::Escape => "invalid escape sequence",
-            Self::NamedCapture => "invalid named capture",
-            Self::PerlOp => "invalid or unsupported Perl syntax",
-            Self::RepeatOp => "invalid nested repetition operator",
-            Self::RepeatSize => "invalid repeat count",
-            Self::MissingBracket => "missing closing ]",
-            Self::MissingParen => "missing closing )",
-            Self::UnopenedParen => "regexp/syntax: internal error",
-            Self::MissingRepeatArgument => "missing argument to repetition operator",
-            Self::TrailingBackslash => "trailing backslash at end of expression",
-            Self::DuplicateNamedCapture => "duplicate capture group name",
-            Self::TooLarge => "expression too large",
-        })
     }
 }
 
