@@ -5,10 +5,10 @@ use std::io::Write;
 use klamm_records::validate::{
     AppendOrigin, Budget, CheckedBatch, ValidationContext, ValidationError, check, check_within_budget,
 };
-use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionType};
+use klamm_records::{BatchBuilder, Compression, CompressionType};
 use klamm_types::{Timestamp, TopicPartition};
 
-use super::{CODECS, lenient_rules, update_length_and_crc};
+use super::{CODECS, lenient_rules, update_length_and_crc, with_codec};
 
 fn with_context<T>(compression: Option<Compression>, action: impl FnOnce(&ValidationContext<'_>) -> T) -> T {
     action(&ValidationContext {
@@ -38,10 +38,7 @@ fn is_accepted(batch: &[u8]) -> bool {
 
 /// Returns a batch with `records` records of 1,000 bytes each.
 fn batch(compression: Compression, records: usize) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec {
-        compression,
-        ..BatchSpec::default()
-    });
+    let mut builder = BatchBuilder::new(with_codec(compression));
     for _ in 0..records {
         builder.push(Timestamp(0), None, Some(&[7; 1000]));
     }

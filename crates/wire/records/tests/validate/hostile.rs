@@ -5,20 +5,15 @@ use std::fmt::Debug;
 use klamm_records::validate::{
     self, AppendOrigin, AppendRules, Budget, ValidationContext, ValidationError, check_produce,
 };
-use klamm_records::{
-    Batch, BatchBuilder, BatchSpec, Batches, CompressionError, DecompressionLimits, RecordHeader, TimestampType,
-};
+use klamm_records::{Batch, BatchBuilder, Batches, CompressionError, DecompressionLimits, RecordHeader, TimestampType};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::{CODECS, lenient_rules, update_length_and_crc};
+use super::{CODECS, lenient_rules, update_length_and_crc, with_codec};
 
 fn sample(codec: usize) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec {
-        compression: CODECS[codec],
-        ..BatchSpec::default()
-    });
+    let mut builder = BatchBuilder::new(with_codec(CODECS[codec]));
     let header = RecordHeader {
         key: b"header",
         value: Some(b"value"),

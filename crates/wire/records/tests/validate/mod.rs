@@ -5,7 +5,7 @@ mod hostile;
 mod rules;
 
 use klamm_records::validate::AppendRules;
-use klamm_records::{Compression, DecompressionLimits, TimestampType};
+use klamm_records::{BatchSpec, Compression, DecompressionLimits, TimestampType};
 
 const CODECS: [Compression; 5] = [
     Compression::None,
@@ -39,4 +39,11 @@ fn update_length_and_crc(bytes: &mut [u8]) {
     let length = (bytes.len() - 12) as i32;
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     update_crc(bytes);
+}
+
+fn with_codec(compression: Compression) -> BatchSpec {
+    BatchSpec {
+        compression,
+        ..BatchSpec::default()
+    }
 }

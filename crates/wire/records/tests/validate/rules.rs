@@ -11,7 +11,7 @@ use klamm_records::{
 };
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicPartition};
 
-use super::{CODECS, lenient_rules, update_crc};
+use super::{CODECS, lenient_rules, update_crc, with_codec};
 
 const NOW: i64 = 1_000_000;
 
@@ -47,13 +47,6 @@ fn batch(spec: BatchSpec) -> Vec<u8> {
     let header = RecordHeader { key: b"h", value: None };
     builder.push_with_headers(Timestamp(NOW), Some(b"c"), Some(b"z"), &[header]);
     builder.build()
-}
-
-fn with_codec(compression: Compression) -> BatchSpec {
-    BatchSpec {
-        compression,
-        ..BatchSpec::default()
-    }
 }
 
 fn put(bytes: &mut [u8], at: usize, field: &[u8]) {
