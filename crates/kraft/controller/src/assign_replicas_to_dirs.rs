@@ -3,7 +3,7 @@
 //! A replica in an offline directory is removed from the ISR immediately.
 
 use klamm_machine::Outcome;
-use klamm_metadata::{BrokerRegistration, TopicImage};
+use klamm_metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::assign_replicas_to_dirs_request::{self as request, AssignReplicasToDirsRequest};
 use klamm_protocol::messages::assign_replicas_to_dirs_response::{
@@ -13,6 +13,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
 
 use crate::controller::Decision;
 use crate::leadership::BrokerEvent;
+use crate::partition_change::NO_LEADER_CHANGE;
 use crate::{Controller, ControllerEvent, ControllerResponse, Remedy, Symptom};
 
 /// The directory assignment records, and the leader and ISR changes for replicas assigned to offline directories.
@@ -112,21 +113,13 @@ impl Controller {
         if !partition.replicas.contains(&broker.id) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        let is_alias = broker.directories.contains(&directory.offline_alias());
-        if is_alias {
-            // The disks of several replicas can hang concurrently. Keep the last electable replica, so that no unclean election
-            // follows, and a follower that the minimum ISR needs.
-            let isr_min = if partition.leader == broker.id {
-                1
-            } else {
-                self.effective_min_isr(topic)
-            };
-            if partition.isr.len() <= isr_min || !self.can_be_led_without(partition, broker.id) {
-                return Ok(());
-            }
+        if broker.directories.contains(&directory.offline_alias()) {
+            let record = self.suspend_replica(broker.id, directory, topic, id, partition);
+            changes.starts_hang |= record.is_some();
+            changes.leaders.extend(record);
+            return Ok(());
         }
-        changes.starts_hang |= is_alias && partition.isr.contains(&broker.id);
-        changes.ends_hang |= !is_alias && partition.directory(broker.id) == Some(directory.offline_alias());
+        changes.ends_hang |= partition.directory(broker.id) == Some(directory.offline_alias());
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);
         let mut change = self.partition_change(&may_lead, topic, id, partition);
         change.directory = Some((broker.id, directory));
@@ -149,5 +142,40 @@ impl Controller {
                 .extend(self.leader_and_isr_change(event, topic, id, partition));
         }
         Ok(())
+    }
+
+    /// Returns the record that assigns an in-sync replica to the offline alias of its hung disk and removes it from the ISR,
+    /// or `None` if the partition cannot spare the replica.
+    fn suspend_replica(
+        &self,
+        broker: NodeId,
+        alias: Uuid,
+        topic: &TopicImage,
+        id: PartitionId,
+        partition: &PartitionRegistration,
+    ) -> Option<MetadataRecord> {
+        // The disks of several replicas can hang concurrently. Keep the last electable replica, so that no unclean election
+        // follows, and a follower that the minimum ISR needs.
+        let isr_min = if partition.leader == broker {
+            1
+        } else {
+            self.effective_min_isr(topic)
+        };
+        if !partition.isr.contains(&broker)
+            || partition.isr.len() <= isr_min
+            || !self.can_be_led_without(partition, broker)
+        {
+            return None;
+        }
+        let may_lead = |replica: NodeId| replica != broker && self.image().cluster.is_active(replica);
+        let mut change = self.partition_change(&may_lead, topic, id, partition);
+        change.directory = Some((broker, alias));
+        change.isr.retain(|replica| *replica != broker);
+        let mut record = change.build()?;
+        // A new leader epoch fences the replica's fetches in flight, which could add it to the ISR again.
+        if record.leader == NO_LEADER_CHANGE {
+            record.leader = partition.leader.0;
+        }
+        Some(MetadataRecord::PartitionChange(record))
     }
 }

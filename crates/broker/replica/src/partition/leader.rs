@@ -112,11 +112,12 @@ impl Leader {
         let others = registration.replicas.iter().filter(|replica| **replica != self.node);
         let progress = others.map(|replica| {
             let is_in_sync = registration.isr.contains(replica);
-            let has_left = !is_in_sync && self.isr.committed.contains(replica);
+            // One metadata update can cover both a replica's joining and its assignment to an offline alias, which starts an epoch.
+            let may_have_left = !is_in_sync && (is_new_epoch || self.isr.committed.contains(replica));
             let known = self.progress.iter().find(|known| known.replica == *replica);
             match known.filter(|_| is_next_epoch) {
-                Some(known) if has_left => known.after_leaving_isr(own_end),
-                Some(known) if is_new_epoch => known.in_new_epoch(is_in_sync, own_end, now),
+                Some(known) if may_have_left => known.after_leaving_isr(own_end),
+                Some(known) if is_new_epoch => known.in_new_epoch(own_end, now),
                 Some(known) => known.in_same_epoch(is_in_sync),
                 None => Progress::unknown(*replica, is_in_sync, now),
             }
@@ -526,6 +527,17 @@ mod tests {
 
     /// Tests that a lagging replica does not join the ISR merely by reaching the high watermark, which does not advance
     /// while the ISR is smaller than `min.insync.replicas`.
+    #[test]
+    fn only_a_fetch_in_the_current_epoch_expands_the_isr() {
+        let mut leader = leader(&[1, 2], &[1], 5);
+        fetch(&mut leader, 2, 5, 5, 1);
+        assert_eq!(isr_change(&mut leader, 5, 5, 1, &[]), Some(vec![1, 2]));
+        leader.continue_leading(&registration(6, &[1, 2], &[1]), Offset(5), at(2));
+        assert_eq!(isr_change(&mut leader, 5, 5, 2, &[]), None);
+        fetch(&mut leader, 2, 5, 5, 3);
+        assert_eq!(isr_change(&mut leader, 5, 5, 3, &[]), Some(vec![1, 2]));
+    }
+
     #[test]
     fn a_lagging_replica_does_not_join_the_isr() {
         let mut leader = leader(&[1, 2], &[1], 0);

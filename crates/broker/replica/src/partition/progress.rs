@@ -71,12 +71,12 @@ impl Progress {
         }
     }
 
-    /// Carries the progress over to a new epoch of the same leader.
-    pub(super) fn in_new_epoch(&self, is_in_sync: bool, own_end: Offset, now: Monotonic) -> Self {
+    /// Carries an in-sync replica's progress over to a new epoch of the same leader.
+    pub(super) fn in_new_epoch(&self, own_end: Offset, now: Monotonic) -> Self {
         Self {
-            fetched_at: is_in_sync.then_some(now),
+            fetched_at: Some(now),
             leader_end: own_end,
-            caught_up_at: is_in_sync.then_some(now),
+            caught_up_at: Some(now),
             is_joining: false,
             ..self.clone()
         }

@@ -71,3 +71,25 @@ fn a_hung_disk_keeps_its_leadership_if_the_other_in_sync_replica_is_offline() {
     assign(&mut cluster, 1, directory(1).offline_alias());
     assert_eq!(leader(&cluster), NodeId(1));
 }
+
+#[test]
+fn one_record_assigns_the_alias_shrinks_the_isr_and_starts_a_leader_epoch() {
+    for broker in [1, 2] {
+        let mut cluster = Cluster::with_brokers(2, "");
+        cluster.create("t", 1, 2);
+        let registration = |cluster: &Cluster| {
+            let topic = cluster.image().topics.get_by_name("t").unwrap();
+            klamm_metadata::PartitionRegistration::clone(topic.partitions.values().next().unwrap())
+        };
+        let (before, alias) = (registration(&cluster), directory(broker).offline_alias());
+        // The repeated request changes nothing.
+        for _ in 0..2 {
+            assign(&mut cluster, broker, alias);
+            let after = registration(&cluster);
+            assert_eq!(after.partition_epoch.0, before.partition_epoch.0 + 1);
+            assert_eq!(after.leader_epoch.0, before.leader_epoch.0 + 1);
+            assert_eq!(after.directory(NodeId(broker)), Some(alias));
+            assert_eq!((after.leader, after.isr.len()), (NodeId(3 - broker), 1));
+        }
+    }
+}
