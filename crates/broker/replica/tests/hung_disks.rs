@@ -494,4 +494,19 @@ fn a_disk_failure_is_reported_while_another_disk_hangs() {
     klamm_io::block_on(test).unwrap();
 }
 
+#[test]
+fn the_hang_of_an_idle_disk_is_detected() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        // Let the background writes for the new topic finish.
+        time::sleep(Duration::from_millis(1500)).await;
+        broker.disk.hang(DiskOp::Open, directory(1));
+        let detection = wait_until(|| broker.manager.directories()[1].is_hung());
+        let result = time::timeout(Duration::from_secs(10), detection).await;
+        broker.disk.release();
+        assert!(result.is_ok());
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -52,12 +52,16 @@ impl SlowDiskMonitor {
         }
     }
 
-    /// Starts one watchdog per log directory. They stop with `tasks`.
+    /// Starts one watchdog and one periodic probe per log directory. They stop with `tasks`.
     pub(crate) fn start_watchdogs(&self, tasks: &Tasks) {
         for directory in self.directories.all() {
             tasks.spawn(
                 TaskKind::DiskPace,
                 run_watchdog(self.context.clone(), directory.clone()),
+            );
+            tasks.spawn(
+                TaskKind::DiskPace,
+                probe_periodically(self.context.clone(), directory.clone()),
             );
         }
     }
@@ -105,6 +109,17 @@ impl SlowDiskMonitor {
     }
 }
 
+/// Writes to the disk periodically, because the watchdog observes only calls in flight and an idle disk has none.
+async fn probe_periodically(context: Arc<BrokerContext>, directory: Arc<Directory>) {
+    loop {
+        time::sleep(IDLE_PROBE_INTERVAL).await;
+        if directory.is_online() {
+            let probed = directory.clone();
+            context.io.disk_threads.run(move || probed.probe_latency()).await;
+        }
+    }
+}
+
 async fn run_watchdog(context: Arc<BrokerContext>, directory: Arc<Directory>) {
     let on_hang = || {
         context.disk_hang_started.notify_waiters();
@@ -124,3 +139,4 @@ async fn run_watchdog(context: Arc<BrokerContext>, directory: Arc<Directory>) {
 /// The number of consecutive fast writes after which a disk counts as recovered.
 const FAST_WRITES: u32 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(1);
