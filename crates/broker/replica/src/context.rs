@@ -58,10 +58,17 @@ impl BrokerContext {
     where
         F: FnOnce() + Send + 'static,
     {
-        let (hang_started, threads) = (self.disk_hang_started.notified(), self.io.disk_threads.clone());
-        let mut running = Box::pin(async move {
+        let threads = self.io.disk_threads.clone();
+        let work = async move {
             threads.run_all(jobs).await;
-        });
+        };
+        self.wait_until_disk_hangs(scope, work).await;
+    }
+
+    /// Waits until `work` finishes or a disk starts to hang. In that case `work` finishes in `scope`.
+    pub(crate) async fn wait_until_disk_hangs(&self, scope: &Tasks, work: impl Future<Output = ()> + Send + 'static) {
+        let hang_started = self.disk_hang_started.notified();
+        let mut running = Box::pin(work);
         tokio::select! {
             biased;
             () = &mut running => return,

@@ -12,6 +12,7 @@ use klamm_log::LogDir;
 use klamm_types::Uuid;
 
 use crate::partition::PartitionQueue;
+use crate::sync_limit::SyncLimit;
 use crate::write_backlog::WriteBacklog;
 use crate::write_latency::WriteLatency;
 
@@ -28,6 +29,7 @@ pub(crate) struct DiskGuard {
     is_full: AtomicBool,
     latency: WriteLatency,
     backlog: WriteBacklog,
+    sync_limit: SyncLimit,
     /// The leaders on this disk whose acknowledgements wait for a sync, each listed once.
     group_commits: PartitionQueue,
     /// The number of hosted replicas in the log directory.
@@ -54,6 +56,7 @@ impl DiskGuard {
             is_full: AtomicBool::new(false),
             latency: WriteLatency::default(),
             backlog: WriteBacklog::default(),
+            sync_limit: SyncLimit::default(),
             group_commits: PartitionQueue::default(),
             replicas: AtomicUsize::new(0),
             is_suspended: AtomicBool::new(false),
@@ -75,6 +78,10 @@ impl DiskGuard {
 
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
         self.is_suspended.store(is_suspended, Ordering::SeqCst);
+    }
+
+    pub(crate) fn sync_limit(&self) -> &SyncLimit {
+        &self.sync_limit
     }
 
     pub(crate) fn backlog(&self) -> &WriteBacklog {

@@ -42,6 +42,7 @@ mod reading;
 mod remote_tier;
 mod replica_manager;
 mod strays;
+mod sync_limit;
 mod throttle;
 mod topic_table;
 mod waiting;
@@ -71,5 +72,6 @@ pub use remote_tier::{
     RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
 };
 pub use replica_manager::ReplicaManager;
+pub use sync_limit::SyncLimit;
 pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
 pub use wake_batch::batch_fetch_wakeups;

@@ -509,4 +509,28 @@ fn the_hang_of_an_idle_disk_is_detected() {
     klamm_io::block_on(test).unwrap();
 }
 
+#[test]
+fn the_syncs_of_a_slow_disk_share_one_limit_and_leave_threads_for_another_disk() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let (healthy, slow) = (broker.partitions_in(0), broker.partitions_in(1));
+        // Only the jobs below block, so the group commit of `slow[0]` waits for the limit alone.
+        let blocked = directory(1).join("blocked");
+        broker.disk.hang(DiskOp::SyncDir, blocked.clone());
+        for partition in &slow {
+            let (disk, path, limit) = (broker.disk.clone(), blocked.clone(), partition.sync_limit());
+            let sync = limit.run(&broker.io.disk_threads, move || disk.sync_dir(&path));
+            assert!(time::timeout(Duration::from_millis(10), sync).await.is_err());
+        }
+        for partition in [&slow[0], &healthy[0]] {
+            wait_until(|| append(partition).is_ok()).await;
+        }
+        wait_until(|| is_committed(&healthy[0], Offset::ZERO)).await;
+        assert!(!is_committed(&slow[0], Offset::ZERO));
+        broker.disk.release();
+        wait_until(|| is_committed(&slow[0], Offset::ZERO)).await;
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -65,9 +65,10 @@ impl LogUpdater<'_> {
         self.fetchers
             .count_fetched(partition, self.id.kind, fetched.records.len() as u64);
         if needs_roll_flush(partition, &fetched) {
+            let limit = partition.sync_limit();
             let (flusher, partition) = (self.fetchers.flusher.clone(), partition.clone());
             let flush = move || flusher.flush_for_roll(&partition);
-            self.fetchers.context.io.disk_threads.run(flush).await;
+            limit.run(&self.fetchers.context.io.disk_threads, flush).await;
         }
         match partition.append_fetched(&fetched, &*self.fetchers.context.io.clock) {
             Ok(FollowerStep::Append | FollowerStep::Retry) => Outcome::Done,

@@ -12,12 +12,15 @@
 //! The leader's high watermark waits for its own disk, and a follower fetches again only after syncing what it received.
 //! Kafka gives the same guarantee by syncing within each append.
 
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use klamm_io::{Monotonic, TaskKind, Tasks, time};
 use klamm_log::{FlushPlan, LogError, PartitionLog};
-use klamm_types::Offset;
+use klamm_types::{Offset, Uuid};
 
 use super::Checkpointer;
 use crate::context::BrokerContext;
@@ -25,6 +28,7 @@ use crate::directory::Directory;
 use crate::disk_guard::DiskGuard;
 use crate::failures::FailureHandler;
 use crate::partition::{FlushQueue, Partition, Work};
+use crate::sync_limit::SyncLimit;
 use crate::topic_table::TopicTable;
 
 /// Syncs logs to disk: periodically, after segment rolls, and in group commits.
@@ -131,12 +135,46 @@ impl Flusher {
             self.flush_queue
                 .postpone(partition.topic_id(), partition.name().partition);
         }
-        let jobs = responsive.into_iter().map(|partition| {
+        let flusher = self.clone();
+        let work = async move {
+            flusher.sync_each(responsive, Self::flush_sealed).await;
+        };
+        self.context.wait_until_disk_hangs(scope, work).await;
+    }
+
+    /// Runs `sync` for each partition under its disk's limit. The disks proceed independently, so the results have no order.
+    async fn sync_each<T: Send + 'static>(
+        self: &Arc<Self>,
+        partitions: Vec<Arc<Partition>>,
+        sync: fn(&Self, &Partition) -> T,
+    ) -> Vec<T> {
+        let mut disks: BTreeMap<Uuid, (SyncLimit, Vec<_>)> = BTreeMap::new();
+        for partition in partitions {
+            let entry = disks.entry(partition.directory_id());
+            let (_, jobs) = entry.or_insert_with(|| (partition.sync_limit(), Vec::new()));
             let flusher = self.clone();
-            move || flusher.flush_sealed(&partition)
-        });
-        let jobs: Vec<_> = jobs.collect();
-        self.context.run_until_disk_hangs(scope, jobs).await;
+            jobs.push(move || sync(&flusher, &partition));
+        }
+        let (mut running, mut results) = (Vec::new(), Vec::new());
+        for (limit, jobs) in disks.into_values() {
+            let threads = self.context.io.disk_threads.clone();
+            running.push(Box::pin(async move { limit.run_all(&threads, jobs).await }));
+        }
+        poll_fn(|context| {
+            running.retain_mut(|disk| {
+                disk.as_mut()
+                    .poll(context)
+                    .map(|done| results.extend(done))
+                    .is_pending()
+            });
+            if running.is_empty() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+        results
     }
 
     /// Flushes the log's rolled segments without blocking appends.
@@ -170,22 +208,30 @@ impl Flusher {
 
     /// Starts one group commit task per log directory, so that no round waits for another disk. They stop with `tasks`.
     pub(crate) fn start_group_commits(self: &Arc<Self>, tasks: &Tasks, directories: &[Arc<Directory>]) {
-        // The syncs of a slow disk must leave disk threads for the other disks.
-        let syncs_max = if directories.len() > 1 {
-            self.context.io.disk_threads.threads().div_ceil(2)
-        } else {
-            usize::MAX
-        };
         for directory in directories {
             let task = self
                 .clone()
-                .run_group_commits(directory.disk_guard().clone(), syncs_max, tasks.clone());
+                .run_group_commits(directory.disk_guard().clone(), tasks.clone());
             tasks.spawn(TaskKind::LogFlush, task);
         }
     }
 
-    /// Runs the group commits of one disk, with at most `syncs_max` syncs in flight.
-    async fn run_group_commits(self: Arc<Self>, disk: Arc<DiskGuard>, syncs_max: usize, scope: Tasks) {
+    /// Divides the disk threads among several log directories, so that each keeps its share however many others are slow.
+    pub(crate) fn limit_syncs(&self, directories: &[Arc<Directory>]) {
+        if directories.len() < 2 {
+            return;
+        }
+        let threads = &self.context.io.disk_threads;
+        let share = (threads.threads() / directories.len()).max(SYNCS_PER_DISK_MIN);
+        // The pool logs a failure to start a thread.
+        let _ = threads.grow(share * directories.len());
+        for directory in directories {
+            directory.disk_guard().sync_limit().set(share);
+        }
+    }
+
+    /// Runs the group commits of one disk.
+    async fn run_group_commits(self: Arc<Self>, disk: Arc<DiskGuard>, scope: Tasks) {
         let queue = disk.group_commits();
         loop {
             tokio::select! {
@@ -197,11 +243,7 @@ impl Flusher {
             let partitions: Vec<_> = queued
                 .filter_map(|(topic_id, partition)| self.table.identified(topic_id, partition))
                 .collect();
-            let mut are_synced = true;
-            for chunk in partitions.chunks(syncs_max) {
-                are_synced &= self.commit_to_disk(chunk.to_vec()).await;
-            }
-            if !are_synced {
+            if !self.commit_to_disk(partitions).await {
                 // A sync failed, for example because no file descriptor was free. The partitions are queued again, so
                 // back off first.
                 time::sleep(RETRY_BACKOFF).await;
@@ -211,28 +253,20 @@ impl Flusher {
 
     /// Syncs these logs and releases the waiting acknowledgements. Returns `false` if any sync failed.
     pub(crate) async fn commit_to_disk(self: &Arc<Self>, partitions: Vec<Arc<Partition>>) -> bool {
-        let jobs = partitions.into_iter().map(|partition| {
-            let flusher = self.clone();
-            move || {
-                partition.disk_work.clear_group_commit_queued();
-                let end = partition
-                    .inspect_log(PartitionLog::log_end_offset)
-                    .unwrap_or(Offset::ZERO);
-                flusher.flush(&partition);
-                partition.finish_group_commit(end)
-            }
-        });
-        let jobs: Vec<_> = jobs.collect();
-        self.context
-            .io
-            .disk_threads
-            .run_all(jobs)
-            .await
-            .into_iter()
-            .all(|is_synced| is_synced)
+        !self.sync_each(partitions, Self::commit_log).await.contains(&false)
+    }
+
+    fn commit_log(&self, partition: &Partition) -> bool {
+        partition.disk_work.clear_group_commit_queued();
+        let end = partition
+            .inspect_log(PartitionLog::log_end_offset)
+            .unwrap_or(Offset::ZERO);
+        self.flush(partition);
+        partition.finish_group_commit(end)
     }
 }
 
+const SYNCS_PER_DISK_MIN: usize = 4;
 /// The delay before checkpointing new recovery points, so that one checkpoint write covers many flushes.
 const CHECKPOINT_DELAY: Duration = Duration::from_millis(500);
 /// The backoff after a failed group commit.

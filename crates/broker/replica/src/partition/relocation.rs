@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::{Follower, Partition, PartitionError, Role};
 use crate::disk_guard::DiskGuard;
+use crate::sync_limit::SyncLimit;
 use crate::waiting::Event;
 
 impl Partition {
@@ -26,6 +27,11 @@ impl Partition {
     /// Returns the disk that currently stores the log. Takes no lock.
     pub(crate) fn disk(&self) -> arc_swap::Guard<Arc<DiskGuard>> {
         self.state.disk.load()
+    }
+
+    /// Returns the limit under which jobs that sync this log must run.
+    pub fn sync_limit(&self) -> SyncLimit {
+        self.disk().sync_limit().clone()
     }
 
     /// Returns whether the log can be locked and changed without waiting for a hung disk.

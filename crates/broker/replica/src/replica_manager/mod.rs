@@ -244,6 +244,7 @@ impl ReplicaManager {
             tasks: tasks.clone(),
         };
         let (maintenance, fetchers) = (&self.maintenance, self.fetchers.clone());
+        maintenance.flusher.limit_syncs(self.directories.all());
         maintenance.deleter.schedule_leftover_dirs();
         maintenance.start_periodic_tasks(&scheduler, config);
         self.isr.start(&scheduler, config);

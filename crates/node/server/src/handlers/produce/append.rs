@@ -63,6 +63,24 @@ pub(super) fn append_all(
     postponed
 }
 
+/// Groups the postponed batches by partition, so that each group can run under the sync limit of its disk.
+pub(super) fn split_by_partition(
+    appends: &[PartitionAppend],
+    postponed: PostponedBatches,
+) -> Vec<(Arc<Partition>, PostponedBatches)> {
+    let mut groups: Vec<(Arc<Partition>, PostponedBatches)> = Vec::new();
+    for (index, records) in postponed {
+        let Some(partition) = &appends[index].partition else {
+            continue;
+        };
+        match groups.last_mut() {
+            Some((last, batches)) if Arc::ptr_eq(last, partition) => batches.push((index, records)),
+            _ => groups.push((partition.clone(), vec![(index, records)])),
+        }
+    }
+    groups
+}
+
 /// Appends the batches that need a sync. Blocks on disk I/O.
 pub(super) fn append_postponed(broker: &Broker, appends: &mut [PartitionAppend], postponed: PostponedBatches) {
     // After an error that is not specific to its batch, later batches must not be appended ahead of the retry.

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use klamm_records::validate::Budget;
 use klamm_replica::Submission;
 
-use self::append::{PostponedBatches, append_all, append_postponed, check_within};
+use self::append::{PostponedBatches, append_all, append_postponed, check_within, split_by_partition};
 use self::commit_wait::{is_complete, wait_for_commits};
 use self::metadata_wait::{has_pending_partitions, wait_for_partitions};
 use self::parsing::add_request;
@@ -170,13 +170,13 @@ async fn finish_appends(
     broker: Arc<Broker>,
     postponed: PostponedBatches,
 ) -> DeferredResponses {
-    if !postponed.is_empty() {
+    for (partition, batches) in split_by_partition(group.appends.make_contiguous(), postponed) {
         let job_broker = broker.clone();
         let job = move || {
-            append_postponed(&job_broker, group.appends.make_contiguous(), postponed);
+            append_postponed(&job_broker, group.appends.make_contiguous(), batches);
             group
         };
-        group = broker.io.disk_threads.run(job).await;
+        group = partition.sync_limit().run(&broker.io.disk_threads, job).await;
     }
     let mut responses = ResponseBuffer::default();
     let next = write_responses(group, &broker, &mut responses);
