@@ -25,8 +25,8 @@ fn an_append_does_not_sync_after_the_predicted_flush() {
         for number in 1..=40 {
             let mut batch = batches::keyless(NOW, &[7; 150]);
             let checked = log.batch_validator().check(&mut batch, AppendOrigin::Client).unwrap();
-            let (may_sync, base) = (log.append_may_sync([&checked]), log.segments().active_base_offset());
-            assert_eq!(log.follower_append_may_sync(&batch), may_sync);
+            let may_sync = log.append_may_sync([*checked.header()]);
+            let base = log.segments().active_base_offset();
             if may_sync {
                 let plan = log.start_roll_flush().unwrap();
                 log.finish_flush(&plan, plan.run()).unwrap();

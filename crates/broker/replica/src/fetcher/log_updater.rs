@@ -7,6 +7,7 @@ use klamm_config::keys;
 use klamm_log::{EpochEndOffset, LogError, PartitionLog, TruncationReason};
 use klamm_protocol::Records;
 use klamm_protocol::messages::fetch_response::PartitionData;
+use klamm_records::Batches;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::Fetchers;
@@ -207,7 +208,8 @@ impl LogUpdater<'_> {
 /// Returns whether appending `fetched` may sync under the partition lock. A stalled disk rejects the append instead.
 fn needs_roll_flush(partition: &Partition, fetched: &FetchedRecords<'_>) -> bool {
     let may_sync = |log: &PartitionLog| {
-        log.log_end_offset() == fetched.position.offset && log.follower_append_may_sync(fetched.records)
+        let headers = Batches::new(fetched.records).flatten().map(|batch| *batch.header());
+        log.log_end_offset() == fetched.position.offset && log.append_may_sync(headers)
     };
     !fetched.records.is_empty()
         && partition.inspect_log(may_sync) == Some(true)

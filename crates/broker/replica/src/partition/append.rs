@@ -193,8 +193,8 @@ impl Partition {
     /// partition lock. Blocks, so it is only for disk threads.
     pub fn sync_and_append(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
         let _files = self.disk_work.hold_files();
-        let checked = batch.checked.iter().flatten();
-        let plan = self.with_log(|log| log.append_may_sync(checked).then(|| log.start_roll_flush()));
+        let headers = batch.checked.iter().flatten().map(|checked| *checked.header());
+        let plan = self.with_log(|log| log.append_may_sync(headers).then(|| log.start_roll_flush()));
         if let Some(plan) = plan.flatten().transpose()? {
             let outcome = self.disk().latency().track_sync(|| plan.run());
             self.with_log(|log| log.finish_flush(&plan, outcome)).transpose()?;
@@ -234,7 +234,7 @@ impl Partition {
             state = self.lock_to_append(append)?;
         }
         let valid = batches.iter().filter_map(|batch| batch.checked.as_ref()?.as_ref().ok());
-        if !may_sync && state.log()?.append_may_sync(valid) {
+        if !may_sync && state.log()?.append_may_sync(valid.map(|checked| *checked.header())) {
             return Ok(None);
         }
         let leader_append = state.leader_append(append);

@@ -15,8 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_io::{Disk, FileHandle};
-use klamm_records::validate::CheckedBatch;
-use klamm_records::{BatchHeader, Batches};
+use klamm_records::BatchHeader;
 use klamm_types::{Offset, Timestamp};
 
 use super::PartitionLog;
@@ -223,16 +222,7 @@ impl PartitionLog {
     }
 
     /// Returns whether appending these batches to a log with group commit may sync a file or a directory.
-    pub fn append_may_sync<'a>(&self, batches: impl IntoIterator<Item = &'a CheckedBatch>) -> bool {
-        self.may_sync(batches.into_iter().map(|batch| *batch.header()))
-    }
-
-    /// Like [`Self::append_may_sync`], for the records of a fetch response.
-    pub fn follower_append_may_sync(&self, bytes: &[u8]) -> bool {
-        self.may_sync(Batches::new(bytes).flatten().map(|batch| *batch.header()))
-    }
-
-    fn may_sync(&self, headers: impl Iterator<Item = BatchHeader>) -> bool {
+    pub fn append_may_sync(&self, headers: impl IntoIterator<Item = BatchHeader>) -> bool {
         let (mut count, mut bytes, mut end) = (0_usize, 0_usize, self.log_end_offset);
         let (mut oldest, mut newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
         for header in headers {
