@@ -1,6 +1,7 @@
 //! Builders of record batches and of their headers.
 
-use klamm_records::{BatchBuilder, BatchSpec, Compression, EndTransactionMarker};
+use klamm_records::control::EndTransactionMarker;
+use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 pub fn compressed(compression: Compression) -> BatchSpec {

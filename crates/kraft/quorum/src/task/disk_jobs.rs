@@ -66,3 +66,35 @@ impl Quorum {
         }
     }
 }
+
+/// Waits for a disk job and calls `report` if it takes too long.
+async fn report_if_slow<T>(job: impl Future<Output = T>, report: impl FnOnce()) -> T {
+    let mut job = pin!(job);
+    if let Ok(outcome) = time::timeout(SLOW_DISK_THRESHOLD, job.as_mut()).await {
+        return outcome;
+    }
+    report();
+    job.await
+}
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The time after which a disk counts as stalled. A disk that is merely busy responds sooner.
+const SLOW_DISK_THRESHOLD: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::sim;
+
+    use super::*;
+
+    #[test]
+    fn a_slow_disk_job_is_reported() {
+        sim::run(1, |_| async {
+            for (seconds, expected) in [(1, false), (60, true)] {
+                let mut is_reported = false;
+                report_if_slow(time::sleep(Duration::from_secs(seconds)), || is_reported = true).await;
+                assert_eq!(is_reported, expected, "{seconds} s");
+            }
+        });
+    }
+}
