@@ -80,6 +80,7 @@ fn leadership_returns_only_after_a_follower_reaches_the_broker() {
                 .await;
             let health = HealthReport::of(&response.unwrap()).unwrap();
             assert_eq!(health.impairment.is_some(), is_impaired, "{health:?}");
+            assert_eq!(cluster.metric(1, "klamm_broker_unreachable"), i64::from(is_impaired));
             simulation.net.heal();
         }
     });
@@ -138,7 +139,9 @@ fn a_follower_that_repeatedly_delays_commits_is_excluded_until_it_keeps_up() {
         }
         sleep_seconds(5).await;
         assert_eq!(leader_and_isr_size(&cluster).await, (1, 2));
+        assert_eq!(cluster.metric(1, "klamm_replica_excluded_followers"), 1);
         sleep_seconds(10).await;
+        assert_eq!(cluster.metric(1, "klamm_replica_excluded_followers"), 0);
         assert_eq!(leader_and_isr_size(&cluster).await, (1, 3));
     });
 }
@@ -165,5 +168,81 @@ fn a_leader_with_late_fetches_hands_over_only_if_its_host_loses_packets() {
             tokio::join!(count_segments, delay_fetches);
             assert_eq!(leader_and_isr_size(&cluster).await.0, leader);
         }
+    });
+}
+
+#[test]
+fn a_metric_reports_an_isolated_broker() {
+    sim::run(1, |simulation| async move {
+        let cluster = start_cluster(&simulation).await;
+        let others = [0_usize, 2, 3].map(|id| cluster.hosts[id].ip);
+        simulation.net.partition(&[cluster.hosts[1].ip], &others);
+        for expected in [1, 0] {
+            sleep_seconds(25).await;
+            assert_eq!(cluster.metric(1, "klamm_broker_isolated"), expected);
+            simulation.net.heal();
+        }
+    });
+}
+
+#[test]
+fn a_leader_whose_followers_have_stalled_disks_stays() {
+    sim::run(1, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 3, TIMEOUTS).await;
+        cluster.create("t", &[1, 2, 3], &[("min.insync.replicas", "3")]).await;
+        cluster.produce("t", 3).await;
+        for follower in &cluster.hosts[2..] {
+            follower
+                .disk
+                .inject(sim::Fault::once(sim::DiskOp::Write, sim::FaultKind::Hang));
+        }
+        let writes = async {
+            // A simulated hang takes effect only after a write.
+            cluster.produce("t", 1).await;
+            sleep_seconds(2).await;
+            cluster.produce("t", 1).await;
+        };
+        assert!(time::timeout(Duration::from_secs(15), writes).await.is_err());
+        assert_eq!(cluster.metric(1, "klamm_broker_unreachable"), 0);
+        for follower in &cluster.hosts[2..] {
+            follower.disk.clear_faults();
+        }
+        sleep_seconds(10).await;
+        assert_eq!(leader_and_isr_size(&cluster).await.0, 1);
+    });
+}
+
+#[test]
+fn an_unreachable_leader_is_only_reported_if_healing_is_off() {
+    sim::run(1, |simulation| async move {
+        let properties = format!("{TIMEOUTS}klamm.self.healing.enable=false\n");
+        let cluster = Cluster::start(&simulation, 3, &properties).await;
+        cluster.create("t", &[1, 2, 3], &[]).await;
+        cluster.produce("t", 3).await;
+        sleep_seconds(6).await;
+        for follower in &cluster.hosts[2..] {
+            simulation.net.refuse(follower.ip, cluster.hosts[1].ip);
+        }
+        for expected in [1, 0] {
+            sleep_seconds(15).await;
+            assert_eq!(cluster.metric(1, "klamm_broker_unreachable"), expected);
+            assert_eq!(leader_and_isr_size(&cluster).await, (1, 3));
+            simulation.net.heal();
+        }
+    });
+}
+
+#[test]
+fn a_broker_that_starts_with_an_unreachable_listener_is_not_elected() {
+    sim::run(1, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 3, TIMEOUTS).await;
+        for peer in &cluster.hosts[1..3] {
+            simulation.net.refuse(peer.ip, cluster.hosts[3].ip);
+        }
+        sleep_seconds(15).await;
+        assert_eq!(cluster.metric(3, "klamm_broker_unreachable"), 1);
+        cluster.create("t", &[3, 1, 2], &[]).await;
+        sleep_seconds(1).await;
+        assert_eq!(leader_and_isr_size(&cluster).await.0, 1);
     });
 }

@@ -10,8 +10,9 @@ use klamm_oauth::TokenSource;
 use klamm_sasl::{JaasConfiguration, Mechanism};
 use klamm_tls::{ClientTls, SslSettings};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, bail_usage, failure};
 use crate::options::Options;
+use crate::subcommands::ParsedArgs;
 use crate::terminal::{self, Terminal};
 use crate::{client_properties, properties};
 
@@ -20,6 +21,24 @@ pub(crate) fn from_options(options: &Options, terminal: &Terminal<'_>) -> Result
     let properties = properties::from_option(options, "command-config", terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     connect(&terminal.io, servers, EndpointKind::Brokers, &properties)
+}
+
+/// Creates an admin client for `--bootstrap-controller`, or else for `--bootstrap-server`.
+pub(crate) fn connect_with_options(io: &Io, options: &Options, properties: &Properties) -> Result<Admin, Failure> {
+    if let Some(controllers) = options.value("bootstrap-controller")? {
+        return connect(io, controllers, EndpointKind::Controllers, properties);
+    }
+    let servers = options.value("bootstrap-server")?.unwrap_or_default();
+    connect(io, servers, EndpointKind::Brokers, properties)
+}
+
+/// Like [`connect_with_options`], for the tools with subcommands.
+pub(crate) fn connect_with_args(io: &Io, parsed: &ParsedArgs, properties: &Properties) -> Result<Admin, Failure> {
+    if let Some(controllers) = parsed.value("--bootstrap-controller") {
+        return connect(io, controllers, EndpointKind::Controllers, properties);
+    }
+    let servers = parsed.value("--bootstrap-server").unwrap_or_default();
+    connect(io, servers, EndpointKind::Brokers, properties)
 }
 
 /// Creates an admin client for the given servers, configured by the supported keys in `properties`.
@@ -47,15 +66,9 @@ pub(crate) fn client_config(
     let endpoints = endpoints
         .ok()
         .filter(|list| !list.is_empty())
-        .ok_or_else(|| Failure::message(format!("Invalid url in bootstrap.servers: {servers}")))?;
+        .ok_or_else(|| failure!("Invalid url in bootstrap.servers: {servers}"))?;
     let mut config = ClientConfig::new(endpoints, kind);
-    let duration = |key: &str, default: Duration| match properties.get(key).map(str::trim).map(str::parse) {
-        None => Ok(default),
-        Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-        Some(Err(_)) => Err(Failure::message(format!(
-            "Invalid value for configuration {key}: Not a number of type INT"
-        ))),
-    };
+    let duration = |key: &str, default: Duration| properties::duration(properties, key, default);
     // The notice goes to the standard error of the process, which a simulated host does not own.
     if io.net.is_real() {
         config.on_outage = Some(terminal::report_outage);
@@ -73,10 +86,10 @@ pub(crate) fn client_config(
 fn client_security(io: &Io, properties: &Properties) -> Result<ClientSecurity, Failure> {
     let name = properties.get("security.protocol").unwrap_or("PLAINTEXT").trim();
     let protocol = SecurityProtocol::from_name(name).ok_or_else(|| {
-        Failure::message(format!(
+        failure!(
             "Invalid value {name} for configuration security.protocol: String must be one of (case insensitive): \
              PLAINTEXT, SASL_PLAINTEXT, SASL_SSL, SSL"
-        ))
+        )
     })?;
     let source = LocalSource::new(io);
     let errors = source.unsupported_jvm_options().errors;
@@ -107,13 +120,14 @@ fn client_security(io: &Io, properties: &Properties) -> Result<ClientSecurity, F
 /// Validates a `host:port` list, as Kafka's tools do before they connect.
 pub(crate) fn check_servers(servers: &str) -> Result<(), Failure> {
     if servers.trim().is_empty() {
-        return Err(Failure::usage("Error while validating the bootstrap address\n"));
+        bail_usage!("Error while validating the bootstrap address\n");
     }
     let is_valid = |server: &str| Endpoint::parse(server.trim()).is_ok();
     if !servers.split(',').all(is_valid) {
-        return Err(Failure::usage(
-            "Please provide valid host:port like host1:9091,host2:9092\n",
-        ));
+        bail_usage!("Please provide valid host:port like host1:9091,host2:9092\n");
     }
     Ok(())
 }
+
+/// The maximum number of partitions per response when describing topics, as in Kafka's admin client.
+pub(crate) const PARTITIONS_PER_PAGE: i32 = 2000;

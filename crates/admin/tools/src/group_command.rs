@@ -5,7 +5,7 @@ use std::io;
 use klamm_client::{Admin, ClientError, EndpointKind};
 use klamm_types::ErrorCode;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage, failure};
 use crate::options::Options;
 use crate::terminal::Terminal;
 use crate::{admin, java, properties};
@@ -109,32 +109,30 @@ pub(crate) fn exclude(options: &Options, used: &str, others: &[&str]) -> Outcome
 
 /// Rejects the options in `names` unless one of the options in `prerequisites` is also given.
 pub(crate) fn check_available(options: &Options, names: &[&str], prerequisites: &[&str]) -> Outcome {
-    if prerequisites.iter().any(|other| options.has(other)) {
+    if options.has_any(prerequisites) {
         return Ok(());
     }
     match names.iter().find(|name| options.has(name)) {
         None => Ok(()),
-        Some(name) => Err(Failure::message(format!(
+        Some(name) => Err(failure!(
             "Option(s) [{name}] are unavailable given other options on the command line"
-        ))),
+        )),
     }
 }
 
 /// Validates the options of `--describe` for any group type.
 pub(crate) fn check_describe(options: &Options, views: &[&str]) -> Outcome {
     if !options.has("group") && !options.has("all-groups") {
-        return Err(Failure::usage(
-            "Option [describe] takes one of these options: [all-groups], [group]",
-        ));
+        bail_usage!("Option [describe] takes one of these options: [all-groups], [group]");
     }
-    if views.iter().filter(|view| options.has(view)).count() > 1 {
-        return Err(Failure::usage(format!(
+    if options.count(views) > 1 {
+        bail_usage!(
             "Option [describe] takes at most one of these options: {}",
             format_bracketed(views)
-        )));
+        );
     }
     if options.value("state")?.is_some() {
-        return Err(Failure::usage("Option [describe] does not take a value for [state]"));
+        bail_usage!("Option [describe] does not take a value for [state]");
     }
     Ok(())
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{Admin, ClientError, EndpointKind, Target};
-use klamm_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
+use klamm_client::{Admin, ClientError, EndpointKind, Target, requests};
+use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use klamm_protocol::messages::elect_leaders_response::ElectLeadersResponse;
-use klamm_types::{ErrorCode, TopicName, TopicPartition};
+use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::lists::duplicates;
 use crate::options::{Opt, Options, flag, integer, text};
 use crate::terminal::Terminal;
@@ -68,9 +68,7 @@ impl ElectionType {
         match text.to_ascii_lowercase().as_str() {
             "preferred" => Ok(Self::Preferred),
             "unclean" => Ok(Self::Unclean),
-            _ => Err(Failure::message(format!(
-                "Cannot parse argument '{text}' of option election-type"
-            ))),
+            _ => Err(failure!("Cannot parse argument '{text}' of option election-type")),
         }
     }
 
@@ -89,21 +87,11 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let election = ElectionType::parse(options.value("election-type")?.unwrap_or_default())?;
     let partitions = requested_partitions(&options, terminal)?;
     if options.has("admin.config") {
-        terminal.line(
-            "Option --admin.config has been deprecated and will be removed in a future version. Use --command-config \
-             instead.",
-        )?;
+        terminal.line(properties::deprecation_notice("--admin.config"))?;
     }
-    let config = if options.has("admin.config") {
-        "admin.config"
-    } else {
-        "command-config"
-    };
-    let mut properties = properties::from_option(&options, config, terminal)?;
+    let mut properties = properties::from_command_config(&options, "admin.config", terminal)?;
     for (key, ms) in [("default.api.timeout.ms", "30000"), ("request.timeout.ms", "15000")] {
-        if properties.get(key).is_none() {
-            properties.set(key, ms);
-        }
+        properties::set_default(&mut properties, key, ms);
     }
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)?;
@@ -127,15 +115,15 @@ fn check(options: &Options) -> Outcome {
     let missing: Vec<&str> = required.into_iter().filter(|name| !options.has(name)).collect();
     if !missing.is_empty() {
         let missing = missing.join(", ");
-        return Err(Failure::message(format!("Missing required option(s): {missing}")));
+        bail!("Missing required option(s): {missing}");
     }
     options.exclude("admin.config", &["command-config"])?;
     let selectors = ["topic", "all-topic-partitions", "path-to-json-file"];
     if selectors.iter().filter(|selector| options.has(selector)).count() != 1 {
-        return Err(Failure::message(format!(
+        bail!(
             "One and only one of the following options is required: {}",
             selectors.join(", ")
-        )));
+        );
     }
     match (options.has("topic"), options.has("partition")) {
         (true, false) => Err(Failure::message("Missing required option(s): partition")),
@@ -160,25 +148,22 @@ fn requested_partitions(
 
 fn parse(file: &[u8]) -> Result<BTreeSet<TopicPartition>, Failure> {
     if file.trim_ascii().is_empty() {
-        return Err(Failure::message("Replica election data is empty"));
+        bail!("Replica election data is empty");
     }
     let file = json_file::parse(file)?;
     let entries = json_file::object(&file)?.get("partitions");
     let entries = entries.ok_or_else(|| Failure::message("Replica election data is missing \"partitions\" field"))?;
     let mut partitions = Vec::new();
     for entry in json_file::array(entries)? {
-        let entry = json_file::object(entry)?;
-        let topic = json_file::text(json_file::field(entry, "topic")?)?;
-        let partition = json_file::integer(json_file::field(entry, "partition")?)?;
-        partitions.push(TopicPartition::new(&topic, partition));
+        partitions.push(json_file::partition(json_file::object(entry)?)?);
     }
     let repeated = duplicates(&partitions);
     if !repeated.is_empty() {
         let repeated: Vec<String> = repeated.into_iter().map(ToString::to_string).collect();
-        return Err(Failure::message(format!(
+        bail!(
             "Replica election data contains duplicate partitions: [{}]",
             repeated.join(", ")
-        )));
+        );
     }
     Ok(partitions.into_iter().collect())
 }
@@ -188,15 +173,9 @@ async fn elect(
     election: ElectionType,
     partitions: Option<&BTreeSet<TopicPartition>>,
 ) -> Result<ElectionResults, ClientError> {
-    let topic = |(topic, partitions): (&TopicName, Vec<i32>)| TopicPartitions {
-        topic: topic.to_string(),
-        partitions,
-        ..Default::default()
-    };
     let request = ElectLeadersRequest {
         election_type: election as i8,
-        topic_partitions: partitions
-            .map(|partitions| TopicPartition::by_topic(partitions).into_iter().map(topic).collect()),
+        topic_partitions: partitions.map(requests::election_topics),
         timeout_ms: TIMEOUT_MS,
         ..Default::default()
     };
@@ -216,9 +195,7 @@ async fn elect(
 fn print_results(election: ElectionType, mut results: ElectionResults, terminal: &mut Terminal<'_>) -> Outcome {
     // Sort first, so that partitions in the same Java hash bucket have a deterministic order.
     results.sort_by(|(a, _), (b, _)| a.cmp(b));
-    java::sort_in_hash_order(&mut results, 16, |(id, _)| {
-        java::hash_topic_partition(&id.topic, id.partition.0)
-    });
+    java::sort_in_hash_order(&mut results, 16, |(id, _)| java::hash_partition(id));
     let election = election.name();
     let (mut succeeded, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for (partition, outcome) in results {
@@ -248,7 +225,7 @@ fn print_results(election: ElectionType, mut results: ElectionResults, terminal:
     }
     match failed.len() {
         0 => Ok(()),
-        count => Err(Failure::message(format!("{count} replica(s) could not be elected"))),
+        count => Err(failure!("{count} replica(s) could not be elected")),
     }
 }
 

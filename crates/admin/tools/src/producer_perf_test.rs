@@ -7,19 +7,19 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_client::{ClientError, Delivery, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Delivery, Producer, ProducerConfig, ProducerRecord};
 use klamm_config::Properties;
 use klamm_io::{Monotonic, time};
 
 use self::generator::{Generator, Keys, Payload};
 use crate::admin;
 use crate::client_properties;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::java;
 use crate::producer_config;
 use crate::progress_bar::ProgressBar;
 use crate::properties;
-use crate::subcommands::{EarlyExit, Group, Number, ParsedArgs, Program, switch, valued};
+use crate::subcommands::{Group, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
 use crate::text_file;
 
@@ -109,21 +109,9 @@ struct InFlightRecord {
 }
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    let parsed = match PROGRAM.parse(args) {
-        Ok(parsed) => parsed,
-        // Without arguments, print the help and exit with 0.
-        Err(_) if args.is_empty() => {
-            let help = PROGRAM.parse(&["--help".to_owned()]).err();
-            return Err(help.map_or(Failure::Done, |help| help.print(&PROGRAM, terminal, 0)));
-        }
-        Err(exit) => return Err(exit.print(&PROGRAM, terminal, 1)),
-    };
+    let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
     if let Some(text) = find_invalid_argument(&parsed) {
-        let exit = EarlyExit::Error {
-            usage: PROGRAM.usage,
-            text: text.to_owned(),
-        };
-        return Err(exit.print(&PROGRAM, terminal, 1));
+        return Err(PROGRAM.usage_error(text, terminal));
     }
     let payload = load_payload(&parsed, terminal)?;
     let properties = producer_properties(&parsed, terminal)?;
@@ -136,9 +124,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
         ..producer_config::from_properties(&properties)?
     };
     if config.transactional_id.is_some() && !config.is_idempotent {
-        return Err(Failure::message(
-            "Cannot set a transactional.id without also enabling idempotence.",
-        ));
+        bail!("Cannot set a transactional.id without also enabling idempotence.");
     }
     let mut test = PerfTest {
         transaction_duration: config
@@ -247,12 +233,12 @@ fn load_payload(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Result<Payl
         terminal.line(format!("Reading payloads from: {}", formatted.display()))?;
         let bytes = match text_file::read(path, terminal) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(Failure::message(format!("Unable to read file {path}: {error}")));
+                bail!("Unable to read file {path}: {error}");
             }
             read => read.unwrap_or_default(),
         };
         if bytes.is_empty() {
-            return Err(Failure::message("File does not exist or empty file provided."));
+            bail!("File does not exist or empty file provided.");
         }
         let delimiter = parsed
             .value("--payload-delimiter")
@@ -298,19 +284,14 @@ fn producer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
         .chain(parsed.values("--command-property"))
     {
         let Some((key, value)) = pair.split_once('=').filter(|(_, value)| !value.contains('=')) else {
-            return Err(Failure::message(format!(
-                "Invalid property: {}",
-                klamm_config::hide_secrets(pair)
-            )));
+            bail!("Invalid property: {}", klamm_config::hide_secrets(pair));
         };
         properties.set(key, value);
     }
     if let Some(servers) = parsed.value("--bootstrap-server") {
         properties.set("bootstrap.servers", servers);
     }
-    if properties.get("client.id").is_none() {
-        properties.set("client.id", "perf-producer-client");
-    }
+    properties::set_default(&mut properties, "client.id", "perf-producer-client");
     Ok(properties)
 }
 
@@ -412,25 +393,20 @@ impl PerfTest {
         while self.in_flight.len() > in_flight_max
             || self.in_flight.front().is_some_and(|record| record.delivery.is_ready())
         {
-            let Some(InFlightRecord {
-                size,
-                sent_at,
-                delivery,
-            }) = self.in_flight.pop_front()
-            else {
+            let Some(record) = self.in_flight.pop_front() else {
                 break;
             };
-            match delivery.await {
+            match record.delivery.await {
                 Err(error) => {
                     self.bar.clear();
-                    report_error(&error, terminal)?;
+                    terminal.error_line(java::format_exception(&error))?;
                 }
                 Ok(acked) => {
-                    let latency = acked.acked_at.since(sent_at);
+                    let latency = acked.acked_at.since(record.sent_at);
                     if let Some(steady) = steady {
-                        steady.record(latency, size);
+                        steady.record(latency, record.size);
                     }
-                    all.record(latency, size);
+                    all.record(latency, record.size);
                 }
             }
             let now = terminal.io.clock.monotonic();
@@ -444,10 +420,6 @@ impl PerfTest {
         }
         Ok(())
     }
-}
-
-fn report_error(error: &ClientError, terminal: &mut Terminal<'_>) -> Outcome {
-    Ok(terminal.error_line(java::format_exception(error))?)
 }
 
 /// Counts and latencies since the start and for the current reporting window.

@@ -1,10 +1,11 @@
 //! Property files and `key=value` lists that configure a tool's client, formatter or reader.
 
 use std::path::Path;
+use std::time::Duration;
 
 use klamm_config::Properties;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, failure};
 use crate::options::Options;
 use crate::terminal::Terminal;
 use crate::text_file;
@@ -33,8 +34,8 @@ fn read(path: &str, terminal: &Terminal<'_>) -> Result<Vec<u8>, Failure> {
         .disk
         .read(Path::new(path))
         .map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => Failure::message(format!("{path} (No such file or directory)")),
-            _ => Failure::message(format!("{path} ({error})")),
+            std::io::ErrorKind::NotFound => failure!("{path} (No such file or directory)"),
+            _ => failure!("{path} ({error})"),
         })
 }
 
@@ -70,6 +71,29 @@ pub(crate) fn add_pairs<'a>(properties: &mut Properties, pairs: impl Iterator<It
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         properties.set(key, value);
     }
+}
+
+/// Sets a key unless the user has set it.
+pub(crate) fn set_default(properties: &mut Properties, key: &str, value: &str) {
+    if !properties.contains(key) {
+        properties.set(key, value);
+    }
+}
+
+/// Parses the value of `key` as milliseconds.
+pub(crate) fn duration(properties: &Properties, key: &str, default: Duration) -> Result<Duration, Failure> {
+    let Some(text) = properties.get(key) else {
+        return Ok(default);
+    };
+    let parsed = text.trim().parse().map(Duration::from_millis);
+    parsed.map_err(|_| failure!("Invalid value for configuration {key}: Not a number of type INT"))
+}
+
+/// Returns the notice for an option that `--command-config` replaces.
+pub(crate) fn deprecation_notice(option: &str) -> String {
+    format!(
+        "Option {option} has been deprecated and will be removed in a future version. Use --command-config instead."
+    )
 }
 
 #[cfg(test)]

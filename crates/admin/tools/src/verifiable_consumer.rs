@@ -9,9 +9,9 @@ use klamm_io::time;
 use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail};
 use crate::json_output::{self, print_event};
-use crate::subcommands::{EarlyExit, Group, Number, ParsedArgs, Program, switch, valued};
+use crate::subcommands::{Group, Number, ParsedArgs, Program, switch, valued};
 use crate::terminal::Terminal;
 use crate::{admin, client_properties, consumer_config, java, properties};
 
@@ -82,15 +82,7 @@ pub(crate) const PROGRAM: Program = Program {
 };
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
-    // Without arguments, print the help and exit with 0.
-    let (args, help_code) = if args.is_empty() {
-        (&["--help".to_owned()][..], 0)
-    } else {
-        (args, 1)
-    };
-    let parsed = PROGRAM
-        .parse(args)
-        .map_err(|exit| exit.print(&PROGRAM, terminal, help_code))?;
+    let parsed = PROGRAM.parse_or_print_help(args, terminal)?;
     let properties = consumer_properties(&parsed, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let servers = parsed.value("--bootstrap-server").unwrap_or_default();
@@ -138,17 +130,10 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
 fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Result<Properties, Failure> {
     if parsed.has("--consumer.config") {
         if parsed.has("--command-config") {
-            let text = "Options --consumer.config and --command-config are mutually exclusive.".to_owned();
-            return Err(EarlyExit::Error {
-                usage: PROGRAM.usage,
-                text,
-            }
-            .print(&PROGRAM, terminal, 1));
+            let text = "Options --consumer.config and --command-config are mutually exclusive.";
+            return Err(PROGRAM.usage_error(text, terminal));
         }
-        terminal.line(
-            "Option --consumer.config has been deprecated and will be removed in a future version. Use --command-config \
-             instead.",
-        )?;
+        terminal.line(properties::deprecation_notice("--consumer.config"))?;
     }
     let mut properties = properties::load_optional(
         parsed.value("--command-config").or(parsed.value("--consumer.config")),
@@ -157,27 +142,26 @@ fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
     let protocol = parsed.value("--group-protocol").unwrap_or("classic");
     let policy = parsed.value("--reset-policy").unwrap_or("earliest");
     if !["earliest", "latest", "none"].contains(&policy) {
-        return Err(Failure::message(format!(
+        bail!(
             "Invalid value {policy} for configuration auto.offset.reset: The value must be earliest, latest or none."
-        )));
+        );
     }
     let strategy = parsed.value("--assignment-strategy");
     if protocol.eq_ignore_ascii_case("consumer") {
         if parsed.has("--session-timeout") {
-            return Err(Failure::message(
-                "session.timeout.ms cannot be set when group.protocol=CONSUMER",
-            ));
+            bail!("session.timeout.ms cannot be set when group.protocol=CONSUMER");
         }
     } else if let Some(classes) = strategy.filter(|classes| consumer_config::parse_assignor(classes).is_none()) {
-        return Err(Failure::message(format!(
+        bail!(
             "Cannot use the assignor {classes}, because Klamm loads no Java classes. Use RangeAssignor, RoundRobinAssignor, \
              StickyAssignor or CooperativeStickyAssignor from org.apache.kafka.clients.consumer."
-        )));
+        );
     }
     let group = parsed.value("--group-id").unwrap_or_default();
     let client_id = properties
         .get("client.id")
         .map_or_else(|| format!("consumer-{group}-1"), str::to_owned);
+    let auto_commit = parsed.has("--enable-autocommit").to_string();
     let settings = [
         ("group.id", Some(group)),
         ("client.id", Some(client_id.as_str())),
@@ -187,14 +171,7 @@ fn consumer_properties(parsed: &ParsedArgs, terminal: &mut Terminal<'_>) -> Resu
         ("partition.assignment.strategy", Some(strategy.unwrap_or_default())),
         ("session.timeout.ms", parsed.value("--session-timeout")),
         ("auto.offset.reset", Some(policy)),
-        (
-            "enable.auto.commit",
-            Some(if parsed.has("--enable-autocommit") {
-                "true"
-            } else {
-                "false"
-            }),
-        ),
+        ("enable.auto.commit", Some(auto_commit.as_str())),
     ];
     for (key, value) in settings {
         if let Some(value) = value {

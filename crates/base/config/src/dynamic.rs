@@ -10,6 +10,7 @@ use crate::keys::{self, Scope};
 use crate::no_effect_keys::NO_EFFECT_KEYS;
 use crate::node::NodeConfig;
 use crate::properties::Properties;
+use crate::thread_counts::listener_count_changes;
 use crate::topic::{Overrides, ensure_local_retention_within_total, substitute};
 use crate::validator::Validator;
 use crate::value::split_list;
@@ -259,12 +260,14 @@ impl BrokerConfigs {
     fn ineffective_overrides(&self) -> Vec<String> {
         let is_new = |warning: &&String| !self.node.warnings().contains(warning);
         let mut warnings: Vec<String> = self.current.warnings().iter().filter(is_new).cloned().collect();
+        // The disk pool grows, but never shrinks.
+        let recovery = keys::NUM_RECOVERY_THREADS_PER_DATA_DIR;
         let is_reporter_changed = self.node.reporter_listener() != self.current.reporter_listener();
         for name in self.default.keys().chain(self.broker.keys()) {
             let is_file_only = AUTHORIZER_KEYS.contains(&name.as_str())
                 || name.starts_with(keys::CONFIG_PROVIDERS.name())
                 || (name == keys::METRIC_REPORTERS.name() && is_reporter_changed)
-                || name == keys::NUM_RECOVERY_THREADS_PER_DATA_DIR.name();
+                || (name == recovery.name() && self.current.get(recovery) < self.node.get(recovery));
             let base = listener_base_name(name).unwrap_or(name);
             if is_file_only {
                 warnings.push(format!(
@@ -349,8 +352,8 @@ impl BrokerConfigs {
 
     fn ensure_reconfigurable(&self, new: &NodeConfig) -> Result<(), ConfigError> {
         dynamic_listeners::validate_change(&self.current, new)?;
-        for key in THREAD_POOLS {
-            let (current, requested) = (self.current.get(key), new.get(key));
+        let pools = THREAD_POOLS.map(|key| (key.name().to_owned(), self.current.get(key), new.get(key)));
+        for (name, current, requested) in pools.into_iter().chain(listener_count_changes(&self.current, new)) {
             let reason = if requested == current {
                 continue;
             } else if requested < current / 2 {
@@ -360,7 +363,6 @@ impl BrokerConfigs {
             } else {
                 continue;
             };
-            let name = key.name();
             return Err(ConfigError::new(format!(
                 "Dynamic thread count update validation failed for {name}={requested}, {reason}"
             )));

@@ -15,6 +15,8 @@ use klamm_quorum::QuorumStatus;
 #[derive(Clone, Debug)]
 pub struct BrokerSession {
     timeout: Duration,
+    /// The session timeout that a Klamm controller reported last, or 0.
+    controller_timeout_ms: Arc<AtomicU64>,
     expires_at: Arc<AtomicU64>,
     is_hung: Arc<AtomicBool>,
     is_unreachable: Arc<AtomicBool>,
@@ -40,6 +42,7 @@ impl BrokerSession {
     pub fn new(timeout: Duration) -> Self {
         Self {
             timeout,
+            controller_timeout_ms: Arc::default(),
             expires_at: Arc::new(AtomicU64::new(u64::MAX)),
             is_hung: Arc::default(),
             is_unreachable: Arc::default(),
@@ -89,6 +92,15 @@ impl BrokerSession {
         self.timeout
     }
 
+    /// Returns the longer of this broker's and the controller's timeout. Operators often set it only on the controllers.
+    pub fn longest_timeout(&self) -> Duration {
+        Duration::from_millis(self.controller_timeout_ms.load(Ordering::Relaxed)).max(self.timeout)
+    }
+
+    pub(crate) fn set_controller_timeout_ms(&self, timeout_ms: u64) {
+        self.controller_timeout_ms.store(timeout_ms, Ordering::Relaxed);
+    }
+
     /// Extends the session from `sent`, the send time of the second-to-last successful heartbeat. The last heartbeat does
     /// not extend the session yet, because metadata changes that preceded that heartbeat may not have reached this broker.
     pub fn renew(&self, sent: Monotonic) {
@@ -124,7 +136,7 @@ impl BrokerSession {
         is_unreachable.then_some("the followers cannot replicate from this broker")
     }
 
-    /// Records whether this broker has handed over its leaderships, and no former follower has reached it since.
+    /// Records whether this broker has handed over its leaderships or failed its probes, and no probe has succeeded since.
     pub fn set_demoted(&self, is_demoted: bool) {
         self.is_demoted.store(is_demoted, Ordering::Relaxed);
     }
@@ -132,7 +144,7 @@ impl BrokerSession {
     /// Returns the reason why this broker's leaderships must not return yet, or `None` if they may.
     pub fn demotion(&self) -> Option<&'static str> {
         let is_demoted = self.is_demoted.load(Ordering::Relaxed);
-        is_demoted.then_some("this broker is demoted until its followers reach its inter-broker listener")
+        is_demoted.then_some("other brokers have failed to reach this broker's inter-broker listener")
     }
 
     /// Records whether this broker reaches no other node. That requests no fencing, because a heartbeat that arrives

@@ -45,7 +45,7 @@ pub struct IsrTracker {
     /// broker leads.
     pending: Mutex<BTreeMap<(Uuid, PartitionId), IsrChange>>,
     has_pending: Notify,
-    contacts: Mutex<FollowerContacts>,
+    contacts: FollowerContacts,
     /// The result of the last [`FollowerContacts::count_silence`].
     silent_checks: AtomicU64,
     /// Whether the last check found that no in-sync follower fetches.
@@ -73,7 +73,7 @@ impl IsrTracker {
             throttles: throttles.clone(),
             pending: Mutex::default(),
             has_pending: Notify::new(),
-            contacts: Mutex::default(),
+            contacts: FollowerContacts::default(),
             silent_checks: AtomicU64::default(),
             is_unfollowed: AtomicBool::default(),
             packet_loss: Mutex::default(),
@@ -92,6 +92,16 @@ impl IsrTracker {
 
     pub(crate) fn pending_count(&self) -> usize {
         self.pending.lock().len()
+    }
+
+    /// Returns the number of active brokers that are excluded from this leader's ISRs.
+    pub(crate) fn excluded_count(&self) -> usize {
+        let active = self.cluster.active_brokers();
+        let excluded = self.excluded.load();
+        excluded
+            .iter()
+            .filter(|(id, epoch)| active.get(*id) == Some(*epoch))
+            .count()
     }
 
     /// Records a follower's fetch positions. Call this once per partition, before reading. If a partition gets an error,
@@ -129,12 +139,12 @@ impl IsrTracker {
     pub fn record_klamm_follower(&self, replica: NodeId, epoch: BrokerEpoch, max_wait: Duration) {
         if self.cluster.active_brokers().get(&replica) == Some(&epoch) {
             let now = self.context.io.clock.monotonic();
-            self.contacts.lock().record_fetch(replica, epoch, max_wait, now);
+            self.contacts.record_fetch(replica, epoch, max_wait, now);
         }
     }
 
     pub fn has_klamm_followers(&self) -> bool {
-        !self.contacts.lock().is_empty()
+        !self.contacts.is_empty()
     }
 
     /// Returns whether [`Self::check_delays`] has partitions to sample.
@@ -145,6 +155,9 @@ impl IsrTracker {
     /// Accumulates the time for which single followers delay commits, and excludes a follower from the ISRs once that time
     /// reaches half of `stall_timeout`. Takes partition locks if `samples_partitions` is set.
     pub fn check_delays(&self, stall_timeout: Duration, samples_partitions: bool) {
+        if !self.delays.lock().start_check(self.context.work.len(Work::IsrReview)) {
+            return;
+        }
         let now = self.context.io.clock.monotonic();
         let mut samples: Vec<LagSample> = Vec::new();
         let mut blocked = Vec::new();
@@ -160,7 +173,7 @@ impl IsrTracker {
                 }
             }
         }
-        let overdue = self.contacts.lock().overdue(now);
+        let overdue = self.contacts.overdue(now);
         let checks_max = stall_timeout.as_secs() * u64::from(DELAY_CHECKS_PER_SECOND) / 2;
         let mut delays = self.delays.lock();
         let excluded = delays.check(&samples, &overdue, checks_max);
@@ -203,12 +216,12 @@ impl IsrTracker {
     pub fn start_stall_check(&self, checks_max: u64) -> bool {
         let now = self.context.io.clock.monotonic();
         let leaderships = self.context.work.count(Count::Leaders);
-        let silent_checks = self.contacts.lock().count_silence(now, leaderships);
+        let silent_checks = self.contacts.count_silence(now, leaderships);
         self.silent_checks.store(silent_checks, Ordering::Relaxed);
         if silent_checks <= checks_max {
             self.is_unfollowed.store(false, Ordering::Relaxed);
         }
-        if self.contacts.lock().late(now).len() > 1 {
+        if self.contacts.late(now).len() > 1 {
             return true;
         }
         self.packet_loss.lock().record(None);
@@ -225,10 +238,10 @@ impl IsrTracker {
     }
 
     /// Checks whether followers are stalled or this leader is unreachable, after `checks_max` checks with the same symptom.
-    /// Takes partition locks.
-    pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration) -> StallVerdict {
-        let monitored = self.contacts.lock().monitored(&self.cluster.active_brokers());
-        let mut late = self.contacts.lock().late(self.context.io.clock.monotonic());
+    /// Takes partition locks. Changes no ISR unless `shrinks_isrs` is set.
+    pub fn check_stalls(&self, checks_max: u64, fetch_period: Duration, shrinks_isrs: bool) -> StallVerdict {
+        let monitored = self.contacts.monitored(&self.cluster.active_brokers());
+        let mut late = self.contacts.late(self.context.io.clock.monotonic());
         late.retain(|replica| monitored.contains(replica));
         let counters = if late.len() > 1 {
             TcpCounters::read(&*self.context.io.disk)
@@ -236,7 +249,7 @@ impl IsrTracker {
             None
         };
         self.packet_loss.lock().record(counters);
-        let verdict = self.check_progress(checks_max, fetch_period, &monitored);
+        let verdict = self.check_progress(checks_max, fetch_period, &monitored, shrinks_isrs);
         let is_lossy = self.packet_loss.lock().is_confirmed();
         let mut unreached = None;
         if self.is_silence_suspicious(checks_max) {
@@ -276,7 +289,13 @@ impl IsrTracker {
 
     /// Samples the partitions with uncommitted records, and requests the removal of followers that have made no progress
     /// in `checks_max` calls.
-    fn check_progress(&self, checks_max: u64, fetch_period: Duration, monitored: &BTreeSet<NodeId>) -> StallVerdict {
+    fn check_progress(
+        &self,
+        checks_max: u64,
+        fetch_period: Duration,
+        monitored: &BTreeSet<NodeId>,
+        shrinks_isrs: bool,
+    ) -> StallVerdict {
         let now = self.context.io.clock.monotonic();
         let mut samples = Vec::new();
         let mut waiting = Vec::new();
@@ -293,6 +312,7 @@ impl IsrTracker {
             .check(&samples, checks_max, |id| monitored.contains(&id));
         let is_lossy = self.packet_loss.lock().is_suspected();
         if let StallVerdict::FollowersStalled(stalled) = &verdict
+            && shrinks_isrs
             && !is_lossy
         {
             let mut partitions = 0_usize;
@@ -317,7 +337,7 @@ impl IsrTracker {
 
     /// Counts bytes sent to a follower, for metrics and throttling.
     pub fn record_replicated_bytes(&self, partition: &Partition, bytes: u64) {
-        partition.count_replicated_out(bytes);
+        partition.traffic().count_replicated_out(bytes);
         self.throttles
             .leader
             .count(partition.name(), bytes, || self.context.io.clock.monotonic());

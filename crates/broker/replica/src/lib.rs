@@ -42,6 +42,7 @@ mod reading;
 mod remote_tier;
 mod replica_manager;
 mod strays;
+mod sync_limit;
 mod throttle;
 mod topic_table;
 mod waiting;
@@ -62,7 +63,8 @@ pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
     Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
     IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
-    PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaView, Submission, TieredReplica, Traffic,
+    PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus, ReplicaView, Submission, TieredReplica,
+    Traffic, TrafficCounters,
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};
@@ -70,5 +72,6 @@ pub use remote_tier::{
     RemoteError, RemoteRead, RemoteRecords, RemoteTier, RemoteUsage, SearchFuture, StateQuery, TimeQuery,
 };
 pub use replica_manager::ReplicaManager;
+pub use sync_limit::SyncLimit;
 pub use waiting::{Event, Events, Interest, ParkGuard, ReadyQueue, WaitQueue, Wake};
 pub use wake_batch::batch_fetch_wakeups;

@@ -1,5 +1,7 @@
 //! Tests a broker with two log directories and real threads while calls to one disk do not return.
 
+mod failover;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,8 +19,8 @@ use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    Append, Commit, DirectoryAssignment, Isolation, MultiRead, Partition, PartitionError, ReadFrom, ReadLimits,
-    ReadRequest, ReplicaManager,
+    Append, Commit, DirectoryAssignment, Isolation, MultiRead, OffsetQuery, Partition, PartitionError, ReadFrom,
+    ReadLimits, ReadRequest, ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
@@ -128,6 +130,10 @@ struct ThreadedBroker {
 impl ThreadedBroker {
     /// Starts a broker that has more partitions in each log directory than it has disk threads.
     async fn start() -> Self {
+        Self::start_with("").await
+    }
+
+    async fn start_with(properties: &str) -> Self {
         let disk = Arc::new(HangingDisk {
             inner: SimDisk::new(1),
             hung: Mutex::default(),
@@ -138,7 +144,7 @@ impl ThreadedBroker {
             disk: disk.clone(),
             ..Io::real(12).unwrap()
         };
-        let (manager, config) = fixture::create_manager_with_io(io.clone(), NODE, &[0, 1], None, "");
+        let (manager, config) = fixture::create_manager_with_io(io.clone(), NODE, &[0, 1], None, properties);
         manager.start_housekeeping(&io.tasks, &config);
         manager.start_disk_watchdogs(&io.tasks);
         let mut delta = MetadataDelta::new(fixture::initial_image());
@@ -178,9 +184,16 @@ impl ThreadedBroker {
         wait_until(|| self.manager.partition_by_id(id, PartitionId(0)).is_some()).await;
     }
 
-    /// Returns a delta that applies `change` to each of `partitions`.
+    /// Returns a delta that applies `change` to each of `partitions`, and registers the broker 98.
     fn change(&self, partitions: &[Arc<Partition>], change: &PartitionChangeRecord) -> MetadataDelta {
         let mut delta = MetadataDelta::new(self.image.clone());
+        let peer = RegisterBrokerRecord {
+            broker_id: 98,
+            fenced: false,
+            log_dirs: vec![directory_id(7)],
+            ..Default::default()
+        };
+        delta.replay(&MetadataRecord::RegisterBroker(peer)).unwrap();
         for partition in partitions {
             let record = PartitionChangeRecord {
                 topic_id: partition.topic_id(),
@@ -346,6 +359,12 @@ fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
         assert!(matches!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Lost(_)));
         assert_eq!(hung.directory_id(), directory_id(1));
         assert!(matches!(hung.wait_for_size_and_lag(), Err(PartitionError::Stalled)));
+        let listed = hung.list_offset(OffsetQuery::Latest, Isolation::ReadUncommitted, LeaderEpoch::NONE);
+        assert!(matches!(listed, Err(PartitionError::Stalled)));
+        assert!(hung.end_offset_for_epoch(LeaderEpoch(0), LeaderEpoch::NONE).is_err());
+        assert!(hung.active_producers().is_err() && hung.delete_records(None).is_err());
+        assert!(hung.try_status().is_none());
+        assert_eq!(hung.visible_bytes(Offset::ZERO, 1000, Isolation::ReadUncommitted), 0);
         assert!(matches!(fetch_bytes(&hung), Err(PartitionError::Stalled)));
         wait_until(|| append(&healthy).is_ok()).await;
         wait_until(|| matches!(fetch_bytes(&healthy), Ok(1..))).await;
@@ -402,38 +421,6 @@ fn metadata_changes_reach_a_hung_disk_when_it_returns() {
 }
 
 #[test]
-fn only_the_replicated_partitions_of_a_hung_disk_are_suspended_until_it_returns() {
-    let test = async {
-        let broker = ThreadedBroker::start().await;
-        let replicated = [1, 0].map(|number| broker.partitions_in(number).remove(0));
-        let assigned_to = |directory| PartitionChangeRecord {
-            replicas: Some(vec![NODE.0, 99]),
-            isr: Some(vec![NODE.0, 99]),
-            directories: Some(vec![directory, directory_id(7)]),
-            ..Default::default()
-        };
-        let (real, alias) = (directory_id(1), directory_id(1).offline_alias());
-        let before = broker.change(&replicated, &assigned_to(real)).into_image();
-        let after = broker.change(&replicated[..1], &assigned_to(alias)).into_image();
-        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
-        let reports = |image: &MetadataImage, directory| {
-            let mut failover = failover.lock();
-            failover.check_disks();
-            let planned = failover.plan(image).assignments.into_iter();
-            planned
-                .map(|found| (found.partition, found.directory))
-                .eq([(replicated[0].name().partition, directory)])
-        };
-        let appending = broker.start_hung_append().await;
-        wait_until(|| reports(&before, alias)).await;
-        broker.disk.release();
-        appending.join().unwrap();
-        wait_until(|| reports(&after, real)).await;
-    };
-    klamm_io::block_on(test).unwrap();
-}
-
-#[test]
 fn a_spare_thread_runs_the_jobs_behind_a_hung_job() {
     let test = async {
         let threads = DiskThreads::start(1, 4).unwrap();
@@ -463,70 +450,6 @@ fn topic_ids_are_synced_while_an_earlier_round_hangs() {
         let file = directory(0).join("healthy-0/partition.metadata");
         wait_until(|| broker.disk.exists(&file).unwrap()).await;
         broker.disk.release();
-    };
-    klamm_io::block_on(test).unwrap();
-}
-
-#[test]
-fn a_return_from_the_alias_is_repeated_once_if_no_leader_was_elected() {
-    let test = async {
-        let mut broker = ThreadedBroker::start().await;
-        broker.create_topic_in(1, "returning", topic_id(2)).await;
-        let real = directory_id(1);
-        for (registered, expected) in [(real.offline_alias(), Some(real)), (real, Some(real)), (real, None)] {
-            let change = PartitionChangeRecord {
-                partition_id: 0,
-                topic_id: topic_id(2),
-                leader: -1,
-                directories: Some(vec![registered]),
-                ..Default::default()
-            };
-            let reported = broker.apply(&[MetadataRecord::PartitionChange(change)]);
-            assert_eq!(reported.last().map(|assignment| assignment.directory), expected);
-        }
-    };
-    klamm_io::block_on(test).unwrap();
-}
-
-#[test]
-fn a_replica_is_not_suspended_if_an_unclean_election_could_follow() {
-    let test = async {
-        let broker = ThreadedBroker::start().await;
-        let hung = broker.partitions_in(1);
-        let failover = Mutex::new(broker.manager.disk_failover(Duration::from_millis(100)));
-        let appending = broker.start_hung_append().await;
-        wait_until(|| failover.lock().check_disks()).await;
-        let online = directory_id(7);
-        for (allows_unclean, leader, in_sync, peer_directory, expected) in [
-            ("false", NODE.0, 2, online, 1),
-            ("false", NODE.0, 2, online.offline_alias(), 0),
-            ("false", 98, 3, online, 1),
-            ("true", NODE.0, 3, online, 1),
-            ("true", NODE.0, 2, online, 0),
-            ("true", 98, 3, online, 0),
-        ] {
-            let replicas = [NODE.0, 98, 99];
-            let change = PartitionChangeRecord {
-                leader,
-                replicas: Some(replicas.to_vec()),
-                isr: Some(replicas.into_iter().take(in_sync).collect()),
-                directories: Some(vec![directory_id(1), peer_directory, directory_id(8)]),
-                ..Default::default()
-            };
-            let peer = RegisterBrokerRecord {
-                broker_id: 98,
-                log_dirs: vec![online],
-                ..Default::default()
-            };
-            let config = topic_config_record("orders", "unclean.leader.election.enable", allows_unclean);
-            let mut delta = broker.change(&hung[..1], &change);
-            delta.replay(&MetadataRecord::RegisterBroker(peer)).unwrap();
-            delta.replay(&config).unwrap();
-            let planned = failover.lock().plan(delta.image()).assignments;
-            assert_eq!(planned.len(), expected, "{allows_unclean} {change:?}");
-        }
-        broker.disk.release();
-        appending.join().unwrap();
     };
     klamm_io::block_on(test).unwrap();
 }
@@ -567,6 +490,45 @@ fn a_disk_failure_is_reported_while_another_disk_hangs() {
         assert_eq!(*broker.manager.watch_offline().borrow(), [directory_id(0)]);
         broker.disk.release();
         appending.join().unwrap();
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn the_hang_of_an_idle_disk_is_detected() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        // Let the background writes for the new topic finish.
+        time::sleep(Duration::from_millis(1500)).await;
+        broker.disk.hang(DiskOp::Open, directory(1));
+        let detection = wait_until(|| broker.manager.directories()[1].is_hung());
+        let result = time::timeout(Duration::from_secs(10), detection).await;
+        broker.disk.release();
+        assert!(result.is_ok());
+    };
+    klamm_io::block_on(test).unwrap();
+}
+
+#[test]
+fn the_syncs_of_a_slow_disk_share_one_limit_and_leave_threads_for_another_disk() {
+    let test = async {
+        let broker = ThreadedBroker::start().await;
+        let (healthy, slow) = (broker.partitions_in(0), broker.partitions_in(1));
+        // Only the jobs below block, so the group commit of `slow[0]` waits for the limit alone.
+        let blocked = directory(1).join("blocked");
+        broker.disk.hang(DiskOp::SyncDir, blocked.clone());
+        for partition in &slow {
+            let (disk, path, limit) = (broker.disk.clone(), blocked.clone(), partition.sync_limit());
+            let sync = limit.run(&broker.io.disk_threads, move || disk.sync_dir(&path));
+            assert!(time::timeout(Duration::from_millis(10), sync).await.is_err());
+        }
+        for partition in [&slow[0], &healthy[0]] {
+            wait_until(|| append(partition).is_ok()).await;
+        }
+        wait_until(|| is_committed(&healthy[0], Offset::ZERO)).await;
+        assert!(!is_committed(&slow[0], Offset::ZERO));
+        broker.disk.release();
+        wait_until(|| is_committed(&slow[0], Offset::ZERO)).await;
     };
     klamm_io::block_on(test).unwrap();
 }

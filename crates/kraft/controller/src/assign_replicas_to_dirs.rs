@@ -3,27 +3,32 @@
 //! A replica in an offline directory is removed from the ISR immediately.
 
 use klamm_machine::Outcome;
-use klamm_metadata::{BrokerRegistration, TopicImage};
+use klamm_metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::assign_replicas_to_dirs_request::{self as request, AssignReplicasToDirsRequest};
 use klamm_protocol::messages::assign_replicas_to_dirs_response::{
     AssignReplicasToDirsResponse, DirectoryData, PartitionData, TopicData,
 };
-use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Uuid};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId, PartitionId, Timestamp, Uuid};
 
 use crate::controller::Decision;
 use crate::leadership::BrokerEvent;
-use crate::{Controller, ControllerResponse};
+use crate::partition_change::NO_LEADER_CHANGE;
+use crate::{Controller, ControllerEvent, ControllerResponse, Remedy, Symptom};
 
 /// The directory assignment records, and the leader and ISR changes for replicas assigned to offline directories.
 #[derive(Default)]
 struct AssignmentChanges {
     directories: Vec<MetadataRecord>,
     leaders: Vec<MetadataRecord>,
+    /// Whether a replica leaves its ISR because its disk hangs.
+    starts_hang: bool,
+    /// Whether a replica returns from the offline alias of a hung disk.
+    ends_hang: bool,
 }
 
 impl Controller {
-    pub(crate) fn assign_replicas_to_dirs(&self, request: AssignReplicasToDirsRequest) -> Decision {
+    pub(crate) fn assign_replicas_to_dirs(&mut self, now: Timestamp, request: AssignReplicasToDirsRequest) -> Decision {
         let reject = |code: ErrorCode| {
             let response = AssignReplicasToDirsResponse {
                 error_code: code.0,
@@ -53,9 +58,20 @@ impl Controller {
             directories: directories.collect(),
             ..Default::default()
         };
+        if changes.ends_hang {
+            self.sessions.health.on_disk_recovery(now, NodeId(request.broker_id));
+        }
         let mut records = changes.directories;
         records.extend(changes.leaders);
-        Outcome::new(records, ControllerResponse::AssignReplicasToDirs(response))
+        let mut decision = Decision::new(records, ControllerResponse::AssignReplicasToDirs(response));
+        if changes.starts_hang {
+            decision.events.push(ControllerEvent::EarlyFailover {
+                broker: NodeId(request.broker_id),
+                remedy: Remedy::Demote,
+                symptom: Symptom::HungDisk,
+            });
+        }
+        decision
     }
 
     fn assign_topic(
@@ -97,10 +113,13 @@ impl Controller {
         if !partition.replicas.contains(&broker.id) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        if broker.directories.contains(&directory.offline_alias()) && partition.isr.len() <= 1 {
-            // The disks of several replicas hang. Keep the last in-sync replica, so that no unclean election follows.
+        if broker.directories.contains(&directory.offline_alias()) {
+            let record = self.suspend_replica(broker.id, directory, topic, id, partition);
+            changes.starts_hang |= record.is_some();
+            changes.leaders.extend(record);
             return Ok(());
         }
+        changes.ends_hang |= partition.directory(broker.id) == Some(directory.offline_alias());
         let may_lead = |broker: NodeId| self.image().cluster.is_active(broker);
         let mut change = self.partition_change(&may_lead, topic, id, partition);
         change.directory = Some((broker.id, directory));
@@ -123,5 +142,40 @@ impl Controller {
                 .extend(self.leader_and_isr_change(event, topic, id, partition));
         }
         Ok(())
+    }
+
+    /// Returns the record that assigns an in-sync replica to the offline alias of its hung disk and removes it from the ISR,
+    /// or `None` if the partition cannot spare the replica.
+    fn suspend_replica(
+        &self,
+        broker: NodeId,
+        alias: Uuid,
+        topic: &TopicImage,
+        id: PartitionId,
+        partition: &PartitionRegistration,
+    ) -> Option<MetadataRecord> {
+        // The disks of several replicas can hang concurrently. Keep the last electable replica, so that no unclean election
+        // follows, and a follower that the minimum ISR needs.
+        let isr_min = if partition.leader == broker {
+            1
+        } else {
+            self.effective_min_isr(topic)
+        };
+        if !partition.isr.contains(&broker)
+            || partition.isr.len() <= isr_min
+            || !self.can_be_led_without(partition, broker)
+        {
+            return None;
+        }
+        let may_lead = |replica: NodeId| replica != broker && self.image().cluster.is_active(replica);
+        let mut change = self.partition_change(&may_lead, topic, id, partition);
+        change.directory = Some((broker, alias));
+        change.isr.retain(|replica| *replica != broker);
+        let mut record = change.build()?;
+        // A new leader epoch fences the replica's fetches in flight, which could add it to the ISR again.
+        if record.leader == NO_LEADER_CHANGE {
+            record.leader = partition.leader.0;
+        }
+        Some(MetadataRecord::PartitionChange(record))
     }
 }

@@ -42,10 +42,23 @@ struct BrokerHealth {
     has_open_incident: bool,
     incidents: u32,
     silence_incidents: u32,
+    /// The last time at which replicas returned from a hung disk.
+    disk_recovered_at: Option<Timestamp>,
     /// The last time at which the broker had a symptom, or `None` before its first incident.
     unstable_at: Option<Timestamp>,
     /// The last time at which the broker reported that its former followers cannot connect to it.
     unreachable_at: Option<Timestamp>,
+}
+
+impl BrokerHealth {
+    fn count_incident(&mut self, now: Timestamp) {
+        if !is_within(self.unstable_at, INCIDENT_MEMORY_MS, now) {
+            self.incidents = 0;
+            self.silence_incidents = 0;
+        }
+        self.incidents += 1;
+        self.unstable_at = Some(now);
+    }
 }
 
 impl ClusterHealth {
@@ -102,6 +115,7 @@ impl ClusterHealth {
     pub(crate) fn on_heartbeat(&mut self, now: Timestamp, request: &BrokerHeartbeatRequest, is_fenced: bool) {
         let offset = Offset(request.current_metadata_offset);
         let is_ahead = |other: &BrokerHealth| other.heartbeat.is_some_and(|(_, reached)| reached > offset);
+        let is_unreachable = self.is_unreachable(request);
         let is_lagging = self.brokers.values().any(is_ahead);
         let health = self.record_contact(now, NodeId(request.broker_id));
         let previous = health.heartbeat.replace((now, offset));
@@ -110,17 +124,19 @@ impl ClusterHealth {
         let is_stalled = health.is_monitored && is_lagging && advanced_since.is_none() && !request.want_fence;
         health.stalled_since = is_stalled.then_some(health.stalled_since.unwrap_or(now));
         health.requests_fencing = request.want_fence && (!is_fenced || health.has_open_incident);
-        if request
-            .unknown_tagged_fields
-            .iter()
-            .any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
-        {
+        if is_unreachable {
             health.unreachable_at = Some(now);
         }
         if health.has_open_incident {
             health.unstable_at = Some(now);
             health.has_open_incident = health.requests_fencing || is_stalled;
         }
+    }
+
+    /// Returns whether elections must avoid the broker, because it reports that other brokers cannot connect to it.
+    pub(crate) fn is_unreachable(&self, heartbeat: &BrokerHeartbeatRequest) -> bool {
+        let mut fields = heartbeat.unknown_tagged_fields.iter();
+        self.is_enabled && fields.any(|(tag, _)| *tag == STAY_DEMOTED_TAG)
     }
 
     fn record_contact(&mut self, now: Timestamp, broker: NodeId) -> &mut BrokerHealth {
@@ -220,14 +236,17 @@ impl ClusterHealth {
         if !self.is_enabled || health.has_open_incident {
             return;
         }
-        if !is_within(health.unstable_at, INCIDENT_MEMORY_MS, now) {
-            health.incidents = 0;
-            health.silence_incidents = 0;
-        }
-        health.incidents += 1;
+        health.count_incident(now);
         health.silence_incidents += u32::from(matches!(symptom, Symptom::Silent { .. }));
         health.has_open_incident = true;
-        health.unstable_at = Some(now);
+    }
+
+    /// Starts the probation of a broker whose hung disk responds again.
+    pub(crate) fn on_disk_recovery(&mut self, now: Timestamp, broker: NodeId) {
+        let health = self.brokers.entry(broker).or_default();
+        if !is_within(health.disk_recovered_at.replace(now), DISK_RECOVERY_MS, now) {
+            health.count_incident(now);
+        }
     }
 
     /// Returns whether the broker has been silent repeatedly and recently. Each return to an ISR would stall writes again.
@@ -265,6 +284,8 @@ const RECHECK_MS_MIN: i64 = 50;
 const METADATA_PROGRESS_MS_MAX: i64 = 3_000;
 /// A short session timeout does not shorten the time that a broker needs to apply a large change.
 const METADATA_STALL_MS_MIN: i64 = 9_000;
+/// Replicas that return from a hung disk within this time of each other belong to one incident.
+const DISK_RECOVERY_MS: i64 = 5_000;
 const FLAPPING_MS: i64 = 15_000;
 const PROBATION_MS: i64 = 60_000;
 /// The stable period after which earlier incidents no longer count. It exceeds the longest probation.

@@ -9,24 +9,20 @@ use klamm_io::{Monotonic, time};
 use klamm_planner::Goal;
 
 use super::execution::{NO_LIMIT, TIMED_OUT};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::options::{Opt, Options};
 use crate::terminal::{ShutdownSignals, Terminal};
 use crate::{admin, client_properties, properties, suggestion};
 
 /// The options that both tools have.
 pub(crate) mod options {
+    pub(crate) use crate::common_options::COMMAND_CONFIG;
     use crate::options::{Opt, flag, integer, long, text};
 
     pub(crate) const BOOTSTRAP_SERVER: Opt = text(
         "bootstrap-server",
         "HOST1:PORT1,...",
         "The brokers to connect to. (default: localhost:9092)",
-    );
-    pub(crate) const COMMAND_CONFIG: Opt = text(
-        "command-config",
-        "config file",
-        "A properties file for the admin client.",
     );
     pub(crate) const THROTTLE: Opt = long(
         "throttle",
@@ -120,16 +116,10 @@ impl Action {
             let names = actions.iter().map(|action| action.name);
             let hint = suggestion::closest(word, names.clone()).map(|name| format!(" Did you mean {name}?"));
             let names = names.collect::<Vec<_>>().join(", ");
-            return Err(Failure::message(format!(
-                "'{word}' is not one of {names}.{}",
-                hint.unwrap_or_default()
-            )));
+            bail!("'{word}' is not one of {names}.{}", hint.unwrap_or_default());
         };
         if let Some(name) = options.given_names().find(|name| !action.accepts(name)) {
-            return Err(Failure::message(format!(
-                "--{name} cannot be used with {}.",
-                action.name
-            )));
+            bail!("--{name} cannot be used with {}.", action.name);
         }
         Ok((action.name, options))
     }
@@ -143,9 +133,7 @@ impl Session {
         let servers = options.value("bootstrap-server")?.unwrap_or("localhost:9092");
         let properties = properties::from_option(options, "command-config", terminal)?;
         let mut properties = client_properties::prepare(&terminal.io, &properties)?;
-        if !properties.contains("client.id") {
-            properties.set("client.id", "klamm-balance");
-        }
+        properties::set_default(&mut properties, "client.id", "klamm-balance");
         let client = admin::broker_client(&terminal.io, servers, &properties)?;
         let cluster = Cluster::for_client(client.clone());
         let Ok(settings) = time::timeout(timeout.unwrap_or(NO_LIMIT), Settings::of_cluster(&cluster)).await else {
@@ -201,8 +189,7 @@ impl Overrides {
         };
         let goal = |name: String| {
             let names = Goal::ALL.map(Goal::name).join(", ");
-            Goal::from_name(&name)
-                .ok_or_else(|| Failure::message(format!("'{name}' is not a goal. The goals are {names}.")))
+            Goal::from_name(&name).ok_or_else(|| failure!("'{name}' is not a goal. The goals are {names}."))
         };
         check_file_options(options)?;
         Ok(Self {
@@ -260,11 +247,11 @@ fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
     };
     let parse = |text: &str| {
         let invalid = || {
-            Failure::message(format!(
+            failure!(
                 "--{name} must be a number from {} to {}, not '{text}'.",
                 range.start(),
                 range.end()
-            ))
+            )
         };
         text.parse()
             .ok()

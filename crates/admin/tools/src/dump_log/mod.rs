@@ -7,8 +7,8 @@ mod segment;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::failure::{Failure, Outcome};
-use crate::options::{Opt, Options, ValueKind, flag, integer, text};
+use crate::failure::{Failure, Outcome, failure};
+use crate::options::{Opt, Options, flag, integer, optional_text, text};
 use crate::terminal::Terminal;
 use decoder::RecordDecoder;
 
@@ -41,16 +41,14 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "The maximum number of bytes to read from each log file. (default: 2147483647)",
     ),
     flag("deep-iteration", "Show each record of a batch."),
-    Opt {
-        name: "value-decoder-class",
-        value_kind: ValueKind::OptionalText,
-        help: "The decoder class for values. (default: org.apache.kafka.tools.api.StringDecoder)",
-    },
-    Opt {
-        name: "key-decoder-class",
-        value_kind: ValueKind::OptionalText,
-        help: "The decoder class for keys. (default: org.apache.kafka.tools.api.StringDecoder)",
-    },
+    optional_text(
+        "value-decoder-class",
+        "The decoder class for values. (default: org.apache.kafka.tools.api.StringDecoder)",
+    ),
+    optional_text(
+        "key-decoder-class",
+        "The decoder class for keys. (default: org.apache.kafka.tools.api.StringDecoder)",
+    ),
     flag("offsets-decoder", "Decode records as __consumer_offsets data."),
     flag("transaction-log-decoder", "Decode records as __transaction_state data."),
     flag("cluster-metadata-decoder", "Decode records as cluster metadata."),
@@ -199,10 +197,10 @@ fn absolute_path(path: &Path) -> String {
 fn file_error(path: &Path, error: &std::io::Error) -> Failure {
     let path = path.display();
     match error.kind() {
-        std::io::ErrorKind::NotFound => Failure::message(format!(
-            "Exception in thread \"main\" java.nio.file.NoSuchFileException: {path}"
-        )),
-        _ => Failure::message(format!("{path}: {error}")),
+        std::io::ErrorKind::NotFound => {
+            failure!("Exception in thread \"main\" java.nio.file.NoSuchFileException: {path}")
+        }
+        _ => failure!("{path}: {error}"),
     }
 }
 
@@ -210,9 +208,7 @@ fn file_error(path: &Path, error: &std::io::Error) -> Failure {
 fn parse_base_offset(path: &Path) -> Result<i64, Failure> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let digits = name.split('.').next().unwrap_or_default();
-    digits.parse().map_err(|_| {
-        Failure::message(format!(
-            "java.lang.NumberFormatException: For input string: \"{digits}\""
-        ))
-    })
+    digits
+        .parse()
+        .map_err(|_| failure!("java.lang.NumberFormatException: For input string: \"{digits}\""))
 }

@@ -10,13 +10,13 @@ mod describe;
 mod reset;
 
 use crate::common_options;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, bail_usage};
 use crate::group_command::{
     check_available, check_describe, check_execution, connect, exclude, format_bracketed, report_failure,
 };
 use crate::group_listing::GroupKind;
 use crate::json_output::{self, JSON};
-use crate::options::{Opt, Options, ValueKind, flag, long, text};
+use crate::options::{Opt, Options, flag, long, optional_text, text};
 use crate::terminal::Terminal;
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -58,12 +58,11 @@ pub(crate) const OPTIONS: &[Opt] = &[
     common_options::TO_CURRENT,
     flag("members", "Describe the members."),
     flag("offsets", "Describe the offsets. This is the default."),
-    Opt {
-        name: "state",
-        value_kind: ValueKind::OptionalText,
-        help: "Describe the group state. With --list, show the state of each group and optionally filter by these \
-            states: Empty, Stable, Dead.",
-    },
+    optional_text(
+        "state",
+        "Describe the group state. With --list, show the state of each group and optionally filter by these \
+         states: Empty, Stable, Dead.",
+    ),
     flag("verbose", "Describe in more detail."),
     JSON,
 ];
@@ -142,9 +141,7 @@ fn check(options: &Options) -> Outcome {
         }
     }
     if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
-        return Err(Failure::usage(
-            "Option [delete-offsets] takes the following options: [group], [topic]",
-        ));
+        bail_usage!("Option [delete-offsets] takes the following options: [group], [topic]");
     }
     if options.has("reset-offsets") {
         check_reset(options)?;
@@ -157,17 +154,15 @@ fn check(options: &Options) -> Outcome {
     // Reject --dry-run with actions that do not support it. Kafka's tool accepts --dry-run with --delete and then really
     // deletes the group.
     if options.has("dry-run") && !options.has("reset-offsets") && !options.has("dead-letters") {
-        return Err(Failure::usage(
-            "Only the options [reset-offsets] and [dead-letters] accept [dry-run]",
-        ));
+        bail_usage!("Only the options [reset-offsets] and [dead-letters] accept [dry-run]");
     }
     exclude(options, "group", &["all-groups", "list"])?;
     exclude(options, "topic", &["list", "describe", "delete"])?;
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
-        return Err(Failure::usage(
+    if options.count(&ACTIONS) != 1 {
+        bail_usage!(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets, \
-             --dead-letters.",
-        ));
+             --dead-letters."
+        );
     }
     Ok(())
 }
@@ -175,14 +170,14 @@ fn check(options: &Options) -> Outcome {
 fn check_reset(options: &Options) -> Outcome {
     check_execution(options, "reset-offsets")?;
     if !options.has("group") {
-        return Err(Failure::usage("Option [reset-offsets] takes the option: [group]"));
+        bail_usage!("Option [reset-offsets] takes the option: [group]");
     }
     for choice in [&SCOPES[..], &SCENARIOS[..]] {
         if !choice.iter().any(|name| options.has(name)) {
-            return Err(Failure::usage(format!(
+            bail_usage!(
                 "Option [reset-offsets] takes one of these options: {}",
                 format_bracketed(choice)
-            )));
+            );
         }
         choice.iter().try_for_each(|name| exclude(options, name, choice))?;
     }
@@ -191,18 +186,11 @@ fn check_reset(options: &Options) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use klamm_io::sim;
 
-    use super::*;
+    use crate::testing::check_failure;
 
     fn check(line: &str, expected: &str) {
-        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let failure = sim::run(1, |simulation| async move {
-            let (mut out, mut err) = (Vec::new(), Vec::new());
-            let mut terminal = Terminal::in_memory(&mut out, &mut err, simulation.host("h").io());
-            run(&args, &mut terminal).await.unwrap_err().to_string()
-        });
-        assert_eq!(failure, expected, "{line}");
+        check_failure("share-groups", line, expected);
     }
 
     #[test]

@@ -7,13 +7,13 @@ use klamm_client::Admin;
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::delete::{fetch_internal_topics, input_offsets};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failure};
 use crate::group_command::{format_row, print_error};
 use crate::group_listing::GroupKind;
 use crate::java;
 use crate::offset_reset::{self, ResetPlan, execution_failure, in_java_order};
 use crate::options::Options;
-use crate::streams_topics::{source_topics, subtopologies};
+use crate::streams_topics::{consumed_topics, source_topics, subtopologies};
 use crate::terminal::Terminal;
 
 pub(super) async fn reset(admin: &Admin, options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
@@ -65,12 +65,7 @@ async fn reset_group(
     let current = async || {
         // Include the offsets of repartition topics.
         let described = admin.describe_streams_group(group, false).await?;
-        let topics: BTreeSet<&str> = subtopologies(&described)
-            .flat_map(|subtopology| {
-                let repartition = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
-                subtopology.source_topics.iter().chain(repartition).map(String::as_str)
-            })
-            .collect();
+        let topics: BTreeSet<&str> = subtopologies(&described).flat_map(consumed_topics).collect();
         let committed = admin.committed_offsets(group).await?.into_iter();
         let committed = committed.filter(|(tp, _)| topics.contains(tp.topic.as_str()));
         Ok(committed.map(|(tp, committed)| (tp, committed.offset)).collect())
@@ -145,10 +140,10 @@ async fn topics_to_delete(
     let internal = fetch_internal_topics(admin, group, terminal).await?;
     match named.iter().find(|topic| !internal.contains(topic)) {
         None => Ok(named),
-        Some(topic) => Err(Failure::message(format!(
+        Some(topic) => Err(failure!(
             "'{topic}' is not an internal topic of group '{group}', whose internal topics are [{}]. The group was not changed.",
             internal.join(", ")
-        ))),
+        )),
     }
 }
 

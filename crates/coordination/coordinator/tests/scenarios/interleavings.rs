@@ -3,21 +3,19 @@
 //! clients become members and no request stays parked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use klamm_coordinator::{
     Completion, GroupCall, GroupCoordinator, GroupRecord, GroupRequest, GroupResponse, RequestContext, Token,
 };
 use klamm_machine::Machine;
-use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use klamm_protocol::messages::{HeartbeatRequest, JoinGroupResponse};
 use klamm_types::{ErrorCode, Offset, Timestamp};
 use proptest::prelude::*;
 
-use super::script::{completions, config};
+use super::script::{activation, completions, config};
 
 const CLIENTS: usize = 5;
 const GROUP: &str = "g";
@@ -99,15 +97,7 @@ impl Simulation {
     }
 
     fn activate(&mut self) {
-        let image = Arc::default();
-        self.submit(
-            None,
-            GroupCall::Activate {
-                image,
-                version: 0,
-                config: None,
-            },
-        );
+        self.submit(None, activation());
     }
 
     fn step(&mut self, step: &Step) {

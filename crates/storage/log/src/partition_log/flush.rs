@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_io::{Disk, FileHandle};
-use klamm_records::validate::CheckedBatch;
+use klamm_records::BatchHeader;
 use klamm_types::{Offset, Timestamp};
 
 use super::PartitionLog;
@@ -222,10 +222,10 @@ impl PartitionLog {
     }
 
     /// Returns whether appending these batches to a log with group commit may sync a file or a directory.
-    pub fn append_may_sync<'a>(&self, batches: impl IntoIterator<Item = &'a CheckedBatch>) -> bool {
+    pub fn append_may_sync(&self, headers: impl IntoIterator<Item = BatchHeader>) -> bool {
         let (mut count, mut bytes, mut end) = (0_usize, 0_usize, self.log_end_offset);
         let (mut oldest, mut newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
-        for header in batches.into_iter().map(CheckedBatch::header) {
+        for header in headers {
             count += 1;
             bytes += header.size_bytes();
             end += i64::from(header.records_count());

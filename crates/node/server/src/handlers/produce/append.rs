@@ -63,6 +63,24 @@ pub(super) fn append_all(
     postponed
 }
 
+/// Groups the postponed batches by partition, so that each group can run under the sync limit of its disk.
+pub(super) fn split_by_partition(
+    appends: &[PartitionAppend],
+    postponed: PostponedBatches,
+) -> Vec<(Arc<Partition>, PostponedBatches)> {
+    let mut groups: Vec<(Arc<Partition>, PostponedBatches)> = Vec::new();
+    for (index, records) in postponed {
+        let Some(partition) = &appends[index].partition else {
+            continue;
+        };
+        match groups.last_mut() {
+            Some((last, batches)) if Arc::ptr_eq(last, partition) => batches.push((index, records)),
+            _ => groups.push((partition.clone(), vec![(index, records)])),
+        }
+    }
+    groups
+}
+
 /// Appends the batches that need a sync. Blocks on disk I/O.
 pub(super) fn append_postponed(broker: &Broker, appends: &mut [PartitionAppend], postponed: PostponedBatches) {
     // After an error that is not specific to its batch, later batches must not be appended ahead of the retry.
@@ -167,7 +185,7 @@ fn record_result(append: &mut PartitionAppend, broker: &Broker, appended: Result
             let mut failure = map_partition_error(e);
             failure.cause.get_or_insert_with(|| e.to_string().into());
             if includes_log_start(failure.code) {
-                failure.log_start_offset = append.partition.as_ref().and_then(|lookup| lookup.log_start_offset());
+                failure.log_start_offset = append.partition.as_ref().and_then(|lookup| lookup.try_status()?.start);
             }
             return append.reject(failure);
         }
