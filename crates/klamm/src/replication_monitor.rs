@@ -73,12 +73,21 @@ impl ReplicationMonitor {
         }
     }
 
-    /// Requests probes from `peers`. If two fail before one succeeds, reports this broker as unreachable until one succeeds.
+    /// If the probes by `peers` fail, reports this broker as unreachable until one succeeds.
     async fn check_listener(&self, peers: &BTreeSet<NodeId>) {
+        if self.confirm_unreachable(peers).await {
+            self.session.set_demoted(true);
+            self.wait_until_reached(peers).await;
+            self.session.set_demoted(false);
+        }
+    }
+
+    /// Requests probes from `peers`, and returns whether two fail before one succeeds.
+    async fn confirm_unreachable(&self, peers: &BTreeSet<NodeId>) -> bool {
         let mut failed = Vec::new();
         for peer in peers {
             match self.probe_from(*peer).await {
-                Some(true) => return,
+                Some(true) => return false,
                 Some(false) => failed.push(*peer),
                 None => {}
             }
@@ -87,34 +96,34 @@ impl ReplicationMonitor {
                     brokers = ?failed,
                     "other brokers cannot reach the inter-broker listener; check its advertised address and the firewall"
                 );
-                self.session.set_demoted(true);
-                self.wait_until_reached(peers).await;
-                self.session.set_demoted(false);
-                return;
+                return true;
             }
         }
+        false
     }
 
     async fn heal(&self) {
         let startup_check = async {
             self.check_listener_at_startup().await;
-            std::future::pending::<BTreeSet<NodeId>>().await
+            std::future::pending::<(Reaction, BTreeSet<NodeId>)>().await
         };
-        let mut followers = tokio::select! {
+        let (mut reaction, mut followers) = tokio::select! {
             biased;
             stalled = self.wait_until_unreachable() => stalled,
             never = startup_check => never,
         };
         loop {
             self.session.set_demoted(true);
-            self.hand_over(&followers).await;
+            if reaction == Reaction::HandOver {
+                self.hand_over(&followers).await;
+            }
             // Keep checking, because a demoted broker can still be elected, for example when another broker fails.
             let stalled_again = tokio::select! {
                 biased;
                 stalled = self.wait_until_unreachable() => Some(stalled),
                 () = self.wait_until_reached(&followers) => None,
             };
-            followers = match stalled_again {
+            (reaction, followers) = match stalled_again {
                 Some(stalled) => stalled,
                 None => {
                     tracing::info!("this broker is no longer demoted; its leaderships return after a stable period");
@@ -125,12 +134,14 @@ impl ReplicationMonitor {
         }
     }
 
-    /// Waits until a handover is needed and possible, and returns the stalled followers.
-    async fn wait_until_unreachable(&self) -> BTreeSet<NodeId> {
+    /// Waits until this broker must hand over or report that it is unreachable. Also returns the stalled followers.
+    async fn wait_until_unreachable(&self) -> (Reaction, BTreeSet<NodeId>) {
         // The time that followers have left to resume fetching after their disks were last reported as blocked.
         let mut grace = Duration::ZERO;
+        let mut policy = ReactionPolicy::default();
         loop {
             grace = grace.saturating_sub(CHECK_INTERVAL);
+            policy.start_check();
             let StallVerdict::LeaderUnreachable(followers) = self.next_verdict().await else {
                 continue;
             };
@@ -146,8 +157,14 @@ impl ReplicationMonitor {
                     );
                 }
                 grace = self.stall_timeout;
-            } else if has_klamm_controller && grace.is_zero() {
-                return followers;
+            }
+            let Some(reaction) = policy.choose(has_klamm_controller).filter(|_| grace.is_zero()) else {
+                continue;
+            };
+            if reaction == Reaction::HandOver
+                || (self.session.demotion().is_none() && Box::pin(self.confirm_unreachable(&followers)).await)
+            {
+                return (reaction, followers);
             }
         }
     }
@@ -220,7 +237,7 @@ impl ReplicationMonitor {
 
     async fn is_still_unreachable(&self) -> bool {
         let verdict = self.next_verdict().await;
-        matches!(verdict, StallVerdict::LeaderUnreachable(_)) && self.has_klamm_controller().await
+        matches!(verdict, StallVerdict::LeaderUnreachable(_)) && self.has_klamm_controller().await == Some(true)
     }
 
     /// Waits for [`CHECK_INTERVAL`], and checks for followers that delay commits in the meantime.
@@ -257,15 +274,47 @@ impl ReplicationMonitor {
             .await
     }
 
-    /// Returns whether the active controller responds and runs Klamm. A Kafka controller would fence this broker even if
-    /// the followers are the ones that have failed.
-    async fn has_klamm_controller(&self) -> bool {
+    /// Returns whether the active controller runs Klamm, or `None` if it does not respond.
+    async fn has_klamm_controller(&self) -> Option<bool> {
         let request = software_version_request();
         let response = self.controller.send(&request, |_| false).await;
-        response.is_ok_and(|response| read_software_version(&response).is_some())
+        Some(read_software_version(&response.ok()?).is_some())
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reaction {
+    HandOver,
+    /// Applies under a Kafka controller, which would fence this broker even if the followers have failed instead.
+    Report,
+}
+
+/// Chooses the reaction to stalled followers from the state of the active controller.
+#[derive(Default)]
+struct ReactionPolicy {
+    /// The checks that remain for followers to reconnect after an outage that also affected the controller.
+    recovery_checks: u32,
+}
+
+impl ReactionPolicy {
+    fn start_check(&mut self) {
+        self.recovery_checks = self.recovery_checks.saturating_sub(1);
+    }
+
+    fn choose(&mut self, has_klamm_controller: Option<bool>) -> Option<Reaction> {
+        match has_klamm_controller {
+            None => {
+                self.recovery_checks = RECOVERY_CHECKS;
+                None
+            }
+            Some(_) if self.recovery_checks > 0 => None,
+            Some(true) => Some(Reaction::HandOver),
+            Some(false) => Some(Reaction::Report),
+        }
+    }
+}
+
+const RECOVERY_CHECKS: u32 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Leaves time for several retransmissions, because this broker may be losing packets.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -274,3 +323,23 @@ const HEALTH_TIMEOUT: Duration = Duration::from_millis(700);
 const CLIENT_ID: &str = "klamm-self-healing";
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const FENCED_PERIOD: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_is_reported_under_a_kafka_controller() {
+        assert_eq!(ReactionPolicy::default().choose(Some(false)), Some(Reaction::Report));
+    }
+
+    #[test]
+    fn a_stall_must_outlast_a_controller_outage_to_cause_a_handover() {
+        let mut policy = ReactionPolicy::default();
+        let reactions = [None, Some(true), Some(true), Some(true), Some(true)].map(|controller| {
+            policy.start_check();
+            policy.choose(controller)
+        });
+        assert_eq!(reactions, [None, None, None, None, Some(Reaction::HandOver)]);
+    }
+}
