@@ -8,10 +8,11 @@ use std::time::Duration;
 use klamm_client::{ReachabilityProbe, read_software_version, software_version_request};
 use klamm_config::SelfHealingConfig;
 use klamm_io::{DiskThreads, TaskKind, time};
-use klamm_lifecycle::{BrokerChannels, BrokerSession, ControllerChannel};
+use klamm_lifecycle::{BrokerChannels, BrokerSession, ControllerChannel, LargePacketCheck};
 use klamm_quorum::MetadataCache;
 use klamm_replica::{DELAY_CHECKS_PER_SECOND, ReplicaManager, StallVerdict};
 use klamm_types::NodeId;
+use parking_lot::Mutex;
 
 use crate::membership;
 use crate::shared_server::SharedServer;
@@ -28,6 +29,8 @@ pub(crate) struct ReplicationMonitor {
     is_healing: bool,
     stall_timeout: Duration,
     fetch_period: Duration,
+    /// The result of the last [`LargePacketCheck`].
+    large_packet_loss: Mutex<Option<BTreeSet<NodeId>>>,
 }
 
 impl ReplicationMonitor {
@@ -44,12 +47,55 @@ impl ReplicationMonitor {
             is_healing: config.stall_timeout.is_some(),
             stall_timeout: config.stall_timeout.unwrap_or(config.fetch_period.max(PROBE_INTERVAL)),
             fetch_period: config.fetch_period,
+            large_packet_loss: Mutex::new(None),
         };
         let tasks = shared.io.tasks.child("replication-monitor");
         tasks.spawn(TaskKind::IsrMaintenance, monitor.run());
     }
 
     async fn run(self) {
+        tokio::join!(
+            Box::pin(self.watch_followers()),
+            Box::pin(self.watch_large_packets()),
+            Box::pin(self.keep_controller_connection())
+        );
+    }
+
+    async fn watch_large_packets(&self) {
+        let mut check = LargePacketCheck::new(self.node_id, self.brokers.clone(), self.stall_timeout);
+        loop {
+            time::sleep(LARGE_PACKET_INTERVAL).await;
+            if !self.replicas.isr().has_klamm_followers() {
+                continue;
+            }
+            let affected = check.run(&self.active_peers()).await;
+            if let Some(brokers) = &affected
+                && !self.loses_large_packets()
+            {
+                tracing::warn!(
+                    ?brokers,
+                    "large packets to or from other brokers are lost while small ones arrive; check this host's MTU and firewall"
+                );
+            }
+            *self.large_packet_loss.lock() = affected;
+        }
+    }
+
+    fn loses_large_packets(&self) -> bool {
+        self.large_packet_loss.lock().is_some()
+    }
+
+    /// Connects before a handover needs the connection, because a TLS handshake fails once large packets are lost.
+    async fn keep_controller_connection(&self) {
+        loop {
+            time::sleep(KEEPALIVE_INTERVAL).await;
+            if self.is_healing && self.replicas.isr().has_klamm_followers() {
+                self.has_klamm_controller().await;
+            }
+        }
+    }
+
+    async fn watch_followers(&self) {
         if self.is_healing {
             return self.heal().await;
         }
@@ -82,8 +128,11 @@ impl ReplicationMonitor {
         }
     }
 
-    /// Requests probes from `peers`, and returns whether two fail before one succeeds.
+    /// Requests probes from `peers`, and returns whether two fail before one succeeds. Lost large packets need no probe.
     async fn confirm_unreachable(&self, peers: &BTreeSet<NodeId>) -> bool {
+        if self.loses_large_packets() {
+            return true;
+        }
         let mut failed = Vec::new();
         for peer in peers {
             match self.probe_from(*peer).await {
@@ -198,7 +247,7 @@ impl ReplicationMonitor {
     async fn wait_until_reached(&self, followers: &BTreeSet<NodeId>) {
         while self.is_any_registered(followers) {
             for follower in followers {
-                if self.probe_from(*follower).await == Some(true) {
+                if !self.loses_large_packets() && self.probe_from(*follower).await == Some(true) {
                     return;
                 }
             }
@@ -262,6 +311,12 @@ impl ReplicationMonitor {
 
     async fn next_verdict(&self) -> StallVerdict {
         self.watch_delays().await;
+        let verdict = self.check_stalls().await;
+        let affected = self.large_packet_loss.lock().clone();
+        affected.map_or(verdict, StallVerdict::LeaderUnreachable)
+    }
+
+    async fn check_stalls(&self) -> StallVerdict {
         let checks_max = self.stall_timeout.as_secs() / CHECK_INTERVAL.as_secs();
         if !self.replicas.isr().start_stall_check(checks_max) {
             return StallVerdict::Inconclusive;
@@ -322,6 +377,8 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(700);
 const CLIENT_ID: &str = "klamm-self-healing";
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const LARGE_PACKET_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const FENCED_PERIOD: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod controller_channel;
 mod controller_registration;
 mod directory_assignments;
 mod fencing_check;
+mod large_packet_check;
 mod node_properties;
 
 pub use alter_partition::start_alter_partition_sender;
@@ -23,4 +24,5 @@ pub use controller_channel::{ControllerChannel, ControllerChannelConfig};
 pub use controller_registration::{ControllerRegistrar, ControllerRegistrationConfig};
 pub use directory_assignments::DirectoryAssignments;
 pub use fencing_check::FencingCheck;
+pub use large_packet_check::LargePacketCheck;
 pub use node_properties::{LocalSource, NodePropertiesError, read_node_properties, resolve_node_properties};

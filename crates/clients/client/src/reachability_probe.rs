@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_io::{Io, time};
-use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use klamm_protocol::messages::{ApiVersionsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_types::NodeId;
 
 use crate::{Connection, ConnectionConfig, Endpoint, software_version_request};
@@ -57,11 +57,24 @@ impl ReachabilityProbe {
         let Ok(connection) = opened else {
             return false;
         };
+        connection.send(&Self::padded_request()).await.is_ok()
+    }
+
+    /// Returns a request that needs full-size packets. A Klamm broker echoes the padding.
+    pub fn padded_request() -> ApiVersionsRequest {
         let mut request = software_version_request();
         request
             .unknown_tagged_fields
             .push((TAG, Bytes::from(vec![0_u8; PADDED_BYTES])));
-        connection.send(&request).await.is_ok()
+        request
+    }
+
+    /// Returns the padding for the response to `request`, or `None` if the request has none.
+    pub fn response_padding(request: &ApiVersionsRequest) -> Option<(u32, Bytes)> {
+        let mut fields = request.unknown_tagged_fields.iter();
+        fields
+            .find(|(tag, field)| *tag == TAG && field.len() <= PADDED_BYTES)
+            .cloned()
     }
 }
 

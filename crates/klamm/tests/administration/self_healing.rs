@@ -177,6 +177,40 @@ fn a_broker_whose_heartbeats_pass_without_its_metadata_is_replaced() {
 }
 
 #[test]
+fn an_idle_leader_is_replaced_only_if_it_loses_large_packets_with_two_peers() {
+    for (peers, leader) in [(vec![3], 2), (vec![1, 3], 3)] {
+        with_one_controller(METRICS, |cluster| async move {
+            create_topic(&cluster, [2, 3, 1]).await;
+            for peer in peers {
+                cluster
+                    .net
+                    .lose_large_packets(cluster.host(peer).ip, cluster.host(2).ip);
+            }
+            time::sleep(Duration::from_secs(12)).await;
+            assert_eq!(leader_and_isr_size(&cluster).await.0, leader);
+            cluster.net.heal();
+            time::sleep(Duration::from_secs(30)).await;
+            check_readiness(&cluster, 2, "ready").await;
+        });
+    }
+}
+
+#[test]
+fn a_broker_echoes_the_padding_of_a_probe() {
+    with_one_controller("", |cluster| async move {
+        let request = klamm_client::ReachabilityProbe::padded_request();
+        let connection = connect(&cluster, "n2", 9092).await;
+        let response = connection.send(&request).await.unwrap();
+        assert!(
+            response
+                .unknown_tagged_fields
+                .iter()
+                .any(|(_, field)| field.len() > 9000)
+        );
+    });
+}
+
+#[test]
 fn a_replaced_coordinator_stops_serving_offsets_before_its_session_expires() {
     with_one_controller("offsets.topic.num.partitions=1", |cluster| async move {
         let created = cluster

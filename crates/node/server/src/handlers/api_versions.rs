@@ -42,8 +42,10 @@ pub(crate) fn handle(session: &Session<'_>, request: ApiVersionsRequest) -> ApiV
         return request.error_response(session.call.version, ErrorCode::REBOOTSTRAP_REQUIRED);
     }
     let version_field = klamm_client::software_version_field(&request);
+    let padding = klamm_client::ReachabilityProbe::response_padding(&request);
     let mut response = before_authentication(session, request);
     response.unknown_tagged_fields.extend(version_field);
+    response.unknown_tagged_fields.extend(padding);
     response
 }
 
