@@ -162,7 +162,6 @@ fn a_broker_whose_heartbeats_pass_without_its_metadata_is_replaced() {
         cluster.net.lose_large_packets(cluster.host(1).ip, cluster.host(2).ip);
         let mut topic = new_topic("large", &[]);
         topic.num_partitions = 60;
-        topic.replication_factor = 3;
         let connection = connect(&cluster, "n3", 9092).await;
         connection
             .send(&create_topics_request(vec![topic], 10_000))

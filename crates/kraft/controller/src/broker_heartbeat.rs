@@ -81,7 +81,7 @@ impl Controller {
         let is_outlier = || health.is_outlier(now, id, &self.image().cluster);
         if !request.want_fence {
             let symptom = health.metadata_stall(id)?;
-            if self.is_irreplaceable(id) || self.is_needed_for_min_isr(id) {
+            if self.prevents_unclean_election(id) || self.is_needed_for_min_isr(id) {
                 // The broker still serves the partitions that it knows.
                 return None;
             }

@@ -204,14 +204,13 @@ fn a_fencing_request_waits_while_another_broker_is_impaired() {
 }
 
 #[test]
-fn stuck_metadata_causes_no_unclean_election_and_stops_no_working_partition() {
-    for (properties, replicas, is_last_in_sync) in [
-        ("unclean.leader.election.enable=true", 2, true),
-        ("min.insync.replicas=2", 2, false),
-        ("", 1, false),
+fn stuck_metadata_causes_no_unclean_election_and_no_isr_below_its_minimum() {
+    for (properties, is_last_in_sync) in [
+        ("unclean.leader.election.enable=true", true),
+        ("min.insync.replicas=2", false),
     ] {
         let mut cluster = Cluster::with_brokers(2, properties);
-        cluster.create("t", 2, replicas);
+        cluster.create("t", 2, 2);
         if is_last_in_sync {
             cluster.fence_broker(1);
         }
