@@ -130,9 +130,12 @@ impl Console {
         }
         let cause = check?.as_ref().err()?.to_string();
         // The cause can contain the address of an internal listener.
-        let cause = visitor
-            .sees_listeners()
-            .then(|| format!(": {}", cause.trim_end_matches('.')));
+        let cause = visitor.sees_listeners().then(|| {
+            format!(
+                ": {}",
+                cause.trim_end_matches('.').trim_end_matches(", or use another broker")
+            )
+        });
         Some(format!(
             "This broker's metadata may be out of date{}. Use the console of another broker.",
             cause.unwrap_or_default()

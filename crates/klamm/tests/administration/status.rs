@@ -108,7 +108,10 @@ fn no_second_node_is_safe_to_stop_right_after_a_crash() {
             &cluster,
             "",
             2,
-            &["The cluster is not healthy:", "- Broker 3 is fenced."],
+            &[
+                "The cluster is not healthy:",
+                "- Broker 3 is fenced. It does not respond",
+            ],
         )
         .await;
         check(&cluster, "--safe-to-stop 3", 0, &["Node 3 is safe to stop."]).await;
@@ -228,7 +231,7 @@ fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
 
         let lines = [
             "7 in 2 topics",
-            "Broker 1 is fenced",
+            "Broker 1 is fenced, but running",
             "6 partitions would be below min.insync.replicas",
         ];
         check(&cluster, "--safe-to-stop 2", 2, &lines).await;

@@ -164,7 +164,7 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self.fault {
             ReplicaFault::Unregistered => "is not registered",
-            ReplicaFault::Fenced => "is fenced: it is down, starting, or disconnected from the controller",
+            ReplicaFault::Fenced => "is fenced: it is down or starting, or it runs with a disk or network fault",
             ReplicaFault::ShuttingDown => "is shutting down",
             ReplicaFault::OfflineDirectory => "has the replica in an offline log directory",
             ReplicaFault::Ineligible => {
@@ -286,7 +286,10 @@ mod tests {
             &[1, 2, 3],
             &[1, 2],
             "2",
-            Some((PartitionProblem::UnderReplicated, &["3 is fenced"])),
+            Some((
+                PartitionProblem::UnderReplicated,
+                &["3 is fenced: it is down or starting, or it runs"],
+            )),
         );
         check(
             &[1, 2, 4],

@@ -115,7 +115,10 @@ pub(super) async fn query_all(
     registered: &[DescribeClusterBroker],
     barrier: Option<i64>,
 ) -> Vec<BrokerStatus> {
-    let mut brokers = join_all(registered.iter().map(|broker| query(admin, broker, barrier))).await;
+    let queries = registered
+        .iter()
+        .map(|broker| query(admin, broker, registered, barrier));
+    let mut brokers = join_all(queries).await;
     brokers.sort_by_key(|broker| broker.id);
     report_shared_addresses(&mut brokers);
     brokers
@@ -138,7 +141,12 @@ fn report_shared_addresses(brokers: &mut [BrokerStatus]) {
     }
 }
 
-async fn query(admin: &Admin, registered: &DescribeClusterBroker, barrier: Option<i64>) -> BrokerStatus {
+async fn query(
+    admin: &Admin,
+    registered: &DescribeClusterBroker,
+    all: &[DescribeClusterBroker],
+    barrier: Option<i64>,
+) -> BrokerStatus {
     let endpoint = Endpoint::new(&registered.host, u16::try_from(registered.port).unwrap_or(0));
     let mut broker = BrokerStatus {
         id: registered.broker_id,
@@ -146,6 +154,10 @@ async fn query(admin: &Admin, registered: &DescribeClusterBroker, barrier: Optio
         rack: registered.rack.clone(),
         state: BrokerState::Fenced,
         ..BrokerStatus::default()
+    };
+    // A replacement at the same address would respond instead of a removed broker.
+    let is_replacement = |other: &DescribeClusterBroker| {
+        !other.is_fenced && other.host == registered.host && other.port == registered.port
     };
     if !registered.is_fenced {
         broker.state = BrokerState::Unreachable;
@@ -155,8 +167,36 @@ async fn query(admin: &Admin, registered: &DescribeClusterBroker, barrier: Optio
                 Ok(result) => result.err().map(|error| java::error_message(&error)),
                 Err(_) => Some(format!("no response within {} ms", timeout.as_millis())),
             };
+    } else if !all.iter().any(is_replacement) {
+        // A failure is no error, because most fenced brokers are stopped.
+        let _ = time::timeout(FENCED_TIMEOUT, Box::pin(read_fenced(admin, &endpoint, &mut broker))).await;
     }
     broker
+}
+
+async fn read_fenced(admin: &Admin, endpoint: &Endpoint, broker: &mut BrokerStatus) -> Result<(), ClientError> {
+    let connection = connect(admin, endpoint).await?;
+    let versions = read_versions_at(admin, &connection, None).await?;
+    broker.version = Some(describe_version(&versions));
+    broker.impairments = read_impairments(&connection, &versions).await?;
+    Ok(())
+}
+
+/// Opens a separate connection, so that a slow response does not block the metadata requests to the same broker.
+pub(super) async fn connect(admin: &Admin, endpoint: &Endpoint) -> Result<Connection, ClientError> {
+    let config = admin.client.config().connection.clone();
+    Connection::open(admin.client.io(), &endpoint.host, endpoint.port, config).await
+}
+
+async fn read_impairments(
+    connection: &Connection,
+    versions: &ApiVersionsResponse,
+) -> Result<Option<Vec<String>>, ClientError> {
+    if read_software_version(versions).is_none() {
+        return Ok(None);
+    }
+    let response = connection.send(&HealthReport::request()).await?;
+    Ok(HealthReport::of(&response).map(|report| report.problems()))
 }
 
 async fn read_version_and_disks(
@@ -165,19 +205,14 @@ async fn read_version_and_disks(
     broker: &mut BrokerStatus,
     barrier: Option<i64>,
 ) -> Result<(), ClientError> {
-    // A separate connection keeps a hung disk from blocking the metadata requests to the same broker.
-    let config = admin.client.config().connection.clone();
-    let connection = Connection::open(admin.client.io(), &endpoint.host, endpoint.port, config).await?;
+    let connection = connect(admin, endpoint).await?;
     let versions = read_versions_at(admin, &connection, barrier).await?;
     broker.metadata_lag = barrier.map(|barrier| barrier.saturating_sub(versions.finalized_features_epoch).max(0));
     broker.state = BrokerState::Up;
     broker.version = Some(describe_version(&versions));
     broker.features = finalized_levels(&versions);
-    if read_software_version(&versions).is_some() {
-        // Read the health first, because the next request may wait for a hung disk.
-        let response = connection.send(&HealthReport::request()).await?;
-        broker.impairments = HealthReport::of(&response).map(|report| report.problems());
-    }
+    // Read the health first, because the next request may wait for a hung disk.
+    broker.impairments = read_impairments(&connection, &versions).await?;
     let response = connection.send(&StorageReport::request()).await?;
     ClientError::check(response.error_code, None)?;
     let report = StorageReport::of(&response);
@@ -244,6 +279,7 @@ fn describe_version(versions: &ApiVersionsResponse) -> String {
     }
 }
 
+const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -249,8 +249,12 @@ fn quorum_problems(quorum: &QuorumStatus) -> Vec<String> {
 fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let id = broker.id;
     let state = match (broker.state, &broker.error) {
+        (BrokerState::Fenced, _) if broker.version.is_some() => Some(format!(
+            "Broker {id} is fenced, but running. Check its log, its disks and its connection to the controllers"
+        )),
         (BrokerState::Fenced, _) => Some(format!(
-            "Broker {id} is fenced. Start it, or decommission it if it was removed permanently"
+            "Broker {id} is fenced. It does not respond: start it if it is stopped, or decommission it if it was removed \
+             permanently"
         )),
         (BrokerState::Unreachable, Some(error)) => Some(format!(
             "Broker {id} is unreachable: {error}. If it runs, check that clients can connect to its advertised address {}",
