@@ -27,6 +27,9 @@ pub(super) struct PartitionSummary {
     pub(super) reassigning: usize,
     #[serde(skip)]
     pub(super) by_broker: BTreeMap<i32, ReplicaCounts>,
+    /// For each responding broker, the responding leaders whose ISRs lack one of its online replicas.
+    #[serde(skip)]
+    pub(super) lagging_followers: BTreeMap<i32, BTreeSet<i32>>,
     /// The effect of the stop on partitions that have a replica out of sync, so that waiting can help.
     #[serde(skip)]
     pub(super) stop_when_degraded: StopImpact,
@@ -138,6 +141,12 @@ impl PartitionSummary {
             counts.out_of_sync_replicas += u64::from(is_missing);
             in_sync += usize::from(is_in_sync);
             is_degraded |= is_missing;
+            if is_missing
+                && context.is_online(partition, replica)
+                && let Some(leader) = partition.leader.filter(|id| context.is_online(partition, *id))
+            {
+                self.lagging_followers.entry(replica).or_default().insert(leader);
+            }
         }
         // Brokers limit the minimum to the replication factor.
         let min_isr = min_isr.min(partition.replicas.len());
@@ -200,9 +209,11 @@ impl PartitionGroup {
 
 impl PartitionContext {
     fn is_in_sync(&self, partition: &PartitionState, replica: i32) -> bool {
-        partition.isr.contains(&replica)
-            && self.live_brokers.contains(&replica)
-            && !partition.offline_replicas.contains(&replica)
+        partition.isr.contains(&replica) && self.is_online(partition, replica)
+    }
+
+    fn is_online(&self, partition: &PartitionState, replica: i32) -> bool {
+        self.live_brokers.contains(&replica) && !partition.offline_replicas.contains(&replica)
     }
 
     fn is_affected_by_stop(&self, partition: &PartitionState) -> bool {
@@ -271,6 +282,24 @@ mod tests {
         ];
         let found = groups.iter().filter(|(_, group)| group.count > 0);
         assert_eq!(found.map(|(name, _)| *name).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn only_a_running_follower_is_reported_as_lagging() {
+        let context = PartitionContext {
+            live_brokers: [1, 2, 3].into(),
+            ..PartitionContext::default()
+        };
+        let partition = PartitionState {
+            index: 0,
+            leader: Some(1),
+            replicas: vec![1, 2, 3, 4],
+            isr: vec![1, 2],
+            offline_replicas: Vec::new(),
+        };
+        let mut summary = PartitionSummary::default();
+        summary.add("t", &partition, 1, &context);
+        assert_eq!(summary.lagging_followers, BTreeMap::from([(3, BTreeSet::from([1]))]));
     }
 
     #[test]

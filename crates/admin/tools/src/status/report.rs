@@ -95,6 +95,7 @@ impl ClusterStatus {
         let mut found = partition_problems(&partitions);
         found.extend(quorum.iter().flat_map(quorum_problems));
         found.extend(brokers.iter().flat_map(broker_problems));
+        found.extend(follower_problems(&partitions));
         let verdict = unknown.verdict(!found.is_empty());
         let responding = brokers.iter().find(|broker| broker.is_live());
         Ok(Self {
@@ -238,6 +239,19 @@ fn partition_problems(partitions: &PartitionSummary) -> Vec<String> {
         partitions.under_replicated.describe("under-replicated"),
     ];
     problems.into_iter().flatten().collect()
+}
+
+fn follower_problems(partitions: &PartitionSummary) -> Vec<String> {
+    let problems = partitions.lagging_followers.iter().map(|(follower, leaders)| {
+        let noun = if leaders.len() == 1 { "leader" } else { "leaders" };
+        let leaders: Vec<String> = leaders.iter().map(i32::to_string).collect();
+        format!(
+            "Broker {follower} is out of sync with {noun} {}. If it does not catch up, check its disks and the network \
+             between them",
+            leaders.join(", ")
+        )
+    });
+    problems.collect()
 }
 
 fn quorum_problems(quorum: &QuorumStatus) -> Vec<String> {
