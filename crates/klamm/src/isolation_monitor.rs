@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use klamm_config::SelfHealingConfig;
 use klamm_io::{TaskKind, time};
-use klamm_lifecycle::{BrokerSession, FencingCheck};
+use klamm_lifecycle::{BrokerSession, FencingCheck, PeerContact};
 use klamm_quorum::QuorumHandle;
 use klamm_server::SocketServer;
 
@@ -65,15 +65,23 @@ impl IsolationMonitor {
     /// Returns when the contact with the active controller is restored.
     async fn disconnect_clients_while_replaced(&self) {
         let mut is_logged = false;
+        let mut unanswered_for = Duration::ZERO;
         while self.has_lost_contact() {
-            let is_isolated = self.peers.is_isolated().await;
+            let contact = self.peers.contact_peers().await;
+            let is_isolated = contact == Some(PeerContact::Silent);
             if !is_isolated {
                 self.peers.refresh().await;
             }
             if !self.has_lost_contact() {
                 return;
             }
-            self.session.set_isolated(is_isolated);
+            unanswered_for = match contact {
+                Some(PeerContact::Silent | PeerContact::Refused) => unanswered_for + RECHECK_INTERVAL,
+                Some(PeerContact::Responsive) | None => Duration::ZERO,
+            };
+            // Refusals usually mean that the other brokers are stopped, so they are reported late and disconnect no client.
+            self.session
+                .set_isolated(is_isolated || unanswered_for > self.session.timeout());
             let is_fenced = self.peers.is_fenced();
             if is_isolated || is_fenced {
                 if !is_logged {

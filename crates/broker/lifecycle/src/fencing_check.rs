@@ -27,6 +27,15 @@ pub struct FencingCheck {
     refreshed_at: tokio::sync::Mutex<Option<Monotonic>>,
 }
 
+/// The result of a request to another broker, ordered from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PeerContact {
+    Silent,
+    /// The connection was refused or the name does not exist: the broker is down, or a firewall rejects the connection.
+    Refused,
+    Responsive,
+}
+
 impl FencingCheck {
     pub fn new(io: &Io, node_id: NodeId, metadata: MetadataCache, brokers: BrokerChannels) -> Self {
         Self {
@@ -62,31 +71,37 @@ impl FencingCheck {
         *refreshed_at = Some(self.io.clock.monotonic());
     }
 
-    /// Returns whether there are other unfenced brokers and all of them are silent. Queries all brokers only if a few are
-    /// silent, because every broker runs this check during a quorum outage.
-    pub async fn is_isolated(&self) -> bool {
-        self.are_peers_silent(PEERS_MAX).await && self.are_peers_silent(usize::MAX).await
+    /// Returns the best contact with another unfenced broker, or `None` if there is no such broker. Queries all brokers only
+    /// if none of a few responds, because every broker runs this check during a quorum outage.
+    pub async fn contact_peers(&self) -> Option<PeerContact> {
+        match self.best_contact(PEERS_MAX).await? {
+            PeerContact::Responsive => Some(PeerContact::Responsive),
+            PeerContact::Silent | PeerContact::Refused => self.best_contact(usize::MAX).await,
+        }
     }
 
-    async fn are_peers_silent(&self, count_max: usize) -> bool {
+    async fn best_contact(&self, count_max: usize) -> Option<PeerContact> {
         let mut queries = Vec::new();
         for peer in self.choose_peers(count_max) {
-            queries.push(self.is_silent(peer));
+            queries.push(self.contact(peer));
         }
-        let results = join_all(queries).await;
-        !results.is_empty() && !results.contains(&false)
+        join_all(queries).await.into_iter().max()
     }
 
-    async fn is_silent(&self, peer: NodeId) -> bool {
+    async fn contact(&self, peer: NodeId) -> PeerContact {
         let request = software_version_request();
         let result = time::timeout(SILENCE_TIMEOUT, self.brokers.send(peer, &request)).await;
         match result {
-            // A refused connection or a deleted name shows that the network works and that the peer is down.
             Ok(Err(ClientError::Connect { error, .. } | ClientError::UnknownHost { error, .. })) => {
-                !matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
+                match error.kind() {
+                    ErrorKind::ConnectionRefused | ErrorKind::NotFound => PeerContact::Refused,
+                    _ => PeerContact::Silent,
+                }
             }
-            Err(_) | Ok(Err(ClientError::Disconnected { .. } | ClientError::RequestTimeout { .. })) => true,
-            Ok(_) => false,
+            Err(_) | Ok(Err(ClientError::Disconnected { .. } | ClientError::RequestTimeout { .. })) => {
+                PeerContact::Silent
+            }
+            Ok(_) => PeerContact::Responsive,
         }
     }
 

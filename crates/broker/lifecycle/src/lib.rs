@@ -22,5 +22,5 @@ pub use broker_session::BrokerSession;
 pub use controller_channel::{ControllerChannel, ControllerChannelConfig};
 pub use controller_registration::{ControllerRegistrar, ControllerRegistrationConfig};
 pub use directory_assignments::DirectoryAssignments;
-pub use fencing_check::FencingCheck;
+pub use fencing_check::{FencingCheck, PeerContact};
 pub use node_properties::{LocalSource, NodePropertiesError, read_node_properties, resolve_node_properties};

@@ -107,6 +107,35 @@ fn an_isolated_or_replaced_broker_fails_waiting_requests_and_is_not_ready() {
 }
 
 #[test]
+fn a_broker_behind_a_rejecting_firewall_is_not_ready() {
+    with_one_controller(METRICS, |cluster| async move {
+        create_topic(&cluster, [2, 3, 1]).await;
+        for peer in [1, 3] {
+            cluster.net.refuse(cluster.host(2).ip, cluster.host(peer).ip);
+            cluster.net.refuse(cluster.host(peer).ip, cluster.host(2).ip);
+        }
+        time::sleep(Duration::from_secs(20)).await;
+        check_readiness(&cluster, 2, "not ready: this broker reaches neither").await;
+        check_readiness(&cluster, 3, "ready").await;
+        cluster.net.heal();
+        time::sleep(Duration::from_secs(30)).await;
+        check_readiness(&cluster, 2, "ready").await;
+    });
+}
+
+#[test]
+fn brokers_stay_ready_while_the_only_controller_is_down() {
+    with_one_controller(METRICS, |mut cluster| async move {
+        create_topic(&cluster, [2, 3, 1]).await;
+        cluster.kill(1);
+        time::sleep(Duration::from_secs(20)).await;
+        for broker in [2, 3] {
+            check_readiness(&cluster, broker, "ready").await;
+        }
+    });
+}
+
+#[test]
 fn brokers_that_have_only_lost_the_quorum_keep_their_clients() {
     with_one_controller(METRICS, |mut cluster| async move {
         create_topic(&cluster, [2, 3, 1]).await;

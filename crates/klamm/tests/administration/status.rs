@@ -252,7 +252,7 @@ fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
 }
 
 #[test]
-fn a_broker_without_a_controller_is_ready_unless_it_was_fenced() {
+fn a_broker_without_a_controller_is_ready_unless_it_is_fenced_or_alone() {
     with_properties("klamm.metrics.listeners=0.0.0.0:9404", |mut cluster| async move {
         let quorum = cluster.output("metadata-quorum describe --status").await;
         let leader = quorum.lines().find_map(|line| line.strip_prefix("LeaderId:"));
@@ -271,7 +271,7 @@ fn a_broker_without_a_controller_is_ready_unless_it_was_fenced() {
         cluster.kill(leader);
         cluster.kill(other);
         time::sleep(Duration::from_secs(30)).await;
-        check_readiness(&cluster, isolated, "ready").await;
+        check_readiness(&cluster, isolated, "not ready: this broker reaches neither").await;
     });
 }
 
