@@ -44,6 +44,7 @@ mod storage_report;
 mod transaction;
 mod unread;
 mod view;
+mod voter_probe;
 
 pub use admin::{
     Admin, AdminTransport, CommittedOffset, GroupDescription, MemberDescription, PartitionDescription,
@@ -84,3 +85,4 @@ pub use software_version::{read_software_version, software_version_field, softwa
 pub use storage_report::{StorageReport, StrayData};
 pub use unread::{BrokerSender, ReadPosition, UnreadByPosition, UnreadRecords, find_unread, list_at_leader};
 pub use view::{ClusterView, CurrentBroker, LeaderCheck, UnknownView};
+pub use voter_probe::VoterProbe;

@@ -166,6 +166,26 @@ fn a_broker_that_only_clients_cannot_reach_is_reported() {
 }
 
 #[test]
+fn a_stop_does_not_rely_on_a_voter_that_accepts_no_connections() {
+    with_cluster(|cluster| async move {
+        let status: Value = serde_json::from_str(&cluster.run("status --wait-healthy --json").await.out).unwrap();
+        let leader: usize = status["quorum"]["leader"].to_string().parse().unwrap();
+        let (standby, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        assert_eq!(status["quorum"]["voters"][standby - 1]["reachable"], true);
+        for peer in [leader, other] {
+            cluster.net.refuse(cluster.host(peer).ip, cluster.host(standby).ip);
+        }
+        let problem = format!("Voter {standby} is unreachable");
+        let lines = [problem.as_str(), "The quorum would lose its majority"];
+        let stop_leader = format!("--accept-downtime --safe-to-stop {leader}");
+        check(&cluster, &stop_leader, 2, &lines).await;
+        check(&cluster, &format!("--safe-to-stop {standby}"), 0, &[]).await;
+        cluster.net.heal();
+        check(&cluster, &stop_leader, 0, &[]).await;
+    });
+}
+
+#[test]
 fn a_node_is_in_sync_regardless_of_the_other_nodes() {
     with_cluster(|mut cluster| async move {
         cluster.output(REPLICATED).await;

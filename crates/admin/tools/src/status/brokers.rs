@@ -45,6 +45,9 @@ pub(super) struct BrokerStatus {
     pub(super) corrupt_segments: Option<u64>,
     #[serde(flatten)]
     pub(super) load: ReplicaCounts,
+    /// The address at which the broker has responded while it was unfenced.
+    #[serde(skip)]
+    pub(super) endpoint: Option<Endpoint>,
     /// The finalized feature levels as this broker reports them.
     #[serde(skip)]
     pub(super) features: BTreeMap<String, i16>,
@@ -209,6 +212,7 @@ async fn read_version_and_disks(
     let versions = read_versions_at(admin, &connection, barrier).await?;
     broker.metadata_lag = barrier.map(|barrier| barrier.saturating_sub(versions.finalized_features_epoch).max(0));
     broker.state = BrokerState::Up;
+    broker.endpoint = Some(endpoint.clone());
     broker.version = Some(describe_version(&versions));
     broker.features = finalized_levels(&versions);
     // Read the health first, because the next request may wait for a hung disk.

@@ -5,11 +5,14 @@
 
 use std::time::Duration;
 
-use klamm_client::{Admin, QuorumDescription};
+use futures_util::future::join_all;
+use klamm_client::{Admin, QuorumDescription, VoterProbe};
 use klamm_io::time;
 use klamm_protocol::messages::describe_quorum_response::ReplicaState;
+use klamm_types::NodeId;
 use serde::Serialize;
 
+use super::brokers::{self, BrokerStatus};
 use crate::java;
 
 #[derive(Debug, Serialize)]
@@ -29,6 +32,34 @@ pub(super) struct VoterStatus {
     pub(super) in_sync: bool,
     /// The number of records by which the voter trails the leader, or `None` if it has not fetched from this leader.
     pub(super) lag: Option<i64>,
+    /// Whether a broker can connect to the voter's controller listener, or `None` if no broker has probed it.
+    pub(super) reachable: Option<bool>,
+}
+
+impl VoterStatus {
+    pub(super) fn is_unreachable(&self) -> bool {
+        self.reachable == Some(false)
+    }
+
+    /// Requests probes from healthy Klamm brokers on other nodes until one succeeds.
+    async fn probe(&mut self, admin: &Admin, brokers: &[BrokerStatus]) {
+        let mut failures = 0;
+        for broker in brokers {
+            if broker.id == self.id || !broker.is_live() || broker.impairments.is_none() || broker.is_impaired() {
+                continue;
+            }
+            let request = Box::pin(request_probe(admin, broker, NodeId(self.id)));
+            let result = time::timeout(VoterProbe::TIMEOUT * 2, request).await;
+            self.reachable = result.ok().flatten().or(self.reachable);
+            if self.reachable == Some(true) {
+                return;
+            }
+            failures += 1;
+            if failures == PROBES_MAX {
+                return;
+            }
+        }
+    }
 }
 
 impl QuorumStatus {
@@ -50,6 +81,18 @@ impl QuorumStatus {
         Ok(status)
     }
 
+    /// Probes the standby voters that are in sync. A voter fetches over its own connections, so it stays in sync even if it
+    /// can receive no vote request.
+    pub(super) async fn probe_standbys(&mut self, admin: &Admin, brokers: &[BrokerStatus]) {
+        let mut probes = Vec::new();
+        for voter in &mut self.voters {
+            if voter.in_sync && voter.id != self.leader {
+                probes.push(voter.probe(admin, brokers));
+            }
+        }
+        join_all(probes).await;
+    }
+
     /// Evaluates `latest` against an earlier response of the same leader.
     fn compare(baseline: &QuorumDescription, latest: &QuorumDescription) -> Self {
         let current = &latest.partition;
@@ -62,6 +105,7 @@ impl QuorumStatus {
                 || latest.has_fetched_since(voter, baseline)
                     && voter.log_end_offset >= baseline.partition.high_watermark,
             lag: (voter.log_end_offset >= 0).then(|| leader_end.saturating_sub(voter.log_end_offset).max(0)),
+            reachable: None,
         };
         let mut voters: Vec<VoterStatus> = current.current_voters.iter().map(voter_status).collect();
         voters.sort_by_key(|voter| voter.id);
@@ -78,6 +122,12 @@ impl QuorumStatus {
     }
 }
 
+async fn request_probe(admin: &Admin, broker: &BrokerStatus, voter: NodeId) -> Option<bool> {
+    let connection = brokers::connect(admin, broker.endpoint.as_ref()?).await.ok()?;
+    let response = connection.send(&VoterProbe::request(voter)).await.ok()?;
+    VoterProbe::read_result(&response)
+}
+
 async fn describe(admin: &Admin) -> Result<QuorumDescription, String> {
     // A broker holds the request for a minute while the quorum has no leader.
     let timeout = admin.client.config().connection.request_timeout;
@@ -89,6 +139,8 @@ async fn describe(admin: &Admin) -> Result<QuorumDescription, String> {
     }
 }
 
+/// A second broker must confirm a failure, because the fault may be at the first.
+const PROBES_MAX: usize = 2;
 /// An idle voter fetches every 500 ms, and starts an election after 2 seconds without a response. The polls span 3 seconds.
 const POLLS_MAX: usize = 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

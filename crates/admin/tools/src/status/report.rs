@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::brokers::{self, BrokerState, BrokerStatus};
 use super::notes;
 use super::partitions::{PartitionContext, PartitionSummary, StopImpact};
-use super::quorum::QuorumStatus;
+use super::quorum::{QuorumStatus, VoterStatus};
 use super::verdict::{Unknowns, Verdict};
 
 #[derive(Debug, Serialize)]
@@ -68,7 +68,7 @@ impl ClusterStatus {
                 unknown.add_failed_proof(cause);
             }
         }
-        let quorum = read_quorum(&admin, &view, &mut unknown).await;
+        let mut quorum = read_quorum(&admin, &view, &mut unknown).await;
         let view = view.ok();
         let mut context = PartitionContext {
             node_to_stop: stop.map(|stop| stop.node),
@@ -80,6 +80,9 @@ impl ClusterStatus {
         }
         let barrier = view.as_ref().map(|view| view.broker().metadata_offset);
         let mut brokers = brokers::query_all(&admin, &cluster.brokers, barrier).await;
+        if let Some(quorum) = &mut quorum {
+            quorum.probe_standbys(&admin, &brokers).await;
+        }
         context.live_brokers = brokers
             .iter()
             .filter(|broker| broker.is_live())
@@ -133,6 +136,9 @@ impl ClusterStatus {
         if voter.is_some_and(|voter| !voter.in_sync) {
             return Some("it has not caught up with the quorum leader".to_owned());
         }
+        if voter.is_some_and(VoterStatus::is_unreachable) {
+            return Some("its controller listener is unreachable".to_owned());
+        }
         let Some(broker) = self.brokers.iter().find(|broker| broker.id == node) else {
             return voter
                 .is_none()
@@ -185,7 +191,7 @@ impl StopVerdict {
         if voters.iter().any(|voter| voter.id == stop.node) {
             // A voter that is still catching up may be the one that gives the leader its majority.
             let remaining = voters.iter().filter(|voter| voter.in_sync && voter.id != stop.node);
-            let remaining = remaining.count();
+            let remaining = remaining.filter(|voter| !voter.is_unreachable()).count();
             let total = voters.len();
             if remaining <= total / 2 {
                 let message = format!("The quorum would lose its majority: {remaining} of {total} voters would remain");
@@ -257,7 +263,15 @@ fn follower_problems(partitions: &PartitionSummary) -> Vec<String> {
 fn quorum_problems(quorum: &QuorumStatus) -> Vec<String> {
     let lagging = quorum.voters.iter().filter(|voter| !voter.in_sync);
     let problems = lagging.map(|voter| format!("Voter {} is not in sync with the quorum leader", voter.id));
-    problems.collect()
+    let unreachable = quorum.voters.iter().filter(|voter| voter.is_unreachable());
+    let unreachable = unreachable.map(|voter| {
+        format!(
+            "Voter {} is unreachable at its controller listener, which can block the next election. Check its firewall \
+             and its advertised address",
+            voter.id
+        )
+    });
+    problems.chain(unreachable).collect()
 }
 
 fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
@@ -304,13 +318,17 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::quorum::VoterStatus;
     use super::*;
 
     /// Checks the stop of node 1, first without and then with `--accept-downtime`. The voters have IDs from 1.
     #[track_caller]
     fn check(in_sync: &[bool], expected: [bool; 2]) {
-        let voter = |(id, &in_sync): (i32, &bool)| VoterStatus { id, in_sync, lag: None };
+        let voter = |(id, &in_sync): (i32, &bool)| VoterStatus {
+            id,
+            in_sync,
+            lag: None,
+            reachable: None,
+        };
         let quorum = QuorumStatus {
             leader: 1,
             epoch: 1,

@@ -58,6 +58,7 @@ pub(super) fn render(status: &ClusterStatus) -> String {
 
 fn describe_quorum(quorum: &QuorumStatus) -> String {
     let describe = |voter: &VoterStatus| match (voter.in_sync, voter.lag) {
+        (true, _) if voter.is_unreachable() => format!("{} (unreachable)", voter.id),
         (true, _) => voter.id.to_string(),
         (false, Some(lag)) => format!("{} (not in sync, lag {lag})", voter.id),
         (false, None) => format!("{} (not in sync)", voter.id),

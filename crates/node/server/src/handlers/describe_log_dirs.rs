@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use klamm_client::{
     ConnectionConfig, Endpoint, HealthReport, LoadQuery, LoadReport, ReachabilityProbe, StorageReport, StrayData,
+    VoterProbe,
 };
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
@@ -48,6 +49,9 @@ pub(crate) fn handle(
         }
         if HealthReport::is_requested(&request) {
             return health_report(&broker, &replicas).to_response();
+        }
+        if let Some(probe) = requested_voter_probe(&broker, &request) {
+            return probe.run(&broker.io).await;
         }
         // Querying file system usage may block.
         let describe = {
@@ -113,6 +117,23 @@ fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
         has_blocked_disk: replicas.has_blocked_disk(),
         hung_directories: paths.collect(),
     }
+}
+
+/// Returns the probe that a tool requests. The address comes from the voter set, never from the request.
+fn requested_voter_probe(broker: &Broker, request: &DescribeLogDirsRequest) -> Option<VoterProbe> {
+    let id = VoterProbe::requested_voter(request)?;
+    let (config, quorum) = (broker.configs.node(), broker.quorum.status());
+    let listener = config.listeners().controller_names().first()?;
+    let voter = quorum.voters.iter().find(|voter| voter.key.id == id)?;
+    let address = voter.endpoints.iter().find(|endpoint| endpoint.listener == *listener)?;
+    Some(VoterProbe {
+        endpoint: Endpoint::new(&address.host, address.port),
+        config: ConnectionConfig {
+            client_id: "klamm-voter-probe".to_owned(),
+            security: broker.security.client(listener),
+            ..ConnectionConfig::default()
+        },
+    })
 }
 
 fn load_report(broker: &Broker, replicas: &ReplicaManager, query: LoadQuery) -> LoadReport {
