@@ -108,7 +108,10 @@ fn no_second_node_is_safe_to_stop_right_after_a_crash() {
             &cluster,
             "",
             2,
-            &["The cluster is not healthy:", "- Broker 3 is fenced."],
+            &[
+                "The cluster is not healthy:",
+                "- Broker 3 is fenced. It does not respond",
+            ],
         )
         .await;
         check(&cluster, "--safe-to-stop 3", 0, &["Node 3 is safe to stop."]).await;
@@ -159,6 +162,26 @@ fn a_broker_that_only_clients_cannot_reach_is_reported() {
         cluster.net.refuse(cluster.tools.ip, cluster.host(3).ip);
         let lines = ["Broker 3 is unreachable", "its advertised address n3:9092"];
         check(&cluster, "", 2, &lines).await;
+    });
+}
+
+#[test]
+fn a_stop_does_not_rely_on_a_voter_that_accepts_no_connections() {
+    with_cluster(|cluster| async move {
+        let status: Value = serde_json::from_str(&cluster.run("status --wait-healthy --json").await.out).unwrap();
+        let leader: usize = status["quorum"]["leader"].to_string().parse().unwrap();
+        let (standby, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        assert_eq!(status["quorum"]["voters"][standby - 1]["reachable"], true);
+        for peer in [leader, other] {
+            cluster.net.refuse(cluster.host(peer).ip, cluster.host(standby).ip);
+        }
+        let problem = format!("Voter {standby} is unreachable");
+        let lines = [problem.as_str(), "The quorum would lose its majority"];
+        let stop_leader = format!("--accept-downtime --safe-to-stop {leader}");
+        check(&cluster, &stop_leader, 2, &lines).await;
+        check(&cluster, &format!("--safe-to-stop {standby}"), 0, &[]).await;
+        cluster.net.heal();
+        check(&cluster, &stop_leader, 0, &[]).await;
     });
 }
 
@@ -228,7 +251,7 @@ fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
 
         let lines = [
             "7 in 2 topics",
-            "Broker 1 is fenced",
+            "Broker 1 is fenced, but running",
             "6 partitions would be below min.insync.replicas",
         ];
         check(&cluster, "--safe-to-stop 2", 2, &lines).await;
@@ -249,7 +272,7 @@ fn a_broker_with_stale_metadata_is_neither_trusted_nor_ready() {
 }
 
 #[test]
-fn a_broker_without_a_controller_is_ready_unless_it_was_fenced() {
+fn a_broker_without_a_controller_is_ready_unless_it_is_fenced_or_alone() {
     with_properties("klamm.metrics.listeners=0.0.0.0:9404", |mut cluster| async move {
         let quorum = cluster.output("metadata-quorum describe --status").await;
         let leader = quorum.lines().find_map(|line| line.strip_prefix("LeaderId:"));
@@ -268,7 +291,7 @@ fn a_broker_without_a_controller_is_ready_unless_it_was_fenced() {
         cluster.kill(leader);
         cluster.kill(other);
         time::sleep(Duration::from_secs(30)).await;
-        check_readiness(&cluster, isolated, "ready").await;
+        check_readiness(&cluster, isolated, "not ready: this broker reaches neither").await;
     });
 }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::brokers::{self, BrokerState, BrokerStatus};
 use super::notes;
 use super::partitions::{PartitionContext, PartitionSummary, StopImpact};
-use super::quorum::QuorumStatus;
+use super::quorum::{QuorumStatus, VoterStatus};
 use super::verdict::{Unknowns, Verdict};
 
 #[derive(Debug, Serialize)]
@@ -68,7 +68,7 @@ impl ClusterStatus {
                 unknown.add_failed_proof(cause);
             }
         }
-        let quorum = read_quorum(&admin, &view, &mut unknown).await;
+        let mut quorum = read_quorum(&admin, &view, &mut unknown).await;
         let view = view.ok();
         let mut context = PartitionContext {
             node_to_stop: stop.map(|stop| stop.node),
@@ -80,6 +80,9 @@ impl ClusterStatus {
         }
         let barrier = view.as_ref().map(|view| view.broker().metadata_offset);
         let mut brokers = brokers::query_all(&admin, &cluster.brokers, barrier).await;
+        if let Some(quorum) = &mut quorum {
+            quorum.probe_standbys(&admin, &brokers).await;
+        }
         context.live_brokers = brokers
             .iter()
             .filter(|broker| broker.is_live())
@@ -95,6 +98,7 @@ impl ClusterStatus {
         let mut found = partition_problems(&partitions);
         found.extend(quorum.iter().flat_map(quorum_problems));
         found.extend(brokers.iter().flat_map(broker_problems));
+        found.extend(follower_problems(&partitions));
         let verdict = unknown.verdict(!found.is_empty());
         let responding = brokers.iter().find(|broker| broker.is_live());
         Ok(Self {
@@ -131,6 +135,9 @@ impl ClusterStatus {
         let voter = quorum.voters.iter().find(|voter| voter.id == node);
         if voter.is_some_and(|voter| !voter.in_sync) {
             return Some("it has not caught up with the quorum leader".to_owned());
+        }
+        if voter.is_some_and(VoterStatus::is_unreachable) {
+            return Some("its controller listener is unreachable".to_owned());
         }
         let Some(broker) = self.brokers.iter().find(|broker| broker.id == node) else {
             return voter
@@ -184,7 +191,7 @@ impl StopVerdict {
         if voters.iter().any(|voter| voter.id == stop.node) {
             // A voter that is still catching up may be the one that gives the leader its majority.
             let remaining = voters.iter().filter(|voter| voter.in_sync && voter.id != stop.node);
-            let remaining = remaining.count();
+            let remaining = remaining.filter(|voter| !voter.is_unreachable()).count();
             let total = voters.len();
             if remaining <= total / 2 {
                 let message = format!("The quorum would lose its majority: {remaining} of {total} voters would remain");
@@ -240,17 +247,42 @@ fn partition_problems(partitions: &PartitionSummary) -> Vec<String> {
     problems.into_iter().flatten().collect()
 }
 
+fn follower_problems(partitions: &PartitionSummary) -> Vec<String> {
+    let problems = partitions.lagging_followers.iter().map(|(follower, leaders)| {
+        let noun = if leaders.len() == 1 { "leader" } else { "leaders" };
+        let leaders: Vec<String> = leaders.iter().map(i32::to_string).collect();
+        format!(
+            "Broker {follower} is out of sync with {noun} {}. If it does not catch up, check its disks and the network \
+             between them",
+            leaders.join(", ")
+        )
+    });
+    problems.collect()
+}
+
 fn quorum_problems(quorum: &QuorumStatus) -> Vec<String> {
     let lagging = quorum.voters.iter().filter(|voter| !voter.in_sync);
     let problems = lagging.map(|voter| format!("Voter {} is not in sync with the quorum leader", voter.id));
-    problems.collect()
+    let unreachable = quorum.voters.iter().filter(|voter| voter.is_unreachable());
+    let unreachable = unreachable.map(|voter| {
+        format!(
+            "Voter {} is unreachable at its controller listener, which can block the next election. Check its firewall \
+             and its advertised address",
+            voter.id
+        )
+    });
+    problems.chain(unreachable).collect()
 }
 
 fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
     let id = broker.id;
     let state = match (broker.state, &broker.error) {
+        (BrokerState::Fenced, _) if broker.version.is_some() => Some(format!(
+            "Broker {id} is fenced, but running. Check its log, its disks and its connection to the controllers"
+        )),
         (BrokerState::Fenced, _) => Some(format!(
-            "Broker {id} is fenced. Start it, or decommission it if it was removed permanently"
+            "Broker {id} is fenced. It does not respond: start it if it is stopped, or decommission it if it was removed \
+             permanently"
         )),
         (BrokerState::Unreachable, Some(error)) => Some(format!(
             "Broker {id} is unreachable: {error}. If it runs, check that clients can connect to its advertised address {}",
@@ -286,13 +318,17 @@ fn broker_problems(broker: &BrokerStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::quorum::VoterStatus;
     use super::*;
 
     /// Checks the stop of node 1, first without and then with `--accept-downtime`. The voters have IDs from 1.
     #[track_caller]
     fn check(in_sync: &[bool], expected: [bool; 2]) {
-        let voter = |(id, &in_sync): (i32, &bool)| VoterStatus { id, in_sync, lag: None };
+        let voter = |(id, &in_sync): (i32, &bool)| VoterStatus {
+            id,
+            in_sync,
+            lag: None,
+            reachable: None,
+        };
         let quorum = QuorumStatus {
             leader: 1,
             epoch: 1,
