@@ -1,9 +1,13 @@
 import java.time.Duration;
+import java.util.ArrayDeque;
 import java.util.ArrayList;
+import java.util.Deque;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
+import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -19,6 +23,11 @@ final class HistoryProducers {
     static final List<String> TRANSACTIONAL_IDS = List.of("transactional-1", "transactional-2");
     private static final int PLAIN_PRODUCERS = 2;
     private static final long NO_TRANSACTION = 0;
+    /**
+     * A broker recognizes the retries of only a producer's last five batches. The Java producer can send more to a new leader
+     * while one is in flight to the old leader, and then retries that batch until it expires.
+     */
+    private static final int WINDOW = 5;
     /** A record value that needs a full-size packet. */
     private static final String PADDING = "x".repeat(1500);
 
@@ -55,9 +64,17 @@ final class HistoryProducers {
             "acks", acks, "enable.idempotence", Boolean.toString(acks.equals("all")),
             "delivery.timeout.ms", Integer.toString(Integer.MAX_VALUE)));
         long producerNumber = numbers.incrementAndGet();
+        Map<Integer, Deque<Future<?>>> windows = new HashMap<>();
         try (var producer = new KafkaProducer<>(properties, new StringSerializer(), new StringSerializer())) {
             while (isRunning) {
-                send(producer, producerNumber, NO_TRANSACTION, random);
+                int partition = random.nextInt(History.PARTITIONS);
+                Deque<Future<?>> window = windows.computeIfAbsent(partition, key -> new ArrayDeque<>());
+                while (!window.isEmpty() && window.getFirst().isDone()) {
+                    window.removeFirst();
+                }
+                if (window.size() < WINDOW) {
+                    window.addLast(send(producer, producerNumber, NO_TRANSACTION, partition, random));
+                }
                 Thread.sleep(random.nextInt(80));
             }
         }
@@ -79,7 +96,7 @@ final class HistoryProducers {
                 boolean aborts = random.nextInt(4) == 0;
                 producer.beginTransaction();
                 for (int remaining = 2 + random.nextInt(4); remaining > 0; remaining--) {
-                    send(producer, producerNumber, transaction, random);
+                    send(producer, producerNumber, transaction, random.nextInt(History.PARTITIONS), random);
                     Thread.sleep(random.nextInt(150));
                 }
                 // If the offset of an aborted transaction takes effect, it appears as a rewound commit.
@@ -99,12 +116,12 @@ final class HistoryProducers {
         }
     }
 
-    private void send(KafkaProducer<String, String> producer, long producerNumber, long transaction, Random random) {
+    private Future<?> send(
+        KafkaProducer<String, String> producer, long producerNumber, long transaction, int partition, Random random) {
         String value = Long.toString(numbers.incrementAndGet());
-        int partition = random.nextInt(History.PARTITIONS);
         String padding = random.nextInt(16) == 0 ? PADDING : "";
         history.record("send", value, producerNumber, transaction);
-        producer.send(new ProducerRecord<>(history.topic, partition, value, padding), (metadata, error) -> {
+        return producer.send(new ProducerRecord<>(history.topic, partition, value, padding), (metadata, error) -> {
             if (error == null) {
                 history.record("acked", value, partition, metadata.offset());
             } else {
