@@ -263,7 +263,7 @@ impl Partition {
             .into_iter()
             .map(|info| state.append_result(info?, throttle_ms))
             .collect();
-        self.disk_work.queue(&state);
+        self.disk_work.queue(self, &state);
         drop(state);
         if let Some(events) = events {
             self.waiting.wake(events);

@@ -1,38 +1,22 @@
 //! A partition's disk work outside its state lock: flushes, group commits and other file operations.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use klamm_log::PartitionLog;
-use klamm_types::{PartitionId, Uuid};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{FlushQueue, State};
+use super::{Partition, State};
 
 /// Serializes a partition's file operations, and lists the partition at most once for a flush and once for a group commit.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PartitionDiskWork {
-    topic_id: Uuid,
-    partition: PartitionId,
     /// Held during file operations that run outside the state lock, and while the log is replaced by a future log.
     files: Mutex<()>,
-    pub(super) flush_queue: Arc<FlushQueue>,
     is_flush_queued: AtomicBool,
     is_group_commit_queued: AtomicBool,
 }
 
 impl PartitionDiskWork {
-    pub(super) fn new(topic_id: Uuid, partition: PartitionId, flush_queue: Arc<FlushQueue>) -> Self {
-        Self {
-            topic_id,
-            partition,
-            files: Mutex::default(),
-            flush_queue,
-            is_flush_queued: AtomicBool::new(false),
-            is_group_commit_queued: AtomicBool::new(false),
-        }
-    }
-
     /// Prevents the log from being replaced during file operations. Blocks, so it is only for disk threads.
     pub(crate) fn hold_files(&self) -> MutexGuard<'_, ()> {
         self.files.lock()
@@ -44,7 +28,7 @@ impl PartitionDiskWork {
     }
 
     /// Queues the flush and the group commit that `state` needs.
-    pub(super) fn queue(&self, state: &State) {
+    pub(super) fn queue(&self, partition: &Partition, state: &State) {
         // Coordinators append without the replica manager, so the flush task detects their disk failures.
         let has_error = |log: &PartitionLog| log.health().is_failed() || state.reported.is_some();
         let needs_flush = state
@@ -52,13 +36,19 @@ impl PartitionDiskWork {
             .as_ref()
             .is_some_and(|log| log.needs_flush() || has_error(log));
         if needs_flush && self.mark_flush_queued() {
-            self.flush_queue.flushes.push(self.topic_id, self.partition);
+            partition
+                .flush_queue
+                .flushes
+                .push(partition.topic_id, partition.name.partition);
         }
         // Only leaders are queued for a group commit. A follower syncs before its next fetch.
         let owes_group_commit =
             state.role.is_leader() && state.log.as_ref().is_some_and(PartitionLog::needs_group_commit);
         if owes_group_commit && !self.is_group_commit_queued.swap(true, Ordering::Relaxed) {
-            state.disk.group_commits().push(self.topic_id, self.partition);
+            state
+                .disk
+                .group_commits()
+                .push(partition.topic_id, partition.name.partition);
         }
     }
 

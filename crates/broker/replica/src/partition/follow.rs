@@ -193,10 +193,10 @@ impl Partition {
         }
         let after = (log.log_end_offset(), log.high_watermark(), log.log_start_offset());
         self.traffic.count_replicated_in(fetched.records.len());
-        self.disk_work.queue(&state);
+        self.disk_work.queue(self, &state);
         drop(state);
         if before.2 != after.2 {
-            self.disk_work.flush_queue.request_log_start_checkpoint();
+            self.flush_queue.request_log_start_checkpoint();
         }
         for (event, has_moved) in [
             (Event::End, before.0 != after.0),
@@ -330,7 +330,7 @@ impl FollowerLog<'_> {
         let needs_checkpoint = state.checkpointed_start < start;
         drop(state);
         if needs_checkpoint {
-            self.partition.disk_work.flush_queue.request_log_start_checkpoint();
+            self.partition.flush_queue.request_log_start_checkpoint();
         }
         self.partition
             .waiting
@@ -462,7 +462,7 @@ mod tests {
     fn checkpointed_after(change: impl FnOnce(&Partition)) -> usize {
         let (partition, flusher) = (empty_follower(), Arc::new(EagerFlusher::default()));
         partition.start_tracking(&flusher.queues);
-        let mut waiting = pin!(partition.disk_work.flush_queue.wait_for_log_start_work());
+        let mut waiting = pin!(partition.flush_queue.wait_for_log_start_work());
         let waker = Waker::from(flusher.clone());
         assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         change(&partition);

@@ -4,13 +4,13 @@
 //! below the old recovery point, so recovery would treat them as durable.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::Partition;
 
-/// The number of a partition's [`PendingTruncation`] guards.
+/// The number of a partition's [`PendingTruncation`] guards. Only its current and its recent fetchers hold one.
 #[derive(Debug, Default)]
-pub(super) struct TruncationCount(AtomicU32);
+pub(super) struct TruncationCount(AtomicU8);
 
 /// A change that may truncate the log. Drop it once the checkpoints are current.
 pub(crate) struct PendingTruncation(Arc<Partition>);

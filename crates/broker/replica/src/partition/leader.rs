@@ -525,8 +525,6 @@ mod tests {
         assert_eq!(isr_change(&mut leader, 8, 6, 3, &[]), Some(vec![1, 2]));
     }
 
-    /// Tests that a lagging replica does not join the ISR merely by reaching the high watermark, which does not advance
-    /// while the ISR is smaller than `min.insync.replicas`.
     #[test]
     fn only_a_fetch_in_the_current_epoch_expands_the_isr() {
         let mut leader = leader(&[1, 2], &[1], 5);
@@ -538,6 +536,8 @@ mod tests {
         assert_eq!(isr_change(&mut leader, 5, 5, 3, &[]), Some(vec![1, 2]));
     }
 
+    /// Tests that a lagging replica does not join the ISR merely by reaching the high watermark, which does not advance
+    /// while the ISR is smaller than `min.insync.replicas`.
     #[test]
     fn a_lagging_replica_does_not_join_the_isr() {
         let mut leader = leader(&[1, 2], &[1], 0);

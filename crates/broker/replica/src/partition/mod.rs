@@ -68,6 +68,7 @@ pub struct Partition {
     state: StateLock,
     waiting: LazyWaitQueue,
     traffic: TrafficCounters,
+    flush_queue: Arc<FlushQueue>,
     pub(crate) disk_work: PartitionDiskWork,
 }
 
@@ -106,7 +107,8 @@ impl Partition {
             tracking: None,
         };
         Self {
-            disk_work: PartitionDiskWork::new(topic_id, name.partition, flush_queue),
+            disk_work: PartitionDiskWork::default(),
+            flush_queue,
             name,
             topic_id,
             pending_truncations: TruncationCount::default(),
@@ -186,7 +188,7 @@ impl Partition {
             if let Some(log) = &mut state.log {
                 log.fail_invariant(violation);
             }
-            self.disk_work.queue(&state);
+            self.disk_work.queue(self, &state);
             drop(state);
             self.waiting.wake(Event::Role);
             return false;
@@ -219,7 +221,7 @@ impl Partition {
         }
         let has_new_leader_epoch = !state.role.is_leader() && state.role.epoch() != old_epoch;
         state.advance_high_watermark();
-        self.disk_work.queue(&state);
+        self.disk_work.queue(self, &state);
         drop(state);
         self.waiting.wake(Events::of(&[Event::Role, Event::HighWatermark]));
         has_new_leader_epoch || has_suspension_changed
@@ -278,10 +280,10 @@ impl Partition {
             has_start_moved = log.log_start_offset() != start;
         }
         state.config = config;
-        self.disk_work.queue(&state);
+        self.disk_work.queue(self, &state);
         drop(state);
         if has_start_moved {
-            self.disk_work.flush_queue.request_log_start_checkpoint();
+            self.flush_queue.request_log_start_checkpoint();
             self.waiting.wake(Event::Start);
         }
     }
@@ -360,7 +362,7 @@ impl Partition {
 
     /// Queues a flush if the log needs one.
     pub(crate) fn queue_flush_if_needed(&self) {
-        self.disk_work.queue(&self.state.lock());
+        self.disk_work.queue(self, &self.state.lock());
     }
 
     /// Reports a reader's log error, to be handled by [`ReplicaManager::log_failed`].
@@ -369,7 +371,7 @@ impl Partition {
     pub fn report(&self, error: LogError) {
         let mut state = self.state.lock();
         state.reported = Some(error.into());
-        self.disk_work.queue(&state);
+        self.disk_work.queue(self, &state);
     }
 
     /// Takes an error that the replica manager may not have seen yet.
@@ -399,7 +401,7 @@ impl Partition {
             .as_ref()
             .is_none_or(|log| log.acknowledgeable_end() >= end.min(log.log_end_offset()));
         if !is_synced {
-            self.disk_work.queue(&state);
+            self.disk_work.queue(self, &state);
             return false;
         }
         let events = if state.advance_high_watermark() {
