@@ -4,9 +4,10 @@
 //! overtake a large one, so a slow host or network, which delays both, is no evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, select};
+use futures_util::future::{join, join_all};
 use klamm_client::{ReachabilityProbe, software_version_request};
 use klamm_io::time;
 use klamm_types::NodeId;
@@ -105,18 +106,14 @@ impl Link {
     /// Races large requests against a series of small ones that takes at least `period`. The large requests use the existing
     /// connection and a new one, so that neither a dead connection nor slow authentication counts as packet loss.
     async fn compare_sizes(&mut self, period: Duration) -> Outcome {
-        let previous = self.large.clone();
-        self.large = new_pool(&previous);
-        let large = async {
-            let on_previous = Box::pin(send_large(&previous, self.peer));
-            let on_new = Box::pin(send_large(&self.large, self.peer));
-            select(on_previous, on_new).await.factor_first().0
-        };
+        let fresh = new_pool(&self.large);
         let outcome = tokio::select! {
             biased;
-            outcome = large => return outcome,
+            Outcome::Delivered = Box::pin(send_large(&self.large, self.peer)) => return Outcome::Delivered,
+            Some(outcome) = Box::pin(send_large_unless_dropped(&fresh, self.peer)) => outcome,
             outcome = self.send_small_series(period) => outcome,
         };
+        self.large = fresh;
         if outcome == Outcome::Inconclusive {
             self.small = new_pool(&self.small);
         }
@@ -146,6 +143,15 @@ async fn send_large(pool: &BrokerChannels, peer: NodeId) -> Outcome {
     match pool.send(peer, &ReachabilityProbe::padded_request()).await {
         Ok(_) => Outcome::Delivered,
         Err(_) => Outcome::Inconclusive,
+    }
+}
+
+/// Returns `None` if the request fails late, because the kernel closes a connection whose packets stay unacknowledged.
+async fn send_large_unless_dropped(pool: &BrokerChannels, peer: NodeId) -> Option<Outcome> {
+    let mut sent = pin!(send_large(pool, peer));
+    match time::timeout(PROMPT_TIMEOUT, sent.as_mut()).await {
+        Ok(outcome) => Some(outcome),
+        Err(_) => Some(sent.await).filter(|outcome| *outcome == Outcome::Delivered),
     }
 }
 
