@@ -21,20 +21,20 @@ pub(crate) struct IsolationMonitor {
     sockets: SocketServer,
     /// The time without contact after which the controller replaces this broker.
     contact_timeout: Duration,
+    /// Whether clients are disconnected. Otherwise, isolation is only reported.
+    is_healing: bool,
 }
 
 impl IsolationMonitor {
     pub(crate) fn start(shared: &SharedServer, session: &BrokerSession) {
         let config = SelfHealingConfig::new(&shared.config);
-        if !config.is_enabled {
-            return;
-        }
         let monitor = Self {
             session: session.clone(),
             quorum: shared.quorum.clone(),
             peers: shared.fencing_check(),
             sockets: shared.sockets.clone(),
             contact_timeout: config.silence_timeout.unwrap_or(session.timeout()),
+            is_healing: config.is_enabled,
         };
         let tasks = shared.io.tasks.child("isolation-monitor");
         tasks.spawn(TaskKind::IsrMaintenance, monitor.run());
@@ -83,7 +83,7 @@ impl IsolationMonitor {
             self.session
                 .set_isolated(is_isolated || unanswered_for > self.session.timeout());
             let is_fenced = self.peers.is_fenced();
-            if is_isolated || is_fenced {
+            if self.is_healing && (is_isolated || is_fenced) {
                 if !is_logged {
                     is_logged = true;
                     tracing::warn!(

@@ -124,6 +124,21 @@ fn a_broker_behind_a_rejecting_firewall_is_not_ready() {
 }
 
 #[test]
+fn an_isolated_broker_is_not_ready_but_keeps_its_clients_if_healing_is_off() {
+    let properties = "klamm.metrics.listeners=0.0.0.0:9404\nklamm.self.healing.enable=false";
+    with_one_controller(properties, |cluster| async move {
+        create_topic(&cluster, [2, 3, 1]).await;
+        let connection = connect(&cluster, "n2", 9092).await;
+        let peers = [cluster.host(1).ip, cluster.host(3).ip];
+        cluster.net.partition(&[cluster.host(2).ip], &peers);
+        time::sleep(Duration::from_secs(25)).await;
+        check_readiness(&cluster, 2, "not ready: this broker reaches neither").await;
+        let request = klamm_client::software_version_request();
+        connection.send(&request).await.unwrap();
+    });
+}
+
+#[test]
 fn brokers_stay_ready_while_the_only_controller_is_down() {
     with_one_controller(METRICS, |mut cluster| async move {
         create_topic(&cluster, [2, 3, 1]).await;
