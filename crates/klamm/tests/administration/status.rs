@@ -186,6 +186,21 @@ fn a_stop_does_not_rely_on_a_voter_that_accepts_no_connections() {
 }
 
 #[test]
+fn a_stop_does_not_rely_on_a_follower_that_other_brokers_cannot_reach() {
+    with_one_controller("", |cluster| async move {
+        cluster.create_topic("t", "2:3").await;
+        time::sleep(Duration::from_secs(15)).await;
+        cluster.net.refuse(cluster.host(1).ip, cluster.host(3).ip);
+        check(&cluster, "--safe-to-stop 2", 0, &[]).await;
+        cluster.net.refuse(cluster.host(2).ip, cluster.host(3).ip);
+        let lines = ["Broker 3 is impaired: other brokers", "1 partition would go offline"];
+        check(&cluster, "--safe-to-stop 2", 2, &lines).await;
+        cluster.net.heal();
+        check(&cluster, "--safe-to-stop 2", 0, &[]).await;
+    });
+}
+
+#[test]
 fn a_node_is_in_sync_regardless_of_the_other_nodes() {
     with_cluster(|mut cluster| async move {
         cluster.output(REPLICATED).await;

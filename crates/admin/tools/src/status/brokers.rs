@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{
-    Admin, ClientError, Connection, Endpoint, HealthReport, StorageReport, read_software_version,
+    Admin, ClientError, Connection, Endpoint, HealthReport, ReachabilityProbe, StorageReport, read_software_version,
     software_version_request,
 };
 use klamm_io::time;
 use klamm_metadata::{METADATA_VERSION, MetadataVersion};
 use klamm_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use klamm_protocol::messages::{ApiVersionsResponse, DescribeClusterResponse};
+use klamm_types::NodeId;
 use serde::Serialize;
 
 use crate::java;
@@ -99,6 +100,11 @@ impl BrokerStatus {
     pub(super) fn is_live(&self) -> bool {
         self.state == BrokerState::Up && !self.is_stale()
     }
+
+    /// Returns whether this is a healthy Klamm broker, whose failed probe is evidence against another node.
+    pub(super) fn can_probe(&self) -> bool {
+        self.is_live() && self.impairments.is_some() && !self.is_impaired()
+    }
 }
 
 /// Describes the cluster. The fenced brokers are included if the cluster can list them, which needs Kafka 4.0.
@@ -142,6 +148,48 @@ fn report_shared_addresses(brokers: &mut [BrokerStatus]) {
             broker.impairments.get_or_insert_default().push(reason);
         }
     }
+}
+
+/// Marks the brokers whose inter-broker listener is unreachable as impaired. A follower fetches over its own connections,
+/// so it stays in sync although it could not lead.
+pub(super) async fn probe_listeners(admin: &Admin, brokers: &mut [BrokerStatus]) {
+    let mut probes = Vec::new();
+    for index in 0..brokers.len() {
+        probes.push(fails_probes(admin, brokers, index));
+    }
+    let results = join_all(probes).await;
+    for (broker, has_failed) in brokers.iter_mut().zip(results) {
+        if has_failed {
+            let reason = "other brokers cannot reach its inter-broker listener; check its address and the firewall";
+            broker.impairments.get_or_insert_default().push(reason.to_owned());
+        }
+    }
+}
+
+/// Requests probes of the broker at `index` from the brokers after it. Returns whether one fails and none succeeds.
+async fn fails_probes(admin: &Admin, brokers: &[BrokerStatus], index: usize) -> bool {
+    let target = &brokers[index];
+    if !target.is_live() || target.is_impaired() {
+        return false;
+    }
+    let ring = brokers[index + 1..].iter().chain(&brokers[..index]);
+    let peers: Vec<&BrokerStatus> = ring.filter(|peer| peer.can_probe()).take(PROBES_MAX).collect();
+    let mut has_failed = false;
+    for peer in peers {
+        let request = Box::pin(request_listener_probe(admin, peer, NodeId(target.id)));
+        match time::timeout(ReachabilityProbe::TIMEOUT * 2, request).await {
+            Ok(Some(true)) => return false,
+            Ok(Some(false)) => has_failed = true,
+            Ok(None) | Err(_) => {}
+        }
+    }
+    has_failed
+}
+
+async fn request_listener_probe(admin: &Admin, peer: &BrokerStatus, target: NodeId) -> Option<bool> {
+    let connection = connect(admin, peer.endpoint.as_ref()?).await.ok()?;
+    let response = connection.send(&ReachabilityProbe::request(target)).await.ok()?;
+    ReachabilityProbe::read_result(&response)
 }
 
 async fn query(
@@ -283,6 +331,8 @@ fn describe_version(versions: &ApiVersionsResponse) -> String {
     }
 }
 
+/// A second broker must confirm a failure, because the fault may be at the first.
+pub(super) const PROBES_MAX: usize = 2;
 const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

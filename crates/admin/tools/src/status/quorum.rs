@@ -12,7 +12,7 @@ use klamm_protocol::messages::describe_quorum_response::ReplicaState;
 use klamm_types::NodeId;
 use serde::Serialize;
 
-use super::brokers::{self, BrokerStatus};
+use super::brokers::{self, BrokerStatus, PROBES_MAX};
 use crate::java;
 
 #[derive(Debug, Serialize)]
@@ -45,7 +45,7 @@ impl VoterStatus {
     async fn probe(&mut self, admin: &Admin, brokers: &[BrokerStatus]) {
         let mut failures = 0;
         for broker in brokers {
-            if broker.id == self.id || !broker.is_live() || broker.impairments.is_none() || broker.is_impaired() {
+            if broker.id == self.id || !broker.can_probe() {
                 continue;
             }
             let request = Box::pin(request_probe(admin, broker, NodeId(self.id)));
@@ -139,8 +139,6 @@ async fn describe(admin: &Admin) -> Result<QuorumDescription, String> {
     }
 }
 
-/// A second broker must confirm a failure, because the fault may be at the first.
-const PROBES_MAX: usize = 2;
 /// An idle voter fetches every 500 ms, and starts an election after 2 seconds without a response. The polls span 3 seconds.
 const POLLS_MAX: usize = 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

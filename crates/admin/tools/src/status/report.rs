@@ -83,6 +83,7 @@ impl ClusterStatus {
         if let Some(quorum) = &mut quorum {
             quorum.probe_standbys(&admin, &brokers).await;
         }
+        brokers::probe_listeners(&admin, &mut brokers).await;
         context.live_brokers = brokers
             .iter()
             .filter(|broker| broker.is_live())

@@ -3,7 +3,7 @@
 //! Version 3 adds a top-level error, version 4 adds disk sizes, and version 5 reports whether a directory is cordoned. As
 //! an extension to Kafka, a broker that sends the tag of [`Activity`], [`ClientList`] or [`TelemetryQuery`] also receives
 //! this broker's activity, clients or client telemetry. The balancer requests a [`LoadReport`] in the same way,
-//! and the tools request a [`StorageReport`] or a [`HealthReport`]. A demoted broker requests a [`ReachabilityProbe`].
+//! and the tools request a [`StorageReport`] or a [`HealthReport`]. Brokers and tools request a [`ReachabilityProbe`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -87,10 +87,9 @@ pub(crate) fn handle(
     }
 }
 
-/// Returns the probe that another broker requests. The address comes from the metadata, never from the request.
+/// Returns the probe that a broker or a tool requests. The address comes from the metadata, never from the request.
 fn requested_probe(session: &Session<'_>, request: &DescribeLogDirsRequest) -> Option<ReachabilityProbe> {
-    let id = ReachabilityProbe::requested_broker(request)
-        .filter(|_| session.allows(Operation::ClusterAction, Resource::Cluster))?;
+    let id = ReachabilityProbe::requested_broker(request)?;
     let config = session.broker.configs.node();
     let (listener, _) = config.listeners().inter_broker();
     let metadata = session.metadata();
