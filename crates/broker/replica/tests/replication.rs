@@ -11,7 +11,7 @@ use crate::fixture::{
 };
 use klamm_client::ClientSecurity;
 use klamm_io::metrics::Reading;
-use klamm_io::sim::{self, NetBehavior};
+use klamm_io::sim::{self, DiskOp, Fault, FaultKind, NetBehavior};
 use klamm_io::time;
 use klamm_log::{LogError, OffsetCheckpoint};
 use klamm_metadata::{MetadataDelta, MetadataImage};
@@ -318,6 +318,16 @@ fn a_former_leader_learns_the_log_start_offset_without_new_writes() {
     });
 }
 
+/// Reconnects broker 1, and asserts that it truncates to offset 1 but appends nothing while it cannot write `checkpoint`.
+async fn heal_with_failing_checkpoint(simulation: &sim::Simulation, cluster: &Cluster, checkpoint: OffsetCheckpoint) {
+    let disk = &cluster.brokers[&1].host.disk;
+    disk.inject(Fault::always(DiskOp::Open, FaultKind::OutOfDescriptors).on_path(checkpoint.file_name()));
+    simulation.net.heal();
+    time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(cluster.partition(1).log_end_offset(), Some(Offset(1)));
+    disk.clear_faults();
+}
+
 #[test]
 fn a_truncation_lowers_the_checkpointed_recovery_point() {
     sim::run(10, |simulation| async move {
@@ -336,7 +346,7 @@ fn a_truncation_lowers_the_checkpointed_recovery_point() {
         assert_eq!(recovery_point(&cluster), Some(Offset(4)));
         cluster.elect(2, &[2]).await;
         cluster.append_and_commit(2, &["b"]).await;
-        simulation.net.heal();
+        heal_with_failing_checkpoint(&simulation, &cluster, OffsetCheckpoint::RecoveryPoint).await;
         cluster.wait_for_log_end(1, 2).await;
         assert_eq!(recovery_point(&cluster), Some(Offset(1)));
     });
@@ -364,7 +374,7 @@ fn a_truncation_lowers_the_checkpointed_log_start_offset() {
         // Elect broker 2 in an unclean leader election.
         cluster.elect(2, &[2]).await;
         cluster.append_and_commit(2, &["b"]).await;
-        simulation.net.heal();
+        heal_with_failing_checkpoint(&simulation, &cluster, OffsetCheckpoint::LogStartOffset).await;
         cluster.wait_for_log_end(1, 2).await;
         assert_eq!(checkpointed_start(&cluster), Some(Offset(1)));
     });

@@ -133,18 +133,18 @@ impl Fetchers {
         disk.is_suspended() && disk.latency().has_overdue_call()
     }
 
-    /// Checkpoints the offsets that a fetcher's truncations have lowered. Waits for a stalled disk, which a checkpoint skips.
+    /// Checkpoints the offsets that a fetcher's truncations have lowered. Waits for a stalled disk, which a checkpoint skips,
+    /// and retries while disk space or file descriptors are exhausted.
     async fn checkpoint_truncations(&self, id: FetcherId) {
-        let latency = self.disk_of(id).latency();
+        let disk = self.disk_of(id);
+        let (latency, directory) = (disk.latency(), disk.directory_id());
         loop {
             if let Some(period) = latency.healthy_period() {
                 let checkpointer = self.checkpointer.clone();
-                self.context
-                    .io
-                    .disk_threads
-                    .run(move || checkpointer.checkpoint_logs())
-                    .await;
-                if latency.healthy_period() == Some(period) {
+                let write = move || checkpointer.try_checkpoint_logs(directory);
+                if !self.context.io.disk_threads.run(write).await {
+                    time::sleep(CHECKPOINT_BACKOFF).await;
+                } else if latency.healthy_period() == Some(period) {
                     return;
                 }
             }
@@ -238,6 +238,7 @@ fn thread_index(id: FetcherId, disks: usize, cpu_count: usize) -> usize {
 }
 
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const CHECKPOINT_BACKOFF: Duration = Duration::from_secs(1);
 const CORES_PER_FETCHER: usize = 4;
 /// Each fetcher needs a connection, a response buffer and one of the leader's fetch sessions.
 const DERIVED_FETCHERS_MAX: usize = 4;

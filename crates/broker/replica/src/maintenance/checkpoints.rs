@@ -145,6 +145,11 @@ impl Checkpointer {
         self.write_with_log_starts(&LOG_CHECKPOINTS);
     }
 
+    /// Like [`Self::checkpoint_logs`]. Returns `false` if a file of `directory` was not written and needs a retry.
+    pub(crate) fn try_checkpoint_logs(&self, directory: Uuid) -> bool {
+        !self.write_with_log_starts(&LOG_CHECKPOINTS).contains(&directory)
+    }
+
     /// Checkpoints the recovery points. Returns the IDs of the directories where the write failed.
     pub(crate) fn checkpoint_recovery_points(&self) -> Vec<Uuid> {
         let unwritten = self.write(&[OffsetCheckpoint::RecoveryPoint]);
@@ -170,7 +175,7 @@ impl Checkpointer {
     }
 
     /// Writes `checkpoints`, which include the log start offsets, and lets followers report the offsets that are now
-    /// durable. Returns the IDs of the directories whose log start offsets were not written.
+    /// durable. Returns the IDs of the directories where a file was not written.
     fn write_with_log_starts(&self, checkpoints: &[OffsetCheckpoint]) -> Vec<Uuid> {
         let start = |partition: Arc<Partition>| {
             let offset = partition.inspect_unless_hung(PartitionLog::log_start_offset)?;
@@ -178,15 +183,14 @@ impl Checkpointer {
         };
         let advanced = self.work.partitions(Work::LogStartCheckpoint);
         let starts: Vec<_> = advanced.into_iter().filter_map(start).collect();
-        let mut unwritten = self.write(checkpoints);
-        unwritten.retain(|(checkpoint, _)| *checkpoint == OffsetCheckpoint::LogStartOffset);
-        let unwritten: Vec<Uuid> = unwritten.into_iter().map(|(_, directory)| directory).collect();
+        let unwritten = self.write(checkpoints);
         let must_report = |(partition, offset): &(Arc<Partition>, Offset)| {
-            !unwritten.contains(&partition.directory_id()) && partition.record_checkpointed_start(*offset)
+            !unwritten.contains(&(OffsetCheckpoint::LogStartOffset, partition.directory_id()))
+                && partition.record_checkpointed_start(*offset)
         };
         let followers = starts.into_iter().filter(must_report).map(|(partition, _)| partition);
         self.flush_queue.queue_log_start_reports(followers.collect());
-        unwritten
+        unwritten.into_iter().map(|(_, directory)| directory).collect()
     }
 
     /// Writes these checkpoints of all log directories, in order. Returns those that were not written, with the ID of
