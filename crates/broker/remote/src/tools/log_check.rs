@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use klamm_client::{Client, EARLIEST_TIMESTAMP, IsolationLevel, Target};
+use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use klamm_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -20,6 +21,7 @@ struct LeaderLog {
     id: TopicIdPartition,
     leader: i32,
     leader_epoch: i32,
+    isr: Vec<i32>,
     /// The log's end offset for each epoch in which a finished segment ends.
     epoch_ends: BTreeMap<LeaderEpoch, Offset>,
 }
@@ -52,7 +54,12 @@ pub(super) async fn check_logs(
             last_offset: offsets.end - 1,
             description,
         };
-        for gap in gaps(state.history.catalog.partition(log.id), *start, *local_start) {
+        let gaps_from = |offset: Offset| gaps(state.history.catalog.partition(log.id), offset, *local_start);
+        let mut missing = gaps_from(*start);
+        if missing.first().is_some_and(|gap| gap.start == *start) {
+            missing = gaps_from(highest_log_start(client, name, log).await.max(*start));
+        }
+        for gap in missing {
             found
                 .problems
                 .push(problem(gap, "no remote segment has these offsets".to_owned()));
@@ -67,6 +74,37 @@ pub(super) async fn check_logs(
         }
     }
     Ok(starts)
+}
+
+/// Returns the highest log start offset that an in-sync replica reports. A new leader may not know yet that retention
+/// advanced it on the former leader. A replica that does not respond explains no gap.
+async fn highest_log_start(client: &Client, name: &TopicPartition, log: &LeaderLog) -> Offset {
+    /// The replica ID to which followers also respond.
+    const DEBUGGING_REPLICA_ID: i32 = -2;
+    let request = ListOffsetsRequest {
+        replica_id: DEBUGGING_REPLICA_ID,
+        topics: vec![ListOffsetsTopic {
+            name: name.topic.to_string(),
+            partitions: vec![ListOffsetsPartition {
+                partition_index: name.partition.0,
+                timestamp: EARLIEST_TIMESTAMP,
+                ..ListOffsetsPartition::default()
+            }],
+            ..ListOffsetsTopic::default()
+        }],
+        ..ListOffsetsRequest::default()
+    };
+    let mut highest = Offset::ZERO;
+    for replica in &log.isr {
+        let response = client.send_once(Target::Node(*replica), &request).await;
+        let topics = response.iter().flat_map(|response| &response.topics);
+        for listed in topics.flat_map(|topic| &topic.partitions) {
+            if ErrorCode(listed.error_code).is_none() {
+                highest = highest.max(Offset(listed.offset));
+            }
+        }
+    }
+    highest
 }
 
 /// Returns the partitions of all tiered topics, whether or not they have remote log metadata.
@@ -85,6 +123,7 @@ fn tiered_logs(state: &ClusterState) -> LeaderLogs {
                 },
                 leader: partition.leader_id,
                 leader_epoch: partition.leader_epoch,
+                isr: partition.isr_nodes.clone(),
                 epoch_ends: BTreeMap::new(),
             };
             logs.insert(TopicPartition::new(&topic.name, partition.partition_index), log);
