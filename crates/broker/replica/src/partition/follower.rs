@@ -12,8 +12,8 @@ use klamm_types::{LeaderEpoch, NodeId, Offset};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follower {
-    /// The current leader, or `None` while the partition has no leader.
-    leader: Option<NodeId>,
+    /// The current leader, or [`NodeId::NONE`] while the partition has no leader.
+    leader: NodeId,
     epoch: LeaderEpoch,
     /// Whether the log may still diverge from the leader's log. The flag is cleared when the leader responds to a fetch
     /// without a diverging epoch. Until then, nothing is appended and the high watermark does not advance.
@@ -74,7 +74,7 @@ impl Follower {
     /// Creates a follower of `leader`, which is [`NodeId::NONE`] if the partition has no leader.
     pub fn new(leader: NodeId, epoch: LeaderEpoch) -> Self {
         Self {
-            leader: (leader != NodeId::NONE).then_some(leader),
+            leader,
             epoch,
             must_truncate: true,
             high_watermark: Offset::UNKNOWN,
@@ -150,7 +150,7 @@ impl Follower {
     }
 
     pub fn leader(&self) -> Option<NodeId> {
-        self.leader
+        (self.leader != NodeId::NONE).then_some(self.leader)
     }
 
     pub fn epoch(&self) -> LeaderEpoch {
