@@ -177,8 +177,14 @@ impl<'a> PartitionHistory<'a> {
                 } => Some(self.bound(operation, base_offset + values.len() as i64)),
                 _ => None,
             });
-        let observation = self.high_watermarks().into_iter().map(|(_, bound)| bound);
-        acked.chain(observation).collect()
+        // A follower repeats its value until it has truncated to a new leader's log, so only its first report is evidence.
+        let mut last_reports = BTreeMap::new();
+        let is_evidence = |bound: &Bound| {
+            let previous = last_reports.insert(bound.durability.leader, bound.floor);
+            previous != Some(bound.floor) || self.is_by_leader(bound)
+        };
+        let reported = self.high_watermarks().into_iter().map(|(_, bound)| bound);
+        acked.chain(reported.filter(is_evidence)).collect()
     }
 
     /// Returns the high watermarks that responses reported.

@@ -221,3 +221,24 @@ fn only_a_follower_may_serve_a_record_after_its_permitted_loss() {
     assert_eq!(find_violations(2), []);
     assert!(find_violations(1).iter().any(|(name, _)| *name == "lost write"));
 }
+
+#[test]
+fn a_follower_may_repeat_its_high_watermark_only_after_a_permitted_loss() {
+    let find_violations = |stop_kind| {
+        let report = || Observation::FetchedBounds {
+            log_start: 0,
+            high_watermark: 5,
+        };
+        Script::new(&topic(false, 1), &[1, 2])
+            .elect(&[1])
+            .record_from(2, report())
+            .stop_node(1, stop_kind, 0)
+            .elect(&[1])
+            .record_from(2, report())
+            .bounds(0, 3)
+            .find_violations()
+    };
+    assert_eq!(find_violations(StopKind::Damaged), []);
+    let violations = find_violations(StopKind::Kill);
+    assert!(violations.iter().any(|(name, _)| *name == "high watermark"));
+}
