@@ -1,5 +1,4 @@
 //! Determines the commit that `klamm --version` shows: `KLAMM_COMMIT` if it is set, and otherwise the checkout's HEAD.
-//! Also tells the node whether it is a release build.
 //!
 //! Debug builds do not query git, because the crate and its tests would be recompiled after every commit.
 
@@ -10,7 +9,6 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=KLAMM_COMMIT");
     let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    println!("cargo::rustc-env=KLAMM_BUILD_IS_RELEASE={is_release}");
     let commit = match std::env::var("KLAMM_COMMIT") {
         Ok(commit) if !commit.trim().is_empty() => Some(commit),
         _ if is_release => read_head(),

@@ -1,18 +1,19 @@
-//! Parses and runs the command line. The commands that run a node are defined here; the tools are defined in `klamm-tools`.
+//! Parses the command line and calls the crate that implements the command.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use klamm_check::CheckOptions;
+use klamm_launcher::container::{self, ContainerStep};
+use klamm_launcher::dev::{self, DevOptions};
+use klamm_launcher::server;
+use klamm_logging as logging;
+use klamm_recovery::quorum_command::{self, QuorumCommand};
+use klamm_recovery::remote_command::{self, RemoteCommand};
 use klamm_tools::Tool;
 
-use crate::check::{self, CheckOptions};
 use crate::completions::{self, Shell};
-use crate::container::{self, ContainerStep};
-use crate::dev::{self, DevOptions};
-use crate::quorum_command::{self, QuorumCommand};
-use crate::remote_command::{self, RemoteCommand};
-use crate::{logging, server};
 
 #[derive(Parser)]
 #[command(
@@ -81,12 +82,12 @@ pub fn run(arguments: &[String]) -> ExitCode {
     let outcome = match parse(arguments) {
         Ok(Command::Dev(options)) => dev::run(&options),
         Ok(Command::Container(step)) => container::run(&step),
-        Ok(Command::Check(options)) => return check::run(&options),
+        Ok(Command::Check(options)) => return klamm_check::run(&options),
         Ok(Command::Quorum(command)) => quorum_command::run(&command),
         Ok(Command::Remote(command)) => remote_command::run(&command),
         Ok(Command::Completions { shell }) => completions::print(shell, Arguments::command()).map_err(Into::into),
         Ok(Command::Server { version: true, .. }) => {
-            println!("{}", klamm_tools::KAFKA_VERSION);
+            println!("{}", klamm_metadata::KAFKA_VERSION);
             return ExitCode::SUCCESS;
         }
         Ok(Command::Server { file, overrides, .. }) => server::run(file.as_deref(), &overrides),

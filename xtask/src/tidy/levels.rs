@@ -49,14 +49,19 @@ const LEVELS: &[(&str, u8, bool)] = &[
     ("klamm-server", 9, false),
     ("klamm-console", 10, false),
     ("klamm-tools", 10, false),
-    ("klamm", 11, false),
-    // The test kit is on the same level as `klamm`, so that it cannot depend on the node whose tests use it.
+    ("klamm-logging", 10, false),
+    ("klamm-node", 11, false),
+    ("klamm-launcher", 12, false),
+    ("klamm-check", 12, false),
+    ("klamm-recovery", 12, false),
+    ("klamm", 13, false),
+    // The test kit is on the same level as `klamm-node`, so that it cannot depend on the node whose tests use it.
     ("klamm-testkit", 11, false),
     ("klamm-builders", 11, true),
-    ("klamm-sim", 12, false),
-    ("klamm-compat", 12, false),
-    ("klamm-bench", 12, false),
-    ("xtask", 12, false),
+    ("klamm-sim", 14, false),
+    ("klamm-compat", 14, false),
+    ("klamm-bench", 14, false),
+    ("xtask", 14, false),
 ];
 
 /// The folders in `crates`, from the lowest layer to the highest.
@@ -72,6 +77,7 @@ const FOLDERS: &[&str] = &[
     "balancing",
     "node",
     "admin",
+    "app",
     "klamm",
 ];
 

@@ -11,7 +11,9 @@ struct Ban {
     allowed_in_tests: bool,
 }
 
-const MACHINE_ACCESS: &[&str] = &["io", "xtask", "bench", "compat", "tools", "klamm", "sim"];
+const MACHINE_ACCESS: &[&str] = &[
+    "io", "xtask", "bench", "compat", "tools", "logging", "launcher", "check", "sim",
+];
 
 const BANS: &[Ban] = &[
     ban("todo!", "a real implementation, or remove the code", &[]),

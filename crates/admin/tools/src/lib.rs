@@ -91,7 +91,6 @@ mod verifiable_share_consumer;
 
 pub use backup::fuzzing;
 pub use catalog::{TOOLS, Tool};
-pub use options::KAFKA_VERSION;
 pub use run::{execute, run};
 pub use status::{ClusterProbe, ClusterSettings};
 pub use syntax::{OptionSyntax, Syntax};

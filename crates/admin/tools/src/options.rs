@@ -6,6 +6,8 @@
 
 use std::fmt::Write as _;
 
+use klamm_metadata::KAFKA_VERSION;
+
 use crate::failure::{Failure, Outcome, bail_usage, failure};
 use crate::suggestion;
 use crate::terminal::Terminal;
@@ -337,9 +339,6 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
     }
     lines
 }
-
-/// The newest Apache Kafka version that the node and the tools are compatible with.
-pub const KAFKA_VERSION: &str = "4.4.0";
 
 #[cfg(test)]
 mod tests {

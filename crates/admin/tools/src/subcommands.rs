@@ -4,9 +4,10 @@
 //! Options before the subcommand belong to the tool, and those after it to the subcommand. Long options can be
 //! abbreviated if they stay unambiguous. An error prints the usage and a message justified to 75 columns.
 
+use klamm_metadata::KAFKA_VERSION;
+
 use crate::failure::Failure;
 use crate::justification::justify;
-use crate::options::KAFKA_VERSION;
 use crate::suggestion;
 use crate::terminal::Terminal;
 

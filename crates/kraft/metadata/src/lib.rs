@@ -39,3 +39,6 @@ pub use partition::{LeaderRecoveryState, PartitionRegistration};
 pub use quota_limits::{QuotaId, QuotaLimits};
 pub use snapshot::{acl_record, client_quota_record, record_version, scram_record};
 pub use topic::{PartitionCounts, TopicImage, TopicsImage};
+
+/// The newest Apache Kafka version that the node and the tools are compatible with.
+pub const KAFKA_VERSION: &str = "4.4.0";

@@ -1,0 +1,105 @@
+//! `klamm container prepare`: runs [`Founding`] against the peers' metrics listeners.
+//!
+//! The wait has no time limit, so the step responds to liveness probes as a starting node does.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use klamm_config::{HostPort, NodeConfig, Properties, parse_voters};
+use klamm_http::{HttpListener, Monitoring};
+use klamm_http_client::HttpClient;
+use klamm_io::{Io, ProcessEnvironment, block_on, time};
+use klamm_lifecycle::LocalSource;
+use klamm_logging as logging;
+use klamm_node::{read_config, start_thread};
+use klamm_quorum::{Founding, FoundingPeer};
+use klamm_tls::SslSettings;
+
+#[derive(clap::Args, Debug)]
+pub struct PrepareOptions {
+    #[arg(value_name = "FILE.properties")]
+    file: PathBuf,
+    #[arg(long, value_name = "ID")]
+    cluster_id: String,
+    /// The metrics listeners of all controllers and brokers
+    #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',')]
+    nodes: Vec<String>,
+    /// The controller listeners of all controllers. Without them, the node never founds a quorum
+    #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',')]
+    controllers: Vec<String>,
+    /// Wait while this file exists, so that an operator can work on the volume
+    #[arg(long, value_name = "FILE")]
+    pause_file: Option<PathBuf>,
+}
+
+pub(super) fn run(options: &PrepareOptions) -> anyhow::Result<()> {
+    let io = Io::real(1)?;
+    logging::start_server(LocalSource::new(&io), Some(&options.file));
+    let config = read_config(&io, &options.file)?;
+    let (addresses, controllers) = (parse_voters(&options.nodes)?, parse_voters(&options.controllers)?);
+    anyhow::ensure!(
+        controllers.keys().all(|id| addresses.contains_key(id)),
+        "--nodes must list every controller."
+    );
+    let nodes = Vec::from_iter(addresses.iter().map(|(id, address)| FoundingPeer {
+        id: *id,
+        host: controllers.get(id).unwrap_or(address).host.clone(),
+        controller_port: controllers.get(id).map(|controller| controller.port),
+    }));
+    // The peers are never behind a proxy that the environment names.
+    let direct = Io {
+        environment: ProcessEnvironment::default(),
+        ..io.clone()
+    };
+    block_on(async {
+        serve_probes(&io, &config).await?;
+        if let Some(path) = &options.pause_file
+            && io.disk.exists(path)?
+        {
+            tracing::warn!("the node does not start while {} exists", path.display());
+            while io.disk.exists(path)? {
+                time::sleep(PAUSE_POLL_INTERVAL).await;
+            }
+        }
+        let founding = Founding {
+            config: &config,
+            cluster_id: &options.cluster_id,
+            nodes: &nodes,
+        };
+        founding
+            .format(&io, |peer| scrape(&direct, addresses[&peer.id].clone()))
+            .await?;
+        anyhow::Ok(())
+    })?
+}
+
+async fn serve_probes(io: &Io, config: &NodeConfig) -> anyhow::Result<()> {
+    let thread = start_thread(io, "klamm-metrics")?;
+    for address in config.metrics_listeners() {
+        let monitoring = Monitoring::new(io);
+        HttpListener::bind(io, address, None)
+            .await?
+            .open(thread.clone(), move |request, _| {
+                let monitoring = monitoring.clone();
+                async move { monitoring.respond(request.method(), request.uri().path()).await }
+            });
+    }
+    Ok(())
+}
+
+async fn scrape(io: &Io, address: HostPort) -> Result<String, String> {
+    let uri = format!("http://{address}/metrics")
+        .parse()
+        .map_err(|_| format!("{address} is not a valid address"))?;
+    let client = HttpClient::new(io, uri, SslSettings::new(&Properties::new()), SCRAPE_TIMEOUT);
+    let response = client.get_up_to(None, METRICS_BYTES_MAX).await?;
+    if !response.status().is_success() {
+        return Err(format!("{address} responds with {}", response.status()));
+    }
+    Ok(String::from_utf8_lossy(response.body()).into_owned())
+}
+
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The limit is high, because a combined node reports metrics for each of its partitions.
+const METRICS_BYTES_MAX: usize = 512 << 20;

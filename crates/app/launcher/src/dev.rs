@@ -1,0 +1,401 @@
+//! `klamm dev`: a local node that needs no configuration. It prints commands for the user to paste, and logs to a file
+//! in the data directory.
+
+use std::io::{ErrorKind, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, bail};
+use klamm_config::{IN_MEMORY_TOPOLOGY_DESCRIPTIONS, NodeConfig, Properties};
+use klamm_io::{Io, ListenOptions, Net, OsRandom, Random, SocketAddr, block_on};
+use klamm_log::{LogDir, LogError, MetaProperties};
+use klamm_logging as logging;
+use klamm_node::{Node, StartError, is_locked, port_in_use};
+use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
+use klamm_server::BoundListener;
+use klamm_types::NodeId;
+
+use crate::dev_bucket::DevBucket;
+use crate::dev_cluster;
+use crate::server;
+
+#[derive(clap::Args, Debug)]
+pub struct DevOptions {
+    /// The data directory
+    #[arg(long, value_name = "DIR", default_value = "./klamm-data")]
+    data_dir: PathBuf,
+    /// The address for clients; listens on all interfaces if the host is omitted, 0.0.0.0 or [::]
+    #[arg(long, value_name = "[HOST]:PORT", default_value = "localhost:9092")]
+    listen: String,
+    /// The console's loopback port; 0 for any free port [default: 9080 if it is free and the client port is 9092, otherwise 0]
+    #[arg(long, value_name = "PORT")]
+    console_port: Option<u16>,
+    /// Write log lines to standard output, not to klamm.log in the data directory
+    #[arg(long)]
+    log_to_stdout: bool,
+    /// The number of nodes; each is a process with its data in DIR/1, DIR/2, … and a client port counting up from PORT
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
+    /// Enable tiered storage, with the directory DIR-remote as the bucket
+    #[arg(long)]
+    tiered: bool,
+    /// The properties file of a node started as part of a multi-node cluster
+    #[arg(long, hide = true)]
+    member: Option<PathBuf>,
+}
+
+/// A listen address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Address {
+    /// The host name or IP address, without IPv6 brackets. Empty means all interfaces.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+pub fn run(options: &DevOptions) -> anyhow::Result<()> {
+    if let Some(file) = &options.member {
+        return dev_cluster::run_member(file, options.log_to_stdout);
+    }
+    let listen = Address::parse(&options.listen)?;
+    let advertised = if listen.is_wildcard() {
+        reachable_host()
+    } else {
+        listen.host.clone()
+    };
+    let data_dir = &options.data_dir;
+    let console_port = choose_console_port(options, &listen)?;
+    let bucket = DevBucket::new(data_dir, options.tiered)?;
+    if let Some(notice) = logging::build_notice().filter(|_| std::io::stderr().is_terminal()) {
+        eprintln!("{notice}");
+    }
+    if options.nodes > 1 {
+        return dev_cluster::run(
+            data_dir,
+            listen,
+            advertised,
+            console_port,
+            options.nodes,
+            options.log_to_stdout,
+            bucket,
+        );
+    }
+    let members = dev_cluster::count_formatted_members(data_dir)?;
+    if members > 0 {
+        let data = data_dir.display();
+        bail!(
+            "{data} contains the data of {members} nodes: use --nodes {members} to restart them, or another --data-dir"
+        );
+    }
+    let properties = bucket.configure(properties(data_dir, &listen, &advertised, console_port));
+    let config = NodeConfig::from_properties(&properties, &[])?;
+    if data_dir.to_str().is_none_or(|dir| config.log_dirs() != [dir]) {
+        bail!(
+            "invalid --data-dir '{}': the path must be usable as a single entry of the comma-separated log.dirs",
+            data_dir.display()
+        );
+    }
+    // Check the directory and the ports before creating anything, so that a failed start leaves no files behind.
+    check_available(&config, data_dir).map_err(|error| explain_start_error(error, options, &listen))?;
+    std::fs::create_dir_all(data_dir).with_context(|| format!("cannot create the directory {}", data_dir.display()))?;
+    bucket.create()?;
+    let log = data_dir.join("klamm.log");
+    let log = (!options.log_to_stdout).then_some(log.as_path());
+    logging::start_dev(log)?;
+    server::log_settings(&config, &[]);
+    format_if_empty(&config, data_dir)?;
+    let on_started = |node: &Node| {
+        let port = node.client_addresses().first().map_or(0, |(_, address)| address.port());
+        let server = Address { host: advertised, port }.to_string();
+        let program = std::env::args().next().unwrap_or_default();
+        let console = node.console_urls().join(" ");
+        let banner = format_banner(&display_program_name(&program), &server, &console, data_dir, log);
+        logging::print(&(banner + &bucket.describe()));
+    };
+    server::serve(Arc::new(config), on_started).map_err(|error| explain_start_error(error, options, &listen))
+}
+
+/// Chooses the first node's console port. The other nodes use the following ports; 0 means that each node takes any free
+/// port.
+///
+/// If the user requested no port, the default console port is used only if it is free and the client port is 9092.
+/// Otherwise the result is 0, so that a port conflict never prevents the start.
+fn choose_console_port(options: &DevOptions, listen: &Address) -> anyhow::Result<u16> {
+    let is_free = |port: u32| {
+        let address = u16::try_from(port).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        address.is_ok_and(|address| Net::real().reserve(address, &ListenOptions::default()).is_ok())
+    };
+    let first_port_in_use = |first: u16| {
+        block_on(async {
+            (u32::from(first)..)
+                .take(options.nodes.into())
+                .find(|port| !is_free(*port))
+        })
+    };
+    match options.console_port {
+        None if listen.port == 9092 && first_port_in_use(DEFAULT_CONSOLE_PORT)?.is_none() => Ok(DEFAULT_CONSOLE_PORT),
+        None | Some(0) => Ok(0),
+        Some(requested) => match first_port_in_use(requested)? {
+            Some(port) => {
+                bail!(
+                    "console port {port} is not available. Choose another with --console-port, or 0 for any free port."
+                )
+            }
+            None => Ok(requested),
+        },
+    }
+}
+
+/// Checks that the data directory and the ports are free. The node acquires them later, when it starts.
+fn check_available(config: &NodeConfig, data_dir: &Path) -> anyhow::Result<()> {
+    if is_in_use(data_dir) {
+        return Err(StartError::Locked(data_dir.to_owned()).into());
+    }
+    let io = Io::real(1)?;
+    block_on(async {
+        for endpoint in config.listeners().bound() {
+            let bound = BoundListener::bind(&io, endpoint, config).await;
+            drop(bound.map_err(StartError::from)?);
+        }
+        Ok(())
+    })?
+}
+
+/// Returns whether a running node has locked the data directory. Any other problem with the directory is reported when the
+/// node starts.
+pub(crate) fn is_in_use(data_dir: &Path) -> bool {
+    let is_formatted = MetaProperties::read(&klamm_io::RealDisk, data_dir).is_ok_and(|found| found.is_some());
+    is_formatted
+        && matches!(
+            LogDir::open(Arc::new(klamm_io::RealDisk), data_dir),
+            Err(LogError::Disk { source, .. }) if source.kind() == ErrorKind::WouldBlock
+        )
+}
+
+impl Address {
+    fn parse(listen: &str) -> anyhow::Result<Self> {
+        let address = listen.rsplit_once(':').and_then(|(host, port)| {
+            let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+            let host = match bare {
+                Some(host) => host,
+                // Reject an IPv6 address without brackets, because its last group cannot be distinguished from a port.
+                None if host.contains(':') => return None,
+                None => host,
+            };
+            let port = port.parse().ok()?;
+            Some(Self {
+                host: host.to_owned(),
+                port,
+            })
+        });
+        match address {
+            Some(Self { port: u16::MAX, .. }) => {
+                bail!("the --listen port must be at most 65534, because the controller uses the next port")
+            }
+            Some(address) => Ok(address),
+            None => bail!("--listen expects HOST:PORT or :PORT, not '{listen}'"),
+        }
+    }
+
+    pub(crate) fn is_wildcard(&self) -> bool {
+        ["", "0.0.0.0", "::"].contains(&self.host.as_str())
+    }
+
+    /// Returns the address of the controller listener, which only this node connects to.
+    pub(crate) fn controller(&self) -> Self {
+        let host = if self.is_wildcard() { "localhost" } else { &self.host };
+        Self {
+            host: host.to_owned(),
+            port: if self.port == 0 { 0 } else { self.port + 1 },
+        }
+    }
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+/// Returns a host that other machines can connect to. Prefers the IP address, because few networks resolve the host
+/// name.
+fn reachable_host() -> String {
+    let net = Net::real();
+    net.outbound_address()
+        .map_or_else(|| net.local_host_name(), |address| address.to_string())
+}
+
+/// Returns the properties of a single-node cluster, with replication factors of 1 and automatic topic creation. The
+/// controller listens on the port after the client port.
+fn properties(data_dir: &Path, listen: &Address, advertised: &str, console_port: u16) -> Properties {
+    let controller = listen.controller();
+    let advertised = Address {
+        host: advertised.to_owned(),
+        port: listen.port,
+    };
+    let pairs = [
+        ("process.roles", "broker,controller".to_owned()),
+        ("node.id", "1".to_owned()),
+        ("listeners", format!("PLAINTEXT://{listen},CONTROLLER://{controller}")),
+        ("advertised.listeners", format!("PLAINTEXT://{advertised}")),
+        ("controller.listener.names", "CONTROLLER".to_owned()),
+        ("controller.quorum.bootstrap.servers", controller.to_string()),
+        ("log.dirs", data_dir.display().to_string()),
+        ("offsets.topic.replication.factor", "1".to_owned()),
+        ("transaction.state.log.replication.factor", "1".to_owned()),
+        ("transaction.state.log.min.isr", "1".to_owned()),
+        ("share.coordinator.state.topic.replication.factor", "1".to_owned()),
+        ("share.coordinator.state.topic.min.isr", "1".to_owned()),
+        ("klamm.console.listeners", format!(":{console_port}")),
+    ];
+    let mut properties = development_defaults();
+    for (key, value) in pairs {
+        properties.set(key, value);
+    }
+    properties
+}
+
+/// Returns the properties that all development nodes share. They disable the initial rebalance delay and enable topology
+/// descriptions for the tools.
+pub(crate) fn development_defaults() -> Properties {
+    let mut properties = Properties::default();
+    properties.set("group.initial.rebalance.delay.ms", "0");
+    properties.set(
+        "group.streams.topology.description.plugin.class",
+        IN_MEMORY_TOPOLOGY_DESCRIPTIONS,
+    );
+    properties
+}
+
+/// Formats an unformatted directory as a new cluster with this node as its only voter.
+fn format_if_empty(config: &NodeConfig, data_dir: &Path) -> anyhow::Result<()> {
+    if MetaProperties::read(&klamm_io::RealDisk, data_dir)?.is_some() {
+        return Ok(());
+    }
+    let random = OsRandom;
+    let endpoints = config
+        .listeners()
+        .advertised_for_controllers()
+        .iter()
+        .map(|endpoint| Endpoint {
+            listener: endpoint.listener.clone(),
+            host: endpoint.host.clone().unwrap_or_else(|| "localhost".to_owned()),
+            port: endpoint.port,
+        });
+    let voter = Voter {
+        key: ReplicaKey::new(NodeId(1), random.uuid()),
+        endpoints: endpoints.collect(),
+        kraft_versions: KRaftVersion::SUPPORTED,
+    };
+    let voters = Some(VoterSet::new([voter]));
+    server::format_missing_directories(config, &random.uuid().to_string(), voters, |line| {
+        tracing::info!("{line}")
+    })?;
+    Ok(())
+}
+
+/// Returns the program name for printed commands: the path that it was started with, or `klamm` if it is on the PATH.
+pub(crate) fn display_program_name(started_as: &str) -> String {
+    if started_as.contains('/') {
+        shell_quote(started_as)
+    } else {
+        "klamm".to_owned()
+    }
+}
+
+/// Quotes a word for the shell if necessary.
+pub(crate) fn shell_quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@%:,=".contains(c);
+    if word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+fn format_banner(klamm: &str, server: &str, console: &str, data_dir: &Path, log: Option<&Path>) -> String {
+    let data = data_dir.display();
+    let log = log.map_or_else(String::new, |log| format!(", and the log is in {}", log.display()));
+    let tool = |name: &str| format!("{klamm} {name} --bootstrap-server {}", shell_quote(server));
+    format!(
+        "\nklamm is serving on {server}. To try it, paste:\n\n  \
+         {} --create --if-not-exists --topic demo\n  \
+         echo hello | {} --topic demo\n  \
+         {} --topic demo --from-beginning --max-messages 1\n\n\
+         Any Kafka client works as well: bootstrap.servers={server}.\n\
+         The console shows topics, messages and lag: {console}\n\
+         The data is in {data}{log}. Ctrl-C stops.\n\n",
+        tool("topics"),
+        tool("console-producer"),
+        tool("console-consumer"),
+    )
+}
+
+/// Adds advice to a startup error if the data directory or a port is in use. The conflict may be on the requested client
+/// port, or on the controller port, which does not appear on the command line.
+fn explain_start_error(error: anyhow::Error, options: &DevOptions, listen: &Address) -> anyhow::Error {
+    if is_locked(&error) {
+        let data = options.data_dir.display();
+        return anyhow!(
+            "a node is already running with the data in {data}. To start a second node, use --data-dir DIR --listen \
+             localhost:PORT"
+        );
+    }
+    let Some(port) = port_in_use(&error) else { return error };
+    let requested = listen.port;
+    let note = if port == requested {
+        String::new()
+    } else {
+        format!(" (the controller uses the port after {requested})")
+    };
+    anyhow!(
+        "port {port} is in use by another program{note}. Choose another with --listen localhost:PORT; the next port \
+         must also be free."
+    )
+}
+
+/// The default console port. Port 8080 is avoided because the user's own application probably uses it.
+const DEFAULT_CONSOLE_PORT: u16 = 9080;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listen_addresses_are_parsed() {
+        let check = |text: &str, expected: Option<(&str, u16, &str, bool)>| {
+            let address = Address::parse(text).ok();
+            let found = address.as_ref().map(|address| {
+                let controller = address.controller().to_string();
+                (address.host.clone(), address.port, controller, address.is_wildcard())
+            });
+            let expected = expected.map(|(host, port, controller, is_wildcard)| {
+                (host.to_owned(), port, controller.to_owned(), is_wildcard)
+            });
+            assert_eq!(found, expected, "{text}");
+        };
+        check("localhost:9092", Some(("localhost", 9092, "localhost:9093", false)));
+        check(":9092", Some(("", 9092, "localhost:9093", true)));
+        check("0.0.0.0:9092", Some(("0.0.0.0", 9092, "localhost:9093", true)));
+        check("[::]:9092", Some(("::", 9092, "localhost:9093", true)));
+        check("[::1]:0", Some(("::1", 0, "[::1]:0", false)));
+        check(":65534", Some(("", 65534, "localhost:65535", true)));
+        check(":65535", None);
+        check("::1:9092", None);
+        check("9092", None);
+        check("localhost:port", None);
+    }
+
+    #[test]
+    fn the_program_name_is_quoted_for_the_shell() {
+        let check = |started_as: &str, expected: &str| assert_eq!(display_program_name(started_as), expected);
+        check("target/release/klamm", "target/release/klamm");
+        check("klamm", "klamm");
+        check("/opt/my programs/klamm", "'/opt/my programs/klamm'");
+        check("/it's/klamm", r"'/it'\''s/klamm'");
+        assert_eq!(shell_quote("[::1]:9092"), "'[::1]:9092'");
+    }
+}

@@ -1,0 +1,10 @@
+//! Runs a node as a process: builds its configuration, formats its directories, starts its log and handles signals.
+//!
+//! [`server`] does so for a properties file, [`dev`] for a developer's machine, and [`container`] for the container image.
+
+pub mod container;
+pub mod dev;
+mod dev_bucket;
+mod dev_cluster;
+pub mod server;
+mod stop_signals;

@@ -1,0 +1,166 @@
+//! `klamm remote`: verifies a bucket, deletes its orphaned objects, and restores topics from it.
+
+mod audit;
+mod restore;
+mod restore_report;
+mod restore_selection;
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow};
+use klamm_client::Client;
+use klamm_config::{Environment, NodeConfig, Properties, keys};
+use klamm_io::{Io, block_on};
+use klamm_lifecycle::{LocalSource, read_node_properties, resolve_node_properties};
+use klamm_node::parse_override;
+use klamm_remote::{SegmentStorage, StorageSettings};
+use klamm_tools::ClusterProbe;
+
+#[derive(Debug, clap::Parser)]
+#[command(no_binary_name = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: RemoteCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum RemoteCommand {
+    /// Compare the remote log metadata with the bucket; exits with 1 if records are missing or corrupt, or if that is unknown
+    Verify(audit::VerifyOptions),
+    /// List or delete the objects that are certainly unused
+    Gc(audit::GcOptions),
+    /// Recreate topics from the segments in a bucket
+    Restore(restore::RestoreCommand),
+}
+
+/// The options that select the cluster and its bucket.
+#[derive(Debug, clap::Args)]
+struct Connection {
+    /// A broker's properties file, or a file with only its tiered storage settings. Without one, the settings come from the
+    /// KAFKA_* environment variables
+    #[arg(value_name = "FILE.properties")]
+    file: Option<PathBuf>,
+    /// Override a property from the file
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_override)]
+    overrides: Vec<(String, String)>,
+    /// The cluster's bucket; short for --override klamm.remote.storage.url=URL
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
+    /// The brokers to connect to
+    #[arg(long, value_name = "HOST:PORT,...")]
+    bootstrap_server: String,
+    /// A properties file for the connection to the cluster
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<String>,
+}
+
+struct Session {
+    client: Client,
+    config: NodeConfig,
+    /// The cluster's bucket.
+    storage: Arc<SegmentStorage>,
+    output: Output,
+}
+
+/// The receiver of the lines of standard output.
+type Output = Box<dyn Fn(&str) + Send + Sync>;
+
+pub fn run(command: &RemoteCommand) -> anyhow::Result<()> {
+    let io = Io::real(1)?;
+    // Ignore a write error, so that a closed pipe does not interrupt a deletion or a restore.
+    let output = |line: &str| drop(writeln!(std::io::stdout(), "{line}"));
+    block_on(dispatch(&io, command, Box::new(output)))?
+}
+
+/// Runs `klamm remote` with the arguments after `remote`, and passes each line of standard output to `print`.
+pub async fn execute(io: &Io, args: &[String], print: Box<dyn Fn(&str) + Send + Sync>) -> anyhow::Result<()> {
+    let arguments = <Arguments as clap::Parser>::try_parse_from(args)?;
+    dispatch(io, &arguments.command, print).await
+}
+
+async fn dispatch(io: &Io, command: &RemoteCommand, output: Output) -> anyhow::Result<()> {
+    let connection = match command {
+        RemoteCommand::Verify(options) => &options.connection,
+        RemoteCommand::Gc(options) => &options.connection,
+        RemoteCommand::Restore(options) => &options.connection,
+    };
+    let session = Session::open(io, connection, output).await?;
+    match command {
+        RemoteCommand::Verify(options) => audit::verify(&session, options).await,
+        RemoteCommand::Gc(options) => audit::collect(&session, options).await,
+        RemoteCommand::Restore(options) => restore::run(&session, options).await,
+    }
+}
+
+impl Session {
+    async fn open(io: &Io, connection: &Connection, output: Output) -> anyhow::Result<Self> {
+        let url = connection
+            .url
+            .iter()
+            .map(|url| (keys::KLAMM_REMOTE_STORAGE_URL.name().to_owned(), url.clone()));
+        let overrides: Vec<_> = connection.overrides.iter().cloned().chain(url).collect();
+        let config = read_config(io, connection.file.as_deref(), &overrides)?;
+        let settings = StorageSettings::of_node(&config)?;
+        let settings = settings.context("No bucket is configured. Pass a broker's properties file, or --url.")?;
+        let cluster = ClusterProbe::new(io, &connection.bootstrap_server, connection.command_config.as_deref());
+        Ok(Self {
+            client: cluster.map_err(|reason| anyhow!(reason))?.client(),
+            storage: open_bucket(io, settings).await?,
+            config,
+            output,
+        })
+    }
+
+    /// Prints a line. Control characters are replaced, because a terminal would interpret them in the keys of a bucket.
+    fn print(&self, line: &str) {
+        (self.output)(&line.replace(char::is_control, " "));
+    }
+}
+
+async fn open_bucket(io: &Io, settings: StorageSettings) -> anyhow::Result<Arc<SegmentStorage>> {
+    let name = settings.describe();
+    let storage = SegmentStorage::new(io, settings)?;
+    storage.probe().await.with_context(|| format!("Cannot access {name}"))?;
+    Ok(Arc::new(storage.with_persistent_retries()))
+}
+
+fn read_config(io: &Io, file: Option<&Path>, overrides: &[(String, String)]) -> anyhow::Result<NodeConfig> {
+    let source = LocalSource::new(io);
+    let resolved = match file {
+        Some(file) => read_node_properties(source, file, overrides)?,
+        None => {
+            let variables = source
+                .environment
+                .variables()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
+            resolve_node_properties(
+                source,
+                Environment::from_variables(variables, &source)?.properties,
+                overrides,
+            )?
+        }
+    };
+    Ok(NodeConfig::from_properties(&with_identity(resolved.properties), &[])?)
+}
+
+/// Completes a file that has only tiered storage settings, so that it passes the validation of a broker's configuration.
+fn with_identity(mut properties: Properties) -> Properties {
+    if properties.get(keys::PROCESS_ROLES.name()).is_none() {
+        properties.set(keys::PROCESS_ROLES.name(), "broker");
+        properties.set(keys::NODE_ID.name(), "0");
+        properties.set(keys::CONTROLLER_LISTENER_NAMES.name(), "CONTROLLER");
+        properties.set(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS.name(), "localhost:9093");
+    }
+    properties
+}
+
+fn plural(count: impl TryInto<u64>, noun: &str) -> String {
+    let count = count.try_into().unwrap_or(u64::MAX);
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn format_size(bytes: u64) -> String {
+    indicatif::BinaryBytes(bytes).to_string()
+}

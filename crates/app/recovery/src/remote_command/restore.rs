@@ -1,0 +1,219 @@
+//! `klamm remote restore`: starts the restores of all selected topics, and then finishes them. One failure does not stop the others.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use klamm_node::parse_override;
+use klamm_remote::tools::{self, LineageChoice, RestoreOptions, RestoreStatus, Restorer};
+use klamm_remote::{SegmentStorage, StorageSettings};
+use klamm_types::PartitionId;
+
+use super::restore_report::{print_plan, print_result};
+use super::restore_selection::{Job, Selection};
+use super::{Connection, Session, open_bucket, plural, read_config};
+
+#[derive(Debug, clap::Args)]
+pub struct RestoreCommand {
+    #[command(flatten)]
+    pub(super) connection: Connection,
+    /// The bucket to read [default: the cluster's bucket]
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    /// A properties file with the bucket to read and its key prefix, endpoint, credentials and encryption keys, such as a former
+    /// broker's [default: the cluster's settings]
+    #[arg(long, value_name = "FILE")]
+    from_config: Option<PathBuf>,
+    #[command(flatten)]
+    selection: Selection,
+    /// The lineage to restore where a partition's segments conflict, by its number in the listing
+    #[arg(long = "lineage", value_name = "[PARTITION:]NUMBER", value_parser = parse_lineage)]
+    lineages: Vec<(Option<i32>, usize)>,
+    /// Leave out the offsets of missing and corrupt segments, instead of failing
+    #[arg(long)]
+    skip_corrupt: bool,
+    /// The former number of partitions, if the last ones had uploaded nothing
+    #[arg(long, value_name = "COUNT", default_value_t = 1, hide_default_value = true)]
+    partitions: i32,
+    /// The replication factor [default: the cluster's default]
+    #[arg(long, value_name = "COUNT")]
+    replication_factor: Option<i16>,
+    /// A config of the restored topics, which otherwise have unlimited retention
+    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_override)]
+    configs: Vec<(String, String)>,
+    /// Restore the topics, instead of only listing them
+    #[arg(long)]
+    execute: bool,
+}
+
+impl RestoreCommand {
+    fn options(&self, job: &Job<'_>) -> RestoreOptions {
+        let mut lineages = LineageChoice::default();
+        for &(partition, number) in &self.lineages {
+            match partition {
+                Some(partition) => lineages.by_partition.extend([(PartitionId(partition), number)]),
+                None => lineages.default = Some(number),
+            }
+        }
+        RestoreOptions {
+            topic: job.target.clone(),
+            partitions: self.partitions,
+            replication_factor: self.replication_factor.unwrap_or(-1),
+            configs: self.configs.clone(),
+            lineages,
+            skips_corrupt: self.skip_corrupt,
+        }
+    }
+}
+
+pub(super) async fn run(session: &Session, command: &RestoreCommand) -> anyhow::Result<()> {
+    let source = open_source(session, command).await?;
+    let mut stored = tools::list_topics(&source).await?;
+    let mut restorer = Restorer::new(&session.client, [&source, &session.storage]).await?;
+    if command.execute
+        && let Some(url) = restorer.cluster_url().await?
+    {
+        check_target(session, &url)?;
+    }
+    restorer.add_former_sources(&mut stored);
+    if stored.is_empty() {
+        let url = source.settings().describe();
+        bail!("The bucket has no topic in {url}. Check the URL, which must end with the former cluster's prefix.");
+    }
+    let jobs = command.selection.select(session, &stored, restorer.state())?;
+    let (mut started, mut pending_count, mut failures) = (Vec::new(), 0_usize, Vec::new());
+    let mut fail = |job: &Job<'_>, error: anyhow::Error| {
+        let message = format!("Cannot restore {}: {error}", job.topic.name);
+        session.print(&message);
+        failures.push(message);
+    };
+    // All intents are stored before the first copy, so that other commands see every topic that is still to be restored.
+    for job in &jobs {
+        match start(session, &source, &mut restorer, job, command).await {
+            Ok(RestoreStatus::Unfinished { target_id }) if command.execute => started.push((job, target_id)),
+            Ok(RestoreStatus::Finished { .. }) => {}
+            Ok(_) => pending_count += 1,
+            Err(error) if command.execute => fail(job, error),
+            Err(error) => return Err(error),
+        }
+    }
+    for (job, target_id) in started {
+        match restorer.finish(job.topic, target_id, &command.options(job)).await {
+            Ok(restored) => print_result(session, &job.target, &restored),
+            Err(error) => fail(job, error.into()),
+        }
+    }
+    if let Some(first) = failures.first() {
+        bail!(
+            "{} of {} failed. {}",
+            failures.len(),
+            plural(jobs.len(), "topic"),
+            first.replace(char::is_control, " ")
+        );
+    }
+    if pending_count > 0 {
+        session.print(&format!("Add --execute to restore {}.", plural(pending_count, "topic")));
+    }
+    Ok(())
+}
+
+/// Fails if the copies would go to another bucket than the brokers' `url`, such as the original's in a drill.
+fn check_target(session: &Session, url: &str) -> anyhow::Result<()> {
+    let (target, disk) = (session.storage.settings().describe(), &session.client.io().disk);
+    let is_other = match url.strip_prefix("file://").zip(target.strip_prefix("file://")) {
+        // A machine without the brokers' path may have mounted their directory elsewhere.
+        Some((used, given)) => {
+            let (used, given) = (disk.canonical(Path::new(used)), disk.canonical(Path::new(given))?);
+            used.is_ok_and(|used| used != given)
+        }
+        None => StorageSettings::new(&session.config, Some(url))
+            .ok()
+            .is_none_or(|used| used.describe() != target),
+    };
+    if is_other {
+        bail!(
+            "The brokers use {url}, so they could not read copies in {target}. Pass this cluster's properties file or \
+             --url, and name the source with --from."
+        );
+    }
+    Ok(())
+}
+
+async fn open_source(session: &Session, command: &RestoreCommand) -> anyhow::Result<Arc<SegmentStorage>> {
+    let io = session.client.io();
+    let config = command
+        .from_config
+        .as_deref()
+        .map(|file| read_config(io, Some(file), &[]))
+        .transpose()?;
+    let settings = match (&command.from, &config) {
+        (Some(url), _) => StorageSettings::new(config.as_ref().unwrap_or(&session.config), Some(url))?,
+        (None, Some(config)) => {
+            StorageSettings::of_node(config)?.context("The file of --from-config names no bucket. Add --from URL.")?
+        }
+        (None, None) => return Ok(session.storage.clone()),
+    };
+    open_bucket(io, settings).await
+}
+
+/// Prints the state or the plan of a restore. With `--execute`, also stores the intent of a new one.
+async fn start(
+    session: &Session,
+    source: &Arc<SegmentStorage>,
+    restorer: &mut Restorer<'_>,
+    job: &Job<'_>,
+    command: &RestoreCommand,
+) -> anyhow::Result<RestoreStatus> {
+    let (topic, target, options) = (job.topic, &job.target, command.options(job));
+    session.print(&format!("Topic {} with ID {}:", topic.name, topic.id));
+    let status = restorer.status(topic, &options);
+    if let Ok(RestoreStatus::Finished { uncopied_segments }) = status {
+        session.print(&format!("  already restored as {target}"));
+        if uncopied_segments > 0 {
+            let segments = plural(uncopied_segments, "segment");
+            session.print(&format!(
+                "  the copy lacks {segments}: uploaded later, corrupt, or of another lineage"
+            ));
+        }
+        return Ok(status?);
+    }
+    if restorer.state().has_topic(topic.id) {
+        session.print("  the cluster has this topic; deleting it deletes these segments");
+    }
+    if let Ok(RestoreStatus::Unfinished { .. }) = status {
+        session.print(&format!(
+            "  its restore as {target} is unfinished, and resumes with the segments that it first selected"
+        ));
+        return Ok(status?);
+    }
+    let plan = topic.plan(source).await?;
+    print_plan(session, topic, &plan);
+    let checked = check_name(job).and_then(|()| Ok(status.and_then(|_| plan.check(&options))?));
+    if command.execute {
+        checked?;
+        let target_id = restorer.start(topic, &plan, &options).await?;
+        return Ok(RestoreStatus::Unfinished { target_id });
+    }
+    if let Err(error) = checked {
+        session.print(&format!("  {error}"));
+    }
+    Ok(RestoreStatus::NotStarted)
+}
+
+fn check_name(job: &Job<'_>) -> anyhow::Result<()> {
+    let (name, first) = (&job.topic.name, job.topic.id);
+    if let Some(second) = job.competitor {
+        bail!("The bucket has several topics named {name}, such as {first} and {second}. Select one with --topic-id.");
+    }
+    Ok(())
+}
+
+fn parse_lineage(text: &str) -> Result<(Option<i32>, usize), String> {
+    let (partition, number) = text
+        .split_once(':')
+        .map_or((None, text), |(partition, number)| (Some(partition), number));
+    match (partition.map(str::parse::<i32>).transpose(), number.parse::<usize>()) {
+        (Ok(partition), Ok(number @ 1..)) => Ok((partition, number)),
+        _ => Err("expected a lineage's number from the listing, such as 2, or 0:2 for partition 0".to_owned()),
+    }
+}
