@@ -61,6 +61,7 @@ const LEVELS: &[(&str, u8, bool)] = &[
     ("klamm-sim", 14, false),
     ("klamm-compat", 14, false),
     ("klamm-bench", 14, false),
+    ("klamm-kubernetes-check", 14, false),
     ("xtask", 14, false),
 ];
 

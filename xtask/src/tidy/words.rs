@@ -70,7 +70,7 @@ const BANS: &[Ban] = &[
     Ban {
         word: "thread::sleep",
         replacement: "klamm_io::time::sleep",
-        allowed_in: &["io", "testkit", "compat", "bench", "xtask"],
+        allowed_in: &["io", "testkit", "kubernetes-check", "compat", "bench", "xtask"],
         allowed_in_tests: false,
     },
     Ban {

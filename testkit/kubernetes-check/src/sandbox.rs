@@ -135,7 +135,7 @@ impl Sandbox {
 
     /// Returns a command that runs in the sandbox. All wrappers replace themselves, so signals reach the program.
     pub(super) fn command(&self, words: &[impl AsRef<str>]) -> Command {
-        let mut command = command::new("nsenter");
+        let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/{}", self.name));
         command
             .args(["chroot", &format!("--userspec={USER}:{USER}")])
@@ -167,7 +167,7 @@ fn ip(arguments: &str) -> Result<()> {
 
 fn bind(source: &Path, target: &Path, mode: &str) -> Result<()> {
     command::capture(
-        command::new("mount")
+        Command::new("mount")
             .args(["--bind", "-o", mode])
             .arg(source)
             .arg(target),

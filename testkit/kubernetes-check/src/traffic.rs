@@ -10,7 +10,6 @@ use serde_json::Value;
 
 use super::kubelet::Kubelet;
 use super::{Process, scratch};
-use crate::command;
 
 pub(super) struct Client {
     klamm: PathBuf,
@@ -77,7 +76,7 @@ impl Client {
     }
 
     fn command(&self, line: &str) -> Command {
-        let (mut klamm, mut words) = (command::new(&self.klamm), line.split_whitespace());
+        let (mut klamm, mut words) = (Command::new(&self.klamm), line.split_whitespace());
         klamm.args(words.next()).args(&self.connection).args(words);
         klamm
     }

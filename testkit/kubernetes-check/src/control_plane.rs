@@ -1,6 +1,7 @@
 //! Runs etcd, kube-apiserver and kube-controller-manager on the loopback interface, and sends requests to the API.
 
 use std::fs;
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -157,7 +158,7 @@ impl ControlPlane {
 
 /// Returns a command that prints the response body, and fails if the status is 400 or higher.
 pub(super) fn curl(url: &str) -> std::process::Command {
-    let mut curl = command::new("curl");
+    let mut curl = Command::new("curl");
     curl.args([
         "--disable",
         "--silent",

@@ -18,7 +18,8 @@ use crate::command;
 pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
     let chart = plane.programs.chart.display();
     for values in ["", SECURED, LOAD_BALANCER] {
-        command::execute(&mut helm(plane, &format!("lint --strict {chart} {values}")))?;
+        let status = helm(plane, &format!("lint --strict {chart} {values}")).status()?;
+        ensure!(status.success(), "`helm lint {values}` failed ({status})");
     }
     let manifests = command::capture(&mut helm(plane, &format!("template {chart}")))?;
     ensure!(

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::Result;
 
@@ -30,7 +31,7 @@ impl Certificate {
 
     fn create(name: &str, subject: &str, options: &[&str]) -> Result<Self> {
         let [certificate, key] = ["crt", "key"].map(|extension| scratch(&format!("{name}.{extension}")));
-        let mut openssl = command::new("openssl");
+        let mut openssl = Command::new("openssl");
         openssl.args("req -x509 -newkey rsa:2048 -nodes -days 2 -subj".split(' '));
         openssl.arg(subject).args(options);
         command::capture(openssl.arg("-out").arg(&certificate).arg("-keyout").arg(&key))?;
