@@ -2,8 +2,8 @@
 
 use klamm_client::{ClientError, Connection};
 use klamm_protocol::ApiKey;
-use klamm_protocol::messages::end_quorum_epoch_request::{self, EndQuorumEpochRequest, LeaderEndpoint};
-use klamm_protocol::messages::end_quorum_epoch_response::{self, EndQuorumEpochResponse, NodeEndpoint};
+use klamm_protocol::messages::end_quorum_epoch_request::{self, EndQuorumEpochRequest};
+use klamm_protocol::messages::end_quorum_epoch_response::{self, EndQuorumEpochResponse};
 use klamm_raft::message::{self, Reply, Request, Response};
 use klamm_raft::{Endpoint, ReplicaKey};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId};
@@ -32,12 +32,6 @@ pub(super) async fn send(
             .collect(),
         ..Default::default()
     };
-    let endpoints = request.leader_endpoints.iter().map(|endpoint| LeaderEndpoint {
-        name: endpoint.listener.clone(),
-        host: endpoint.host.clone(),
-        port: endpoint.port,
-        ..Default::default()
-    });
     let wire = EndQuorumEpochRequest {
         cluster_id: Some(sender.cluster_id.clone()),
         topics: vec![end_quorum_epoch_request::TopicData {
@@ -45,23 +39,15 @@ pub(super) async fn send(
             partitions: vec![partition],
             ..Default::default()
         }],
-        leader_endpoints: endpoints.collect(),
+        leader_endpoints: to_listeners!(end_quorum_epoch_request::LeaderEndpoint, request.leader_endpoints),
         ..Default::default()
     };
     let response = connection.send(&wire).await?;
     ClientError::check(response.error_code, None)?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.ok_or_else(|| super::missing_partition_error(ApiKey::EndQuorumEpoch))?;
-    let endpoints = response
-        .node_endpoints
-        .iter()
-        .map(|node| (node.node_id, node.host.clone(), node.port));
-    Ok(Response::EndQuorumEpoch(super::common_fields(
-        partition.error_code,
-        partition.leader_id,
-        partition.leader_epoch,
-        super::find_leader_endpoint(partition.leader_id, &sender.listener, endpoints),
-    )))
+    let common = read_common_fields!(response, partition, partition, sender);
+    Ok(Response::EndQuorumEpoch(common))
 }
 
 impl QuorumHandle {
@@ -72,36 +58,14 @@ impl QuorumHandle {
         request: EndQuorumEpochRequest,
     ) -> EndQuorumEpochResponse {
         let Some(decoded) = from_wire(&request) else {
-            return error_response(ErrorCode::INVALID_REQUEST);
+            return error_response!(EndQuorumEpochResponse, ErrorCode::INVALID_REQUEST);
         };
         let result = self.request(request.cluster_id, Request::EndQuorumEpoch(decoded)).await;
         let reply = result.map(|result| result.reply);
         let Some(Reply::EndQuorumEpoch(common)) = &reply else {
-            return error_response(super::top_level_error(reply.as_ref()));
+            return error_response!(EndQuorumEpochResponse, super::top_level_error(reply.as_ref()));
         };
-        let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
-        let partition = end_quorum_epoch_response::PartitionData {
-            partition_index: METADATA_PARTITION,
-            error_code: common.error.0,
-            leader_id,
-            leader_epoch,
-            ..Default::default()
-        };
-        let endpoint = super::leader_endpoint(common, origin, ENDPOINTS_SINCE).map(|(id, endpoint)| NodeEndpoint {
-            node_id: id.0,
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-            ..Default::default()
-        });
-        EndQuorumEpochResponse {
-            topics: vec![end_quorum_epoch_response::TopicData {
-                topic_name: METADATA_TOPIC.to_owned(),
-                partitions: vec![partition],
-                ..Default::default()
-            }],
-            node_endpoints: endpoint.into_iter().collect(),
-            ..Default::default()
-        }
+        election_response!(end_quorum_epoch_response::EndQuorumEpochResponse, common, origin)
     }
 }
 
@@ -109,10 +73,6 @@ fn from_wire(request: &EndQuorumEpochRequest) -> Option<message::EndQuorumEpochR
     let topic = super::only_element(&request.topics)?;
     let partition = super::only_element(&topic.partitions)?;
     let is_metadata = topic.topic_name == METADATA_TOPIC && partition.partition_index == METADATA_PARTITION;
-    let endpoints = request
-        .leader_endpoints
-        .iter()
-        .map(|endpoint| Endpoint::new(&endpoint.name, &endpoint.host, endpoint.port));
     // The request lists successors either by node ID or by replica key, depending on its version. The other list is empty.
     let ids = partition.preferred_successors.iter().map(|id| ReplicaKey {
         id: NodeId(*id),
@@ -124,16 +84,6 @@ fn from_wire(request: &EndQuorumEpochRequest) -> Option<message::EndQuorumEpochR
         leader: NodeId(partition.leader_id),
         epoch: LeaderEpoch(partition.leader_epoch),
         preferred_candidates: ids.chain(keys).collect(),
-        leader_endpoints: endpoints.collect(),
+        leader_endpoints: to_endpoints!(request.leader_endpoints),
     })
 }
-
-fn error_response(error: ErrorCode) -> EndQuorumEpochResponse {
-    EndQuorumEpochResponse {
-        error_code: error.0,
-        ..Default::default()
-    }
-}
-
-/// The first version whose response includes the leader's endpoint.
-const ENDPOINTS_SINCE: i16 = 1;

@@ -148,10 +148,10 @@ impl QuorumHandle {
     /// Handles a Fetch of the metadata log. The response may wait until there is data to fetch.
     pub async fn fetch(&self, origin: &RequestOrigin, request: FetchRequest) -> FetchResponse {
         let Some(decoded) = from_wire(&request) else {
-            return error_response(ErrorCode::INVALID_REQUEST);
+            return error_response!(FetchResponse, ErrorCode::INVALID_REQUEST);
         };
         let Some(result) = self.request(request.cluster_id, Request::Fetch(decoded)).await else {
-            return error_response(ErrorCode::BROKER_NOT_AVAILABLE);
+            return error_response!(FetchResponse, ErrorCode::BROKER_NOT_AVAILABLE);
         };
         let Reply::Fetch {
             common,
@@ -160,7 +160,7 @@ impl QuorumHandle {
             content,
         } = &result.reply
         else {
-            return error_response(super::top_level_error(Some(&result.reply)));
+            return error_response!(FetchResponse, super::top_level_error(Some(&result.reply)));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let mut partition = PartitionData {
@@ -231,13 +231,6 @@ fn from_wire(request: &FetchRequest) -> Option<message::FetchRequest> {
 
 fn offset_and_epoch(offset: i64, epoch: i32) -> OffsetAndEpoch {
     OffsetAndEpoch::new(Offset(offset), LeaderEpoch(epoch))
-}
-
-fn error_response(error: ErrorCode) -> FetchResponse {
-    FetchResponse {
-        error_code: error.0,
-        ..Default::default()
-    }
 }
 
 /// The first version that carries the replica id in `ReplicaState` (KIP-903).

@@ -22,17 +22,7 @@ pub(super) async fn send(
     ClientError::check(response.error_code, None)?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.ok_or_else(|| super::missing_partition_error(ApiKey::FetchSnapshot))?;
-    let leader = &partition.current_leader;
-    let endpoints = response
-        .node_endpoints
-        .iter()
-        .map(|node| (node.node_id, node.host.clone(), node.port));
-    let common = super::common_fields(
-        partition.error_code,
-        leader.leader_id,
-        leader.leader_epoch,
-        super::find_leader_endpoint(leader.leader_id, &sender.listener, endpoints),
-    );
+    let common = read_common_fields!(response, partition, partition.current_leader, sender);
     let bytes = match &partition.unaligned_records {
         Records::Bytes(bytes) => bytes.clone(),
         Records::External { .. } => Bytes::new(),
@@ -84,10 +74,10 @@ impl QuorumHandle {
             Err(response) => return *response,
         };
         let Some(result) = self.request(request.cluster_id, Request::FetchSnapshot(decoded)).await else {
-            return error_response(ErrorCode::BROKER_NOT_AVAILABLE);
+            return error_response!(FetchSnapshotResponse, ErrorCode::BROKER_NOT_AVAILABLE);
         };
         let Reply::FetchSnapshot { common, chunk } = &result.reply else {
-            return error_response(super::top_level_error(Some(&result.reply)));
+            return error_response!(FetchSnapshotResponse, super::top_level_error(Some(&result.reply)));
         };
         let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
         let mut partition = fetch_snapshot_response::PartitionSnapshot {
@@ -135,7 +125,7 @@ fn set_chunk(partition: &mut fetch_snapshot_response::PartitionSnapshot, chunk: 
 /// Converts the wire request. Unlike the other quorum APIs, FetchSnapshot reports an unknown partition as a partition-level
 /// error.
 fn from_wire(request: &FetchSnapshotRequest) -> Result<message::FetchSnapshotRequest, Box<FetchSnapshotResponse>> {
-    let invalid = || Box::new(error_response(ErrorCode::INVALID_REQUEST));
+    let invalid = || Box::new(error_response!(FetchSnapshotResponse, ErrorCode::INVALID_REQUEST));
     let [topic] = request.topics.as_slice() else {
         return Err(invalid());
     };
@@ -167,13 +157,6 @@ fn from_wire(request: &FetchSnapshotRequest) -> Result<message::FetchSnapshotReq
         position: partition.position,
         max_bytes: request.max_bytes,
     })
-}
-
-fn error_response(error: ErrorCode) -> FetchSnapshotResponse {
-    FetchSnapshotResponse {
-        error_code: error.0,
-        ..Default::default()
-    }
 }
 
 /// The first version whose response includes the leader's endpoint.

@@ -2,6 +2,9 @@
 //!
 //! The only partition is `__cluster_metadata-0`. A request for any other is rejected as a whole.
 
+#[macro_use]
+mod conversions;
+
 mod begin_quorum_epoch;
 mod end_quorum_epoch;
 mod fetch;

@@ -4,7 +4,7 @@
 use klamm_client::{ClientError, Connection};
 use klamm_protocol::ApiKey;
 use klamm_protocol::messages::vote_request::{self, VoteRequest};
-use klamm_protocol::messages::vote_response::{self, NodeEndpoint, VoteResponse};
+use klamm_protocol::messages::vote_response::{self, VoteResponse};
 use klamm_raft::message::{self, Reply, Request, Response};
 use klamm_raft::{OffsetAndEpoch, ReplicaKey};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -51,56 +51,23 @@ pub(super) async fn send(
     ClientError::check(response.error_code, None)?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.ok_or_else(|| super::missing_partition_error(ApiKey::Vote))?;
-    let endpoints = response
-        .node_endpoints
-        .iter()
-        .map(|node| (node.node_id, node.host.clone(), node.port));
-    Ok(Response::Vote {
-        common: super::common_fields(
-            partition.error_code,
-            partition.leader_id,
-            partition.leader_epoch,
-            super::find_leader_endpoint(partition.leader_id, &sender.listener, endpoints),
-        ),
-        is_granted: partition.vote_granted,
-    })
+    let common = read_common_fields!(response, partition, partition, sender);
+    let is_granted = partition.vote_granted;
+    Ok(Response::Vote { common, is_granted })
 }
 
 impl QuorumHandle {
     /// Handles a Vote request.
     pub async fn vote(&self, origin: &RequestOrigin, request: VoteRequest) -> VoteResponse {
         let Some(decoded) = from_wire(&request) else {
-            return error_response(ErrorCode::INVALID_REQUEST);
+            return error_response!(VoteResponse, ErrorCode::INVALID_REQUEST);
         };
         let result = self.request(request.cluster_id, Request::Vote(decoded)).await;
         let reply = result.map(|result| result.reply);
         let Some(Reply::Vote { common, is_granted }) = &reply else {
-            return error_response(super::top_level_error(reply.as_ref()));
+            return error_response!(VoteResponse, super::top_level_error(reply.as_ref()));
         };
-        let (leader_id, leader_epoch) = super::leader_id_and_epoch(common);
-        let partition = vote_response::PartitionData {
-            partition_index: METADATA_PARTITION,
-            error_code: common.error.0,
-            leader_id,
-            leader_epoch,
-            vote_granted: *is_granted,
-            ..Default::default()
-        };
-        let endpoint = super::leader_endpoint(common, origin, ENDPOINTS_SINCE).map(|(id, endpoint)| NodeEndpoint {
-            node_id: id.0,
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-            ..Default::default()
-        });
-        VoteResponse {
-            topics: vec![vote_response::TopicData {
-                topic_name: METADATA_TOPIC.to_owned(),
-                partitions: vec![partition],
-                ..Default::default()
-            }],
-            node_endpoints: endpoint.into_iter().collect(),
-            ..Default::default()
-        }
+        election_response!(vote_response::VoteResponse, common, origin, vote_granted: *is_granted)
     }
 }
 
@@ -117,14 +84,4 @@ fn from_wire(request: &VoteRequest) -> Option<message::VoteRequest> {
     })
 }
 
-fn error_response(error: ErrorCode) -> VoteResponse {
-    VoteResponse {
-        error_code: error.0,
-        ..Default::default()
-    }
-}
-
 const PRE_VOTE_SINCE: i16 = 2;
-
-/// The first version whose response includes the leader's endpoint.
-const ENDPOINTS_SINCE: i16 = 1;

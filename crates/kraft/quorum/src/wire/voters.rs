@@ -20,20 +20,11 @@ pub(super) async fn send_add_voter(
     sender: &Sender,
     request: &message::AddVoterRequest,
 ) -> Result<Response, ClientError> {
-    let listeners = request
-        .endpoints
-        .iter()
-        .map(|endpoint| add_raft_voter_request::Listener {
-            name: endpoint.listener.clone(),
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-            ..Default::default()
-        });
     let wire = AddRaftVoterRequest {
         cluster_id: Some(sender.cluster_id.clone()),
         voter_id: request.voter.id.0,
         voter_directory_id: request.voter.directory_id_or_zero(),
-        listeners: listeners.collect(),
+        listeners: to_listeners!(add_raft_voter_request::Listener, request.endpoints),
         ack_when_committed: request.ack_when_committed,
         ..Default::default()
     };
@@ -61,21 +52,12 @@ pub(super) async fn send_update_voter(
     sender: &Sender,
     request: &message::UpdateVoterRequest,
 ) -> Result<Response, ClientError> {
-    let listeners = request
-        .endpoints
-        .iter()
-        .map(|endpoint| update_raft_voter_request::Listener {
-            name: endpoint.listener.clone(),
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-            ..Default::default()
-        });
     let wire = UpdateRaftVoterRequest {
         cluster_id: Some(sender.cluster_id.clone()),
         current_leader_epoch: request.epoch.0,
         voter_id: request.voter.id.0,
         voter_directory_id: request.voter.directory_id_or_zero(),
-        listeners: listeners.collect(),
+        listeners: to_listeners!(update_raft_voter_request::Listener, request.endpoints),
         kraft_version_feature: update_raft_voter_request::KRaftVersionFeature {
             min_supported_version: request.kraft_versions.min,
             max_supported_version: request.kraft_versions.max,
@@ -118,13 +100,9 @@ pub(super) async fn send_api_versions(connection: &Connection) -> Result<Respons
 
 impl QuorumHandle {
     pub async fn add_raft_voter(&self, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
-        let endpoints = request
-            .listeners
-            .into_iter()
-            .map(|listener| Endpoint::new(listener.name, listener.host, listener.port));
         let decoded = Request::AddVoter(message::AddVoterRequest {
             voter: ReplicaKey::new(NodeId(request.voter_id), request.voter_directory_id),
-            endpoints: endpoints.collect(),
+            endpoints: to_endpoints!(request.listeners),
             ack_when_committed: request.ack_when_committed,
         });
         let change = self.change_voters(request.cluster_id, decoded).await;
@@ -162,15 +140,11 @@ impl QuorumHandle {
         origin: &RequestOrigin,
         request: UpdateRaftVoterRequest,
     ) -> UpdateRaftVoterResponse {
-        let endpoints = request
-            .listeners
-            .into_iter()
-            .map(|endpoint| Endpoint::new(endpoint.name, endpoint.host, endpoint.port));
         let versions = &request.kraft_version_feature;
         let decoded = Request::UpdateVoter(message::UpdateVoterRequest {
             epoch: LeaderEpoch(request.current_leader_epoch),
             voter: ReplicaKey::new(NodeId(request.voter_id), request.voter_directory_id),
-            endpoints: endpoints.collect(),
+            endpoints: to_endpoints!(request.listeners),
             kraft_versions: VersionRange {
                 min: versions.min_supported_version,
                 max: versions.max_supported_version,
@@ -182,10 +156,7 @@ impl QuorumHandle {
             .map(|result| result.reply);
         match &reply {
             Some(Reply::UpdateVoter(common)) => update_voter_response(common, origin),
-            _ => UpdateRaftVoterResponse {
-                error_code: super::top_level_error(reply.as_ref()).0,
-                ..Default::default()
-            },
+            _ => error_response!(UpdateRaftVoterResponse, super::top_level_error(reply.as_ref())),
         }
     }
 }
