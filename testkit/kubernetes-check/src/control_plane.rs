@@ -157,7 +157,7 @@ impl ControlPlane {
 }
 
 /// Returns a command that prints the response body, and fails if the status is 400 or higher.
-pub(super) fn curl(url: &str) -> std::process::Command {
+pub(super) fn curl(url: &str) -> Command {
     let mut curl = Command::new("curl");
     curl.args([
         "--disable",

@@ -1,8 +1,8 @@
 //! The project's Rust files according to git: tracked, or untracked and not ignored.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use crate::{command, root};
+use crate::{root, workspace};
 
 pub(crate) struct Source {
     /// The path relative to the workspace's root.
@@ -12,22 +12,10 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn all() -> Result<Vec<Self>> {
-        let listed = command::output(
-            "git",
-            &["ls-files", "--cached", "--others", "--exclude-standard", "*.rs"],
-        )?;
-        let mut paths: Vec<&str> = listed.lines().collect();
-        paths.sort_unstable();
-        paths.dedup();
         let mut sources = Vec::new();
-        for path in paths {
-            // Skip a file that cannot be read, because git still lists a deleted file until the deletion is committed.
-            if let Ok(text) = std::fs::read_to_string(root().join(path)) {
-                sources.push(Self {
-                    path: path.to_owned(),
-                    text,
-                });
-            }
+        for path in workspace::files()?.into_iter().filter(|path| path.ends_with(".rs")) {
+            let text = std::fs::read_to_string(root().join(&path)).with_context(|| format!("cannot read {path}"))?;
+            sources.push(Self { path, text });
         }
         Ok(sources)
     }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use super::Context;
+use super::{Context, decode};
 use crate::codegen::names::field_name;
 use crate::codegen::schema::{Field, Message, Struct, Type};
 
@@ -73,16 +73,7 @@ fn declaration(out: &mut String, message: &Message, structure: &Struct) {
 
 fn implementation(out: &mut String, context: &Context<'_>) {
     let name = &context.structure.name;
-    let known = context.structure.versions;
-    let mut body = String::new();
-    for field in context.structure.fields.iter().filter(|field| field.tag.is_none()) {
-        let read = statement(context, field);
-        let _ = match field.versions.condition(known) {
-            None => writeln!(body, "{read}"),
-            Some(condition) => writeln!(body, "if {condition} {{ {read} }}"),
-        };
-    }
-    body += &tags(context);
+    let body = decode::untagged_fields(context, expression) + &tags(context);
     let defaults: String = context
         .structure
         .fields
@@ -107,32 +98,16 @@ fn default(field: &Field) -> String {
     }
 }
 
-fn statement(context: &Context<'_>, field: &Field) -> String {
-    let name = field_name(&field.name);
+fn expression(context: &Context<'_>, field: &Field) -> String {
     let path = context.path(field);
     let flexible = context.flexible_argument(field);
-    let value = match &field.ty {
+    match &field.ty {
         Type::Scalar("Uuid", _) => "d.uuid()?".to_owned(),
         Type::Scalar(method, _) => format!("d.{method}()?"),
         Type::String => format!("d.borrowed_string({flexible})?"),
         Type::Bytes | Type::Records => format!("d.borrowed_bytes({flexible})?"),
         Type::Struct(inner) => format!("{}::read(d, version)?", borrowed_name(context.message, inner)),
         Type::Array(element) => array(context, element, flexible, &path),
-    };
-    let can_be_null = !matches!(field.ty, Type::Scalar(..) | Type::Struct(_));
-    if !field.is_nullable() && can_be_null {
-        return format!("value.{name} = required({value}, {path})?;");
-    }
-    match field
-        .nullable
-        .negated_condition(field.versions.intersect(context.structure.versions))
-    {
-        Some(condition) if field.is_nullable() => format!(
-            "value.{name} = {value}; if {condition} && value.{name}.is_none() {{
-                return Err(DecodeError::Null {{ field: {path} }});
-            }}"
-        ),
-        _ => format!("value.{name} = {value};"),
     }
 }
 
@@ -159,24 +134,7 @@ fn tags(context: &Context<'_>) -> String {
     if !context.has_tags() {
         return String::new();
     }
-    let flexible = context.message.flexible.intersect(context.structure.versions);
-    let mut arms = String::new();
-    for field in context.tagged() {
-        let tag = field.tag.unwrap_or_default();
-        let guard = field
-            .versions
-            .condition(flexible)
-            .map(|c| format!(" if {c}"))
-            .unwrap_or_default();
-        let _ = writeln!(arms, "{tag}{guard} => {{ {} }}", statement(context, field));
-        if !guard.is_empty() {
-            let name = &context.structure.name;
-            let _ = writeln!(
-                arms,
-                "{tag} => return Err(DecodeError::InvalidTag {{ message: \"{name}\", tag, version }}),"
-            );
-        }
-    }
+    let arms = decode::tag_arms(context, expression);
     let body = if arms.is_empty() {
         "for _ in 0..d.tags_count()? { let (_, size) = d.tag()?; d.raw(size)?; }".to_owned()
     } else {

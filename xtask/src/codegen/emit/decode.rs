@@ -6,20 +6,27 @@ use super::Context;
 use crate::codegen::names::field_name;
 use crate::codegen::schema::{Field, Type};
 
+/// A function that returns the expression that decodes a field.
+type FieldExpression = fn(&Context<'_>, &Field) -> String;
+
 pub(crate) fn body(context: &Context<'_>) -> String {
+    untagged_fields(context, expression) + &tags(context)
+}
+
+pub(super) fn untagged_fields(context: &Context<'_>, expression: FieldExpression) -> String {
     let mut out = String::new();
     let known = context.structure.versions;
     for field in context.structure.fields.iter().filter(|field| field.tag.is_none()) {
-        let statement = statement(context, field);
+        let statement = statement(context, field, expression);
         let _ = match field.versions.condition(known) {
             None => writeln!(out, "{statement}"),
             Some(condition) => writeln!(out, "if {condition} {{ {statement} }}"),
         };
     }
-    out + &tags(context)
+    out
 }
 
-fn statement(context: &Context<'_>, field: &Field) -> String {
+fn statement(context: &Context<'_>, field: &Field, expression: FieldExpression) -> String {
     let name = field_name(&field.name);
     let path = context.path(field);
     let value = expression(context, field);
@@ -69,33 +76,39 @@ fn tags(context: &Context<'_>) -> String {
     if !context.has_tags() {
         return String::new();
     }
-    let tagged = context.tagged();
     let mut out = String::new();
-    if tagged.is_empty() {
+    if context.tagged().is_empty() {
         out += "d.unknown_tags(&mut value.unknown_tagged_fields)?;";
     } else {
-        let flexible = context.message.flexible.intersect(context.structure.versions);
         out += "for _ in 0..d.tags_count()? { let (tag, size) = d.tag()?; match tag {";
-        for field in tagged {
-            let tag = field.tag.unwrap_or_default();
-            let guard = field
-                .versions
-                .condition(flexible)
-                .map(|c| format!(" if {c}"))
-                .unwrap_or_default();
-            let _ = writeln!(out, "{tag}{guard} => {{ {} }}", statement(context, field));
-            if !guard.is_empty() {
-                let name = &context.structure.name;
-                let _ = writeln!(
-                    out,
-                    "{tag} => return Err(DecodeError::InvalidTag {{ message: \"{name}\", tag, version }}),"
-                );
-            }
-        }
+        out += &tag_arms(context, expression);
         out += "_ => d.unknown_tag(tag, size, &mut value.unknown_tagged_fields)?, } }";
     }
     if context.flexible() == "true" {
         return out;
     }
     format!("if flexible {{ {out} }}\n")
+}
+
+/// Returns the `match` arms that decode the known tagged fields.
+pub(super) fn tag_arms(context: &Context<'_>, expression: FieldExpression) -> String {
+    let flexible = context.message.flexible.intersect(context.structure.versions);
+    let mut out = String::new();
+    for field in context.tagged() {
+        let tag = field.tag.unwrap_or_default();
+        let guard = field
+            .versions
+            .condition(flexible)
+            .map(|c| format!(" if {c}"))
+            .unwrap_or_default();
+        let _ = writeln!(out, "{tag}{guard} => {{ {} }}", statement(context, field, expression));
+        if !guard.is_empty() {
+            let name = &context.structure.name;
+            let _ = writeln!(
+                out,
+                "{tag} => return Err(DecodeError::InvalidTag {{ message: \"{name}\", tag, version }}),"
+            );
+        }
+    }
+    out
 }
