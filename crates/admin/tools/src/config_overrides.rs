@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, ClientError, Target, resource_type};
+use klamm_client::{Admin, ClientError, Target, requests, resource_type};
 use klamm_config::ConfigSource;
-use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use klamm_types::ErrorCode;
 
@@ -50,16 +49,7 @@ async fn describe_each<T>(
     let groups = names.chunk_by(|_, next| !is_broker || next.is_empty());
     for names in groups.flat_map(|group| group.chunks(RESOURCES_PER_REQUEST_MAX)) {
         let broker = names.first().filter(|_| is_broker).and_then(|name| name.parse().ok());
-        let resource = |name: &&str| DescribeConfigsResource {
-            resource_type: kind,
-            resource_name: (*name).to_owned(),
-            configuration_keys: key.map(|key| vec![key.to_owned()]),
-            ..Default::default()
-        };
-        let request = DescribeConfigsRequest {
-            resources: names.iter().map(resource).collect(),
-            ..Default::default()
-        };
+        let request = requests::describe_configs(kind, names, key.as_ref().map(std::slice::from_ref));
         let target = broker.map_or(Target::Any, Target::Node);
         let response = admin
             .call("describeConfigs", target, &request, |_| ErrorCode::NONE)

@@ -1,11 +1,8 @@
 //! Reads and changes the dynamic configs of topics and brokers.
 
-use klamm_client::{ClientError, resource_type};
-use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use klamm_client::{ClientError, requests, resource_type};
 use klamm_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use klamm_types::ErrorCode;
 
@@ -44,11 +41,8 @@ pub(crate) fn set_or_delete(key: &str, value: Option<&str>) -> AlterableConfig {
 
 impl BrokerConfigs {
     pub(crate) async fn read(cluster: &Cluster, broker: i32, keys: &[&str]) -> Result<Self, ClientError> {
-        let request = DescribeConfigsRequest {
-            resources: vec![resource(resource_type::BROKER, &broker.to_string(), Some(keys))],
-            include_synonyms: true,
-            ..Default::default()
-        };
+        let mut request = requests::describe_configs(resource_type::BROKER, &[broker.to_string().as_str()], Some(keys));
+        request.include_synonyms = true;
         only_result(cluster.send(broker, &request).await?.results).map(Self)
     }
 
@@ -85,10 +79,7 @@ impl BrokerConfigs {
 
 /// Returns the names of the cluster-wide dynamic configs.
 pub(crate) async fn read_default_keys(cluster: &Cluster) -> Result<Vec<String>, ClientError> {
-    let request = DescribeConfigsRequest {
-        resources: vec![resource(resource_type::BROKER, "", None)],
-        ..Default::default()
-    };
+    let request = requests::describe_configs(resource_type::BROKER, &[""], None);
     let entries = only_result(cluster.send_any(&request, no_error).await?.results)?;
     Ok(entries.into_iter().map(|entry| entry.name).collect())
 }
@@ -101,13 +92,7 @@ pub(crate) async fn read_topics(
 ) -> Result<Vec<DescribeConfigsResult>, ClientError> {
     let mut results = Vec::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let request = DescribeConfigsRequest {
-            resources: topics
-                .iter()
-                .map(|topic| resource(resource_type::TOPIC, topic, Some(keys)))
-                .collect(),
-            ..Default::default()
-        };
+        let request = requests::describe_configs(resource_type::TOPIC, topics, Some(keys));
         for result in cluster.send_any(&request, no_error).await?.results {
             if result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
                 check(
@@ -130,7 +115,7 @@ pub(crate) async fn alter_broker(
 ) -> Result<(), ClientError> {
     let cordon = klamm_config::keys::CORDONED_LOG_DIRS.name();
     let changes_cordon = configs.iter().any(|config| config.name == cordon);
-    let request = alter_request(resource_type::BROKER, vec![(broker.to_string(), configs)]);
+    let request = requests::alter_configs(resource_type::BROKER, vec![(broker.to_string(), configs)]);
     let mut outcome = check_altered(&cluster.send(broker, &request).await?, "broker ");
     // A broker rejects every change while its stored cordon names a directory that was removed from `log.dirs`.
     if let Err(ClientError::Code {
@@ -149,7 +134,7 @@ pub(crate) async fn alter_broker(
 
 /// Changes the cluster-wide dynamic configs atomically.
 pub(crate) async fn alter_defaults(cluster: &Cluster, configs: Vec<AlterableConfig>) -> Result<(), ClientError> {
-    let request = alter_request(resource_type::BROKER, vec![(String::new(), configs)]);
+    let request = requests::alter_configs(resource_type::BROKER, vec![(String::new(), configs)]);
     check_altered(&cluster.send_any(&request, retriable_error).await?, "all brokers")
 }
 
@@ -160,40 +145,16 @@ pub(crate) async fn alter_topics(
 ) -> Result<(), ClientError> {
     let mut errors = Vec::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let request = alter_request(resource_type::TOPIC, topics.to_vec());
+        let request = requests::alter_configs(resource_type::TOPIC, topics.to_vec());
         errors.extend(check_altered(&cluster.send_any(&request, retriable_error).await?, "topic ").err());
     }
     combine_errors(errors)
-}
-
-fn resource(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
-    DescribeConfigsResource {
-        resource_type,
-        resource_name: name.to_owned(),
-        configuration_keys: keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect()),
-        ..Default::default()
-    }
 }
 
 fn only_result(results: Vec<DescribeConfigsResult>) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
     let result = results.into_iter().next().ok_or(ClientError::Closed)?;
     check(result.error_code, &result.error_message, "describe the broker configs")?;
     Ok(result.configs)
-}
-
-fn alter_request(resource_type: i8, resources: Vec<(String, Vec<AlterableConfig>)>) -> IncrementalAlterConfigsRequest {
-    let resources = resources
-        .into_iter()
-        .map(|(resource_name, configs)| AlterConfigsResource {
-            resource_type,
-            resource_name,
-            configs,
-            ..Default::default()
-        });
-    IncrementalAlterConfigsRequest {
-        resources: resources.collect(),
-        ..Default::default()
-    }
 }
 
 /// Returns an error that shows that the entry broker cannot reach the controller, if the response has one.

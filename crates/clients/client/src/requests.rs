@@ -4,8 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use klamm_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use klamm_protocol::messages::elect_leaders_request::TopicPartitions;
+use klamm_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use klamm_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
 use klamm_protocol::messages::{
@@ -25,6 +29,38 @@ pub fn metadata(names: Option<impl IntoIterator<Item = impl AsRef<str>>>, create
     MetadataRequest {
         topics: names.map(|names| names.into_iter().map(|name| topic(name.as_ref())).collect()),
         allow_auto_topic_creation: creates_topics,
+        ..Default::default()
+    }
+}
+
+/// Requests `keys` of the named resources, or all their keys if it is `None`.
+pub fn describe_configs(resource_type: i8, names: &[&str], keys: Option<&[&str]>) -> DescribeConfigsRequest {
+    let resources = names.iter().map(|name| DescribeConfigsResource {
+        resource_type,
+        resource_name: (*name).to_owned(),
+        configuration_keys: keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect()),
+        ..Default::default()
+    });
+    DescribeConfigsRequest {
+        resources: resources.collect(),
+        ..Default::default()
+    }
+}
+
+pub fn alter_configs(
+    resource_type: i8,
+    resources: Vec<(String, Vec<AlterableConfig>)>,
+) -> IncrementalAlterConfigsRequest {
+    let resources = resources
+        .into_iter()
+        .map(|(resource_name, configs)| AlterConfigsResource {
+            resource_type,
+            resource_name,
+            configs,
+            ..Default::default()
+        });
+    IncrementalAlterConfigsRequest {
+        resources: resources.collect(),
         ..Default::default()
     }
 }

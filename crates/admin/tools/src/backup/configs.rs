@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, ClientError, Target, resource_type};
+use klamm_client::{Admin, ClientError, Target, requests, resource_type};
 use klamm_config::keys::{BALANCER_STATE_PREFIX, MIN_INSYNC_REPLICAS};
 use klamm_config::{Scope, broker_synonyms, hide_secrets, is_hidden, is_secret_key};
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, IncrementalAlterConfigsResponse,
 };
@@ -270,17 +268,9 @@ async fn set_configs(
         value: Some(value.clone()),
         ..Default::default()
     };
-    let resource = AlterConfigsResource {
-        resource_type: comparison.resource_type,
-        resource_name: comparison.name.to_owned(),
-        configs: changes.iter().map(config).collect(),
-        ..Default::default()
-    };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![resource],
-        validate_only: importer.options.is_dry_run,
-        ..Default::default()
-    };
+    let resource = (comparison.name.to_owned(), changes.iter().map(config).collect());
+    let mut request = requests::alter_configs(comparison.resource_type, vec![resource]);
+    request.validate_only = importer.options.is_dry_run;
     // A broker validates its own configs before it forwards the request.
     let broker = comparison
         .name

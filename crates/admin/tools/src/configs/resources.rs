@@ -6,7 +6,7 @@ use klamm_client::{Admin, ClientError, Target, resource_type};
 use klamm_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use klamm_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use klamm_protocol::messages::list_config_resources_response::ListConfigResourcesResponse;
-use klamm_types::{ErrorCode, InvalidTopicName, validate_topic_name};
+use klamm_types::{ErrorCode, validate_topic_name};
 use serde_json::{Value, json};
 
 use super::Changes;
@@ -151,27 +151,12 @@ fn format_config(config: &DescribeConfigsResourceResult) -> String {
 async fn exists(admin: &Admin, kind: &str, name: &str) -> Result<bool, Failure> {
     Ok(match kind {
         "topics" => {
-            validate_topic_name(name).map_err(|error| Failure::message(invalid_topic_name_message(&error)))?;
+            validate_topic_name(name).map_err(|error| Failure::message(error.to_string()))?;
             list(admin, kind).await?.iter().any(|known| known == name)
         }
         "brokers" | "broker-loggers" if name.is_empty() => true,
         _ => list(admin, kind).await?.iter().any(|known| known == name),
     })
-}
-
-/// Returns the error message of Kafka's `Topic.validate`.
-fn invalid_topic_name_message(error: &InvalidTopicName) -> String {
-    match error {
-        InvalidTopicName::Empty => "Topic name is invalid: the empty string is not allowed".to_owned(),
-        InvalidTopicName::Dots(name) => format!("Topic name is invalid: '{name}' is not allowed"),
-        InvalidTopicName::TooLong(name) => {
-            format!("Topic name is invalid: the length of '{name}' is longer than the max allowed length 249")
-        }
-        InvalidTopicName::Characters(name) => format!(
-            "Topic name is invalid: '{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' \
-             and '-'"
-        ),
-    }
 }
 
 async fn list(admin: &Admin, kind: &str) -> Result<Vec<String>, Failure> {

@@ -1,14 +1,11 @@
 //! Describes and alters the configuration of topics, brokers and other resources.
 
-use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResponse};
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 
 use super::{Admin, AdminTransport, first_error_code, single_result};
-use crate::{ClientError, EndpointKind, Target};
+use crate::{ClientError, EndpointKind, Target, requests};
 
 /// The IDs of Kafka's `ConfigResource.Type`.
 pub mod resource_type {
@@ -27,17 +24,8 @@ impl<T: AdminTransport> Admin<T> {
         name: &str,
         include_synonyms: bool,
     ) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
-        let resource = DescribeConfigsResource {
-            resource_type,
-            resource_name: name.to_owned(),
-            configuration_keys: None,
-            ..Default::default()
-        };
-        let request = DescribeConfigsRequest {
-            resources: vec![resource],
-            include_synonyms,
-            ..Default::default()
-        };
+        let mut request = requests::describe_configs(resource_type, &[name], None);
+        request.include_synonyms = include_synonyms;
         let code = |r: &DescribeConfigsResponse| first_error_code(&r.results, |result| result.error_code);
         let target = config_target(resource_type, name);
         let result = single_result(self.call("describeConfigs", target, &request, code).await?.results)?;
@@ -81,16 +69,7 @@ impl<T: AdminTransport> Admin<T> {
         name: &str,
         configs: Vec<AlterableConfig>,
     ) -> Result<(), ClientError> {
-        let resource = AlterConfigsResource {
-            resource_type,
-            resource_name: name.to_owned(),
-            configs,
-            ..Default::default()
-        };
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![resource],
-            ..Default::default()
-        };
+        let request = requests::alter_configs(resource_type, vec![(name.to_owned(), configs)]);
         let target = match self.client.endpoint_kind() {
             // A log level change must be sent to the affected node. All other config changes go to the active controller,
             // which can apply them even for a stopped broker.
