@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use klamm_io::sim::{SimRandom, Simulation};
 use klamm_io::{Clock, Random, time};
 use klamm_metadata::PartitionRegistration;
@@ -66,7 +67,7 @@ impl Cluster {
                 node.start(random).await
             })
         });
-        let started = join_all(starting.collect()).await;
+        let started = join_all(starting).await;
         started.into_iter().collect()
     }
 
@@ -75,7 +76,7 @@ impl Cluster {
         let stop_kind = self
             .select(indexes)
             .map(|node| -> BoxFuture<'_, ()> { Box::pin(node.stop(stop_kind())) });
-        join_all(stop_kind.collect()).await;
+        join_all(stop_kind).await;
     }
 
     fn select(&mut self, indexes: &[usize]) -> impl Iterator<Item = &mut Server> {
@@ -121,25 +122,6 @@ impl Cluster {
 }
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
-
-/// Runs futures concurrently and returns their outputs in input order.
-async fn join_all<T>(mut running: Vec<BoxFuture<'_, T>>) -> Vec<T> {
-    let mut done: Vec<Option<T>> = running.iter().map(|_| None).collect();
-    poll_fn(|context| {
-        for (future, done) in running.iter_mut().zip(&mut done).filter(|(_, done)| done.is_none()) {
-            if let Poll::Ready(outcome) = future.as_mut().poll(context) {
-                *done = Some(outcome);
-            }
-        }
-        if done.iter().all(Option::is_some) {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
-    done.into_iter().flatten().collect()
-}
 
 impl Identity {
     fn draw(random: &SimRandom, members: &[Member]) -> Self {

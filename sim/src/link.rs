@@ -9,7 +9,6 @@ use klamm_builders::requests;
 use klamm_client::{ClientError, Connection, ConnectionConfig};
 use klamm_io::Io;
 use klamm_protocol::Request;
-use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_protocol::messages::metadata_response::MetadataResponse;
 use klamm_types::{ErrorCode, NodeId, Uuid};
 
@@ -132,11 +131,7 @@ impl Link {
     /// Returns the leader of a partition, fetching metadata if needed. Returns an arbitrary node if there is no leader.
     pub async fn leader(&mut self, topic: Uuid, partition: i32) -> Result<NodeId, ClientError> {
         if !self.leaders.contains_key(&(topic, partition)) {
-            let request = MetadataRequest {
-                topics: None,
-                allow_auto_topic_creation: false,
-                ..MetadataRequest::default()
-            };
+            let request = klamm_client::requests::metadata(None::<Vec<String>>, false);
             let response = self.call_any(&request).await?;
             self.cache_leaders(&response);
         }

@@ -174,6 +174,7 @@ impl Swarm {
         properties.extend(compaction_properties(&random.fork("compaction"), brokers));
         let shares = Shares::draw(&random.fork("share groups"));
         properties.extend(shares.properties(&random.fork("share group properties"), brokers));
+        let properties = properties.into_iter().map(|(key, value)| (key.to_owned(), value));
         let faults = Faults::draw(random, log_dirs.len(), members.len());
         let is_lossless = faults.preserve_written_records();
         Self {
@@ -181,7 +182,7 @@ impl Swarm {
             shares: if is_lossless { shares } else { shares.without_groups() },
             members,
             duration: Duration::from_secs(random.between(8, 30)),
-            properties,
+            properties: properties.collect(),
             has_metadata_dir,
             has_dynamic_voters,
             faults,
@@ -289,16 +290,13 @@ impl Shares {
         Self { groups: 0, ..self }
     }
 
-    fn properties(self, random: &SimRandom, brokers: usize) -> Vec<(String, String)> {
-        let properties = [
+    fn properties(self, random: &SimRandom, brokers: usize) -> Vec<(&'static str, String)> {
+        vec![
             ("group.share.min.session.timeout.ms", "1000".to_owned()),
-            ("group.share.session.timeout.ms", random.between(1500, 6000).to_string()),
+            draw_property(random, "group.share.session.timeout.ms", 1500, 6000),
             ("group.share.min.heartbeat.interval.ms", "100".to_owned()),
             ("group.share.heartbeat.interval.ms", "500".to_owned()),
-            (
-                "group.share.assignment.interval.ms",
-                random.between(0, 1000).to_string(),
-            ),
+            draw_property(random, "group.share.assignment.interval.ms", 0, 1000),
             ("group.share.min.record.lock.duration.ms", "1000".to_owned()),
             ("group.share.record.lock.duration.ms", self.lock_ms.to_string()),
             ("group.share.delivery.count.limit", self.delivery_limit.to_string()),
@@ -308,17 +306,9 @@ impl Shares {
             ),
             ("share.coordinator.state.topic.min.isr", "1".to_owned()),
             ("share.coordinator.state.topic.num.partitions", "2".to_owned()),
-            (
-                "share.coordinator.state.topic.prune.interval.ms",
-                random.between(500, 5000).to_string(),
-            ),
-            (
-                "share.coordinator.snapshot.update.records.per.snapshot",
-                random.between(0, 20).to_string(),
-            ),
-        ];
-        let owned = properties.into_iter().map(|(key, value)| (key.to_owned(), value));
-        owned.collect()
+            draw_property(random, "share.coordinator.state.topic.prune.interval.ms", 500, 5000),
+            draw_property(random, "share.coordinator.snapshot.update.records.per.snapshot", 0, 20),
+        ]
     }
 }
 
@@ -354,7 +344,11 @@ fn members([combined, controllers, brokers]: [usize; 3]) -> Vec<Member> {
     (1..).zip(roles).map(member).collect()
 }
 
-fn quorum_property(members: &[Member], has_dynamic_voters: bool) -> (String, String) {
+fn draw_property(random: &SimRandom, key: &'static str, low: u64, high: u64) -> (&'static str, String) {
+    (key, random.between(low, high).to_string())
+}
+
+fn quorum_property(members: &[Member], has_dynamic_voters: bool) -> (&'static str, String) {
     let controllers = members.iter().filter(|member| member.is_controller());
     let controllers = controllers.map(|member| {
         if has_dynamic_voters {
@@ -368,49 +362,34 @@ fn quorum_property(members: &[Member], has_dynamic_voters: bool) -> (String, Str
     } else {
         "controller.quorum.voters"
     };
-    (key.to_owned(), controllers.collect::<Vec<_>>().join(","))
+    (key, controllers.collect::<Vec<_>>().join(","))
 }
 
-fn properties(random: &SimRandom, has_metadata_dir: bool, is_cluster: bool) -> Vec<(String, String)> {
+fn properties(random: &SimRandom, has_metadata_dir: bool, is_cluster: bool) -> Vec<(&'static str, String)> {
     let mut properties: Vec<(&str, String)> = vec![
         ("controller.listener.names", "CONTROLLER".to_owned()),
         ("auto.create.topics.enable", "false".to_owned()),
-        ("log.segment.delete.delay.ms", random.between(0, 3000).to_string()),
-        ("log.retention.check.interval.ms", random.between(500, 5000).to_string()),
-        (
-            "log.flush.offset.checkpoint.interval.ms",
-            random.between(200, 5000).to_string(),
-        ),
-        (
-            "log.flush.start.offset.checkpoint.interval.ms",
-            random.between(200, 5000).to_string(),
-        ),
-        (
-            "replica.high.watermark.checkpoint.interval.ms",
-            random.between(200, 5000).to_string(),
-        ),
-        (
-            "max.incremental.fetch.session.cache.slots",
-            random.between(0, 3).to_string(),
-        ),
-        ("num.network.threads", random.between(1, 3).to_string()),
-        ("offsets.topic.num.partitions", random.between(1, 3).to_string()),
-        ("group.coordinator.threads", random.between(1, 2).to_string()),
+        draw_property(random, "log.segment.delete.delay.ms", 0, 3000),
+        draw_property(random, "log.retention.check.interval.ms", 500, 5000),
+        draw_property(random, "log.flush.offset.checkpoint.interval.ms", 200, 5000),
+        draw_property(random, "log.flush.start.offset.checkpoint.interval.ms", 200, 5000),
+        draw_property(random, "replica.high.watermark.checkpoint.interval.ms", 200, 5000),
+        draw_property(random, "max.incremental.fetch.session.cache.slots", 0, 3),
+        draw_property(random, "num.network.threads", 1, 3),
+        draw_property(random, "offsets.topic.num.partitions", 1, 3),
+        draw_property(random, "group.coordinator.threads", 1, 2),
         ("group.min.session.timeout.ms", "500".to_owned()),
-        ("group.initial.rebalance.delay.ms", random.between(0, 500).to_string()),
+        draw_property(random, "group.initial.rebalance.delay.ms", 0, 500),
     ];
     if has_metadata_dir {
         properties.push(("metadata.log.dir", METADATA_DIR.to_owned()));
     }
     properties.extend(optional_properties(random, is_cluster));
     properties
-        .into_iter()
-        .map(|(key, value)| (key.to_owned(), value))
-        .collect()
 }
 
 /// Returns consumer group settings with short timeouts, so that session expirations and rebalances occur within a run.
-fn consumer_group_properties(random: &SimRandom, session_timeout_ms: u64, policy: &str) -> Vec<(String, String)> {
+fn consumer_group_properties(random: &SimRandom, session_timeout_ms: u64, policy: &str) -> Vec<(&'static str, String)> {
     let mut properties = vec![
         ("group.consumer.min.session.timeout.ms", "1000".to_owned()),
         ("group.consumer.session.timeout.ms", session_timeout_ms.to_string()),
@@ -418,88 +397,71 @@ fn consumer_group_properties(random: &SimRandom, session_timeout_ms: u64, policy
         ("group.consumer.heartbeat.interval.ms", "500".to_owned()),
         ("group.consumer.migration.policy", policy.to_owned()),
         ("group.consumer.regex.refresh.interval.ms", "10000".to_owned()),
-        (
-            "group.consumer.assignment.interval.ms",
-            random.between(0, 1000).to_string(),
-        ),
+        draw_property(random, "group.consumer.assignment.interval.ms", 0, 1000),
     ];
     if random.one_in(2) {
         properties.push(("group.consumer.assignors", "range,uniform".to_owned()));
     }
-    let owned = properties.into_iter().map(|(key, value)| (key.to_owned(), value));
-    owned.collect()
+    properties
 }
 
-fn streams_group_properties(random: &SimRandom, session_timeout_ms: u64) -> Vec<(String, String)> {
-    let properties = [
+fn streams_group_properties(random: &SimRandom, session_timeout_ms: u64) -> Vec<(&'static str, String)> {
+    vec![
         ("group.streams.min.session.timeout.ms", "1000".to_owned()),
         ("group.streams.session.timeout.ms", session_timeout_ms.to_string()),
         ("group.streams.min.heartbeat.interval.ms", "100".to_owned()),
         ("group.streams.heartbeat.interval.ms", "500".to_owned()),
-        (
-            "group.streams.assignment.interval.ms",
-            random.between(0, 1000).to_string(),
-        ),
-        (
-            "group.streams.initial.rebalance.delay.ms",
-            random.between(0, 500).to_string(),
-        ),
-    ];
-    let owned = properties.into_iter().map(|(key, value)| (key.to_owned(), value));
-    owned.collect()
+        draw_property(random, "group.streams.assignment.interval.ms", 0, 1000),
+        draw_property(random, "group.streams.initial.rebalance.delay.ms", 0, 500),
+    ]
 }
 
 /// Returns replication settings with short timeouts, so that ISR changes and broker fencing occur within a run.
-fn replication_properties(random: &SimRandom, brokers: usize) -> Vec<(String, String)> {
+fn replication_properties(random: &SimRandom, brokers: usize) -> Vec<(&'static str, String)> {
     let (factor, session_ms) = (brokers.min(3).to_string(), random.between(1500, 6000));
-    let properties = [
+    vec![
         ("default.replication.factor", factor.clone()),
         ("offsets.topic.replication.factor", factor.clone()),
         ("transaction.state.log.replication.factor", factor),
         ("transaction.state.log.min.isr", "1".to_owned()),
         ("transaction.state.log.num.partitions", "2".to_owned()),
-        ("replica.lag.time.max.ms", random.between(1000, 8000).to_string()),
-        ("replica.fetch.wait.max.ms", random.between(50, 500).to_string()),
-        ("replica.fetch.backoff.ms", random.between(50, 1000).to_string()),
-        ("num.replica.fetchers", random.between(1, 2).to_string()),
+        draw_property(random, "replica.lag.time.max.ms", 1000, 8000),
+        draw_property(random, "replica.fetch.wait.max.ms", 50, 500),
+        draw_property(random, "replica.fetch.backoff.ms", 50, 1000),
+        draw_property(random, "num.replica.fetchers", 1, 2),
         // In half of the runs, partitions get their directories lazily and become idle in share sessions.
         ("klamm.lazy.partition.threshold", (session_ms % 2 * 10_000).to_string()),
         ("broker.session.timeout.ms", session_ms.to_string()),
         ("broker.heartbeat.interval.ms", (session_ms / 4).to_string()),
         ("klamm.self.healing.silence.ms", "2500".to_owned()),
         ("klamm.self.healing.stall.ms", "3000".to_owned()),
-        (
-            "leader.imbalance.check.interval.seconds",
-            random.between(1, 10).to_string(),
-        ),
-    ];
-    let owned = properties.into_iter().map(|(key, value)| (key.to_owned(), value));
-    owned.collect()
+        draw_property(random, "leader.imbalance.check.interval.seconds", 1, 10),
+    ]
 }
 
 /// Returns settings that make `__consumer_offsets` roll segments and compact within seconds.
 ///
 /// With several brokers, the tombstone retention exceeds the longest downtime. Operator runs cover longer absences.
-fn compaction_properties(random: &SimRandom, brokers: usize) -> Vec<(String, String)> {
+fn compaction_properties(random: &SimRandom, brokers: usize) -> Vec<(&'static str, String)> {
     let downtime_ms_max = if brokers > 1 { 30_000 } else { 0 };
     let tombstones_ms = downtime_ms_max + random.between(0, 5000);
-    let properties = [
-        ("log.roll.ms", random.between(300, 5000).to_string()),
-        ("log.cleaner.backoff.ms", random.between(20, 2000).to_string()),
+    vec![
+        draw_property(random, "log.roll.ms", 300, 5000),
+        draw_property(random, "log.cleaner.backoff.ms", 20, 2000),
         ("log.cleaner.min.cleanable.ratio", "0".to_owned()),
         ("log.cleaner.delete.retention.ms", tombstones_ms.to_string()),
-    ];
-    let owned = properties.into_iter().map(|(key, value)| (key.to_owned(), value));
-    owned.collect()
+    ]
 }
 
 /// Returns settings that only some runs use.
 fn optional_properties(random: &SimRandom, is_cluster: bool) -> Vec<(&'static str, String)> {
     let mut properties = Vec::new();
     if random.one_in(2) {
-        properties.push((
+        properties.push(draw_property(
+            random,
             "metadata.log.max.record.bytes.between.snapshots",
-            random.between(1, 2000).to_string(),
+            1,
+            2000,
         ));
     }
     if random.one_in(2) {
@@ -511,10 +473,10 @@ fn optional_properties(random: &SimRandom, is_cluster: bool) -> Vec<(&'static st
         ));
     }
     if random.one_in(3) {
-        properties.push(("metadata.max.retention.bytes", random.between(1, 3000).to_string()));
+        properties.push(draw_property(random, "metadata.max.retention.bytes", 1, 3000));
     }
     if random.one_in(3) {
-        properties.push(("metadata.max.idle.interval.ms", random.between(50, 2000).to_string()));
+        properties.push(draw_property(random, "metadata.max.idle.interval.ms", 50, 2000));
     }
     // Set the node-level `min.insync.replicas` only on a single node. Multi-node clusters set it only in topic
     // configurations.
@@ -526,8 +488,8 @@ fn optional_properties(random: &SimRandom, is_cluster: bool) -> Vec<(&'static st
         properties.push(("fetch.max.bytes", "4096".to_owned()));
     }
     if random.one_in(3) {
-        properties.push(("log.flush.scheduler.interval.ms", random.between(100, 1000).to_string()));
-        properties.push(("log.flush.interval.ms", random.between(100, 1000).to_string()));
+        properties.push(draw_property(random, "log.flush.scheduler.interval.ms", 100, 1000));
+        properties.push(draw_property(random, "log.flush.interval.ms", 100, 1000));
     }
     properties
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::{Random, time};
-use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
+use klamm_protocol::messages::join_group_request::JoinGroupRequest;
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use klamm_types::ErrorCode;
@@ -227,6 +227,7 @@ impl ClassicConsumer {
             owned: self.owned.clone(),
             generation: self.generation,
         };
+        let protocol = if self.is_cooperative { COOPERATIVE } else { EAGER };
         let request = JoinGroupRequest {
             group_id: self.group.clone(),
             session_timeout_ms: self.session_timeout_ms as i32,
@@ -234,11 +235,7 @@ impl ClassicConsumer {
             member_id: self.id.clone(),
             group_instance_id: self.instance_id.clone(),
             protocol_type: CONSUMER.to_owned(),
-            protocols: vec![JoinGroupRequestProtocol {
-                name: if self.is_cooperative { COOPERATIVE } else { EAGER }.to_owned(),
-                metadata: claim.encode(),
-                ..Default::default()
-            }],
+            protocols: vec![requests::group_protocol(protocol, claim.encode().into())],
             ..Default::default()
         };
         let response = self

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
+use klamm_client::{fetch_partition, fetch_topic};
+use klamm_protocol::messages::fetch_request::{FetchRequest, FetchTopic, ForgottenTopic};
 
 use super::fetch::SESSIONLESS;
 use crate::history::PartitionKey;
@@ -45,21 +46,11 @@ impl FetchSession {
             if !is_full && self.sent_offsets.get(key) == Some(&wanted.position) {
                 continue;
             }
-            let partition = FetchPartition {
-                partition: key.partition,
-                fetch_offset: wanted.position,
-                partition_max_bytes: partition_bytes_max,
-                ..FetchPartition::default()
-            };
+            let partition = fetch_partition(key.partition, wanted.position, partition_bytes_max);
             // Like the Java client, put partitions under one topic entry only if they are adjacent in the request.
             match topics.last_mut().filter(|topic| topic.topic_id == key.topic) {
                 Some(topic) => topic.partitions.push(partition),
-                None => topics.push(FetchTopic {
-                    topic: wanted.topic.clone(),
-                    topic_id: key.topic,
-                    partitions: vec![partition],
-                    ..FetchTopic::default()
-                }),
+                None => topics.push(fetch_topic(&wanted.topic, key.topic, vec![partition])),
             }
         }
         let sent_offsets = wanted.iter().map(|(key, wanted)| (*key, wanted.position)).collect();

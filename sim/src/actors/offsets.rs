@@ -4,9 +4,6 @@ use klamm_builders::requests;
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
 use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition};
-use klamm_protocol::messages::offset_fetch_request::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
 use klamm_types::ErrorCode;
 
 use crate::coverage::Coverage;
@@ -93,21 +90,10 @@ pub async fn fetch(
 ) {
     let before = world.groups.expectation(world.moment(), offset_key);
     let (group, topic, partition) = offset_key;
-    let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: group.clone(),
-            member_id: member.map(|member| member.id.to_owned()),
-            member_epoch: member.map_or(-1, |member| member.epoch),
-            topics: Some(vec![OffsetFetchRequestTopics {
-                name: topic.clone(),
-                partition_indexes: vec![*partition],
-                ..Default::default()
-            }]),
-            ..Default::default()
-        }],
-        require_stable: random.one_in(2),
-        ..Default::default()
-    };
+    let mut request = requests::fetch_offset(group, topic.as_str(), *partition);
+    request.groups[0].member_id = member.map(|member| member.id.to_owned());
+    request.groups[0].member_epoch = member.map_or(-1, |member| member.epoch);
+    request.require_stable = random.one_in(2);
     let Ok(response) = link.call(Route::Coordinator(group), &request, TOPIC_NAME_VERSION).await else {
         return;
     };

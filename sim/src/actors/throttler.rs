@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_io::sim::SimRandom;
 use klamm_io::time;
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use klamm_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 
 use crate::coverage::Coverage;
 use crate::link::{Link, NEWEST, Route};
@@ -16,41 +15,25 @@ use crate::world::World;
 pub async fn run(world: World, mut link: Link, random: SimRandom) {
     while !world.phase.is_liveness() {
         let rate = 1_u64 << random.between(12, 22);
-        let mut resources = vec![setting(BROKER, "", RATE, &rate.to_string())];
+        let mut request = requests::set_config(BROKER, "", RATE, &rate.to_string());
         for topic in world.topics.live_topics().iter().filter(|topic| topic.is_stable) {
             let replicas = if random.one_in(4) { "" } else { "*" };
-            resources.push(setting(TOPIC, &topic.name, REPLICAS, replicas));
+            let change = requests::set_config(TOPIC, &topic.name, REPLICAS, replicas);
+            request.resources.extend(change.resources);
         }
-        if alter(&mut link, resources).await {
+        if alter(&mut link, request).await {
             world.counters.hit(Coverage::FollowersThrottled);
         }
         time::sleep(Duration::from_millis(random.between(100, 2000))).await;
     }
     // The replicas stay listed, so the catch-up fetchers must complete the recovery.
-    while !alter(&mut link, vec![setting(BROKER, "", RATE, "100000000")]).await {
+    while !alter(&mut link, requests::set_config(BROKER, "", RATE, "100000000")).await {
         time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-fn setting(resource_type: i8, name: &str, key: &str, value: &str) -> AlterConfigsResource {
-    AlterConfigsResource {
-        resource_type,
-        resource_name: name.to_owned(),
-        configs: vec![AlterableConfig {
-            name: key.to_owned(),
-            value: Some(value.to_owned()),
-            ..AlterableConfig::default()
-        }],
-        ..AlterConfigsResource::default()
-    }
-}
-
 /// Returns whether all settings were applied.
-async fn alter(link: &mut Link, resources: Vec<AlterConfigsResource>) -> bool {
-    let request = IncrementalAlterConfigsRequest {
-        resources,
-        ..IncrementalAlterConfigsRequest::default()
-    };
+async fn alter(link: &mut Link, request: IncrementalAlterConfigsRequest) -> bool {
     let response = link.call(Route::Any, &request, NEWEST).await;
     response.is_ok_and(|response| response.responses.iter().all(|result| result.error_code == 0))
 }

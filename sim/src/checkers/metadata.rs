@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::metadata_request::MetadataRequest;
 
 use crate::actors::dedicated_topic;
 use crate::coverage::Coverage;
@@ -34,11 +33,7 @@ pub async fn check(world: &World, link: &mut Link) {
 }
 
 async fn observe(link: &mut Link) -> Result<BTreeMap<String, Topic>, String> {
-    let request = MetadataRequest {
-        topics: None,
-        allow_auto_topic_creation: false,
-        ..MetadataRequest::default()
-    };
+    let request = klamm_client::requests::metadata(None::<Vec<String>>, false);
     let response = link
         .call(Route::Any, &request, NEWEST)
         .await
