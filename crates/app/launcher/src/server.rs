@@ -1,7 +1,6 @@
 //! `klamm server`: runs a node from a properties file, or from environment variables as Kafka's container images do.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -215,16 +214,9 @@ pub(crate) fn format_missing_directories(
 ) -> Result<(), FormatError> {
     let io = Io::real(1).map_err(|e| FormatError::Write(e.into()))?;
     let options = FormatOptions {
-        node_id: config.node_id(),
-        cluster_id: cluster_id.to_owned(),
-        directories: config.log_dirs().into_iter().map(PathBuf::from).collect(),
-        metadata_dir: PathBuf::from(config.metadata_log_dir()),
-        release_version: None,
-        features: BTreeMap::new(),
-        ignore_formatted: true,
-        scram: Vec::new(),
         has_dynamic_quorum: initial_voters.is_some(),
         initial_voters,
+        ..FormatOptions::for_node(config, cluster_id)
     };
     format_with_progress(&io, &options, &mut |step| {
         if let FormatStep::Directory {
@@ -244,3 +236,26 @@ const EARLY_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 /// The number of SIGXFSZ on Linux and macOS.
 const FILE_SIZE_EXCEEDED: SignalKind = SignalKind::from_raw(25);
+
+#[cfg(test)]
+mod tests {
+    use klamm_config::Properties;
+
+    use super::*;
+
+    #[test]
+    fn a_separate_metadata_directory_is_formatted() {
+        let root = tempfile::tempdir().unwrap();
+        let text = format!(
+            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@n1:9093\n\
+             listeners=PLAINTEXT://n1:9092,CONTROLLER://n1:9093\ncontroller.listener.names=CONTROLLER\n\
+             log.dirs={0}/data\nmetadata.log.dir={0}/metadata",
+            root.path().display()
+        );
+        let config = NodeConfig::from_properties(&Properties::parse_text(&text).unwrap(), &[]).unwrap();
+        format_missing_directories(&config, DEFAULT_CLUSTER_ID, None, drop).unwrap();
+        for directory in ["data", "metadata"] {
+            assert!(root.path().join(directory).join("meta.properties").exists());
+        }
+    }
+}
