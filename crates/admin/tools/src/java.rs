@@ -8,6 +8,8 @@ use klamm_client::ClientError;
 use klamm_protocol::ApiKey;
 use klamm_types::{ErrorCode, TopicPartition};
 
+pub(crate) use klamm_config::java_double as format_double;
+
 /// Computes Java's `String.hashCode`.
 pub(crate) fn hash_text(text: &str) -> i32 {
     text.encode_utf16()
@@ -41,19 +43,6 @@ pub(crate) fn sort_in_hash_order<T>(items: &mut [T], expected: usize, hash: impl
 /// Compares strings by UTF-16 code units, like Java's `String.compareTo`.
 pub(crate) fn compare_text(a: &str, b: &str) -> Ordering {
     a.encode_utf16().cmp(b.encode_utf16())
-}
-
-/// Formats a quota or rate like Java's `Double.toString`: always with a fraction, and with an exponent for values of 10^7
-/// or more.
-pub(crate) fn format_double(value: f64) -> String {
-    let size = value.abs();
-    if value == 0.0 || (1e-3..1e7).contains(&size) {
-        return format!("{value:?}");
-    }
-    let text = format!("{value:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let fraction = if digits.contains('.') { "" } else { ".0" };
-    format!("{digits}{fraction}E{exponent}")
 }
 
 /// The simple name of the exception that Kafka's clients throw for an error code.
@@ -232,5 +221,7 @@ mod tests {
         check(12345678.0, "1.2345678E7");
         check(10000000.0, "1.0E7");
         check(0.0001, "1.0E-4");
+        check(f64::NAN, "NaN");
+        check(f64::NEG_INFINITY, "-Infinity");
     }
 }

@@ -84,5 +84,5 @@ pub use thread_counts::ThreadCounts;
 pub use topic::{Overrides, TopicConfig, broker_synonyms, validate_topic};
 pub use topic_policy::{PolicyViolation, TopicPolicy};
 pub use validator::Validator;
-pub use value::{ConfigType, ConfigValue, HIDDEN, Password, Value};
+pub use value::{ConfigType, ConfigValue, HIDDEN, Password, Value, java_double};
 pub use values::Values;

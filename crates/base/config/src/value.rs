@@ -235,7 +235,7 @@ fn parse_java_double(text: &str) -> Option<f64> {
 }
 
 /// Formats like `Double.toString`: plain from 0.001 up to 10^7, otherwise with an exponent, always with a decimal point.
-pub(crate) fn java_double(value: f64) -> String {
+pub fn java_double(value: f64) -> String {
     let size = value.abs();
     if value.is_nan() {
         "NaN".to_owned()
