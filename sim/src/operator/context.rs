@@ -12,7 +12,7 @@ use tokio::sync::RwLock;
 
 use super::model::KeyModel;
 use super::plan::Plan;
-use super::settings::Values;
+use super::settings::SettingValues;
 use super::timeline::Timeline;
 use crate::swarm::Member;
 use crate::world::World;
@@ -25,7 +25,7 @@ pub(super) struct Context {
     pub(super) partitions: Vec<Partition>,
     pub(super) groups: Mutex<KeyModel>,
     /// The value that each changed setting had before its first change.
-    pub(super) original_settings: Mutex<BTreeMap<ConfigResource, Values>>,
+    pub(super) original_settings: Mutex<BTreeMap<ConfigResource, SettingValues>>,
     /// Commands and setting changes share this lock. The replacement of a failed disk excludes them, because it must succeed.
     pub(super) turn: RwLock<()>,
 }

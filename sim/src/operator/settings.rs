@@ -15,7 +15,7 @@ use crate::coverage::Coverage;
 use crate::link::{Link, NEWEST, Route};
 
 /// Values by key. `None` stands for a key that is not set.
-pub(super) type Values = BTreeMap<String, Option<String>>;
+pub(super) type SettingValues = BTreeMap<String, Option<String>>;
 
 pub(super) async fn run(context: &Context, mut link: Link) {
     let random = context.world.random.fork("settings");
@@ -95,7 +95,7 @@ fn draw_topic_setting(random: &SimRandom) -> Setting {
 
 async fn change(context: &Context, link: &mut Link, resource: &ConfigResource, text: &str) {
     let pairs = text.split(';').filter_map(|pair| pair.split_once('='));
-    let values: Values = pairs
+    let values: SettingValues = pairs
         .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
         .collect();
     let newest = context.timeline.newest();
@@ -126,7 +126,7 @@ pub(super) async fn revert(context: &Context, link: &mut Link) -> Result<(), Str
             // As in Kafka, one request cannot change both the listeners and the security settings of a listener.
             if outcome.is_err_and(|reason| reason.starts_with("INVALID_")) {
                 for value in values {
-                    let _ = alter(context, link, &resource, &Values::from([value])).await;
+                    let _ = alter(context, link, &resource, &SettingValues::from([value])).await;
                 }
             }
         }
@@ -134,7 +134,12 @@ pub(super) async fn revert(context: &Context, link: &mut Link) -> Result<(), Str
     result
 }
 
-async fn alter(context: &Context, link: &mut Link, resource: &ConfigResource, values: &Values) -> Result<(), String> {
+async fn alter(
+    context: &Context,
+    link: &mut Link,
+    resource: &ConfigResource,
+    values: &SettingValues,
+) -> Result<(), String> {
     let configs = values.iter().map(|(key, value)| AlterableConfig {
         name: key.clone(),
         config_operation: if value.is_some() { SET } else { DELETE },

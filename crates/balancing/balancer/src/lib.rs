@@ -34,4 +34,4 @@ pub use monitor::{Monitor, OngoingMove, Report};
 pub use observer::{Observation, Observer};
 pub use run::{Run, RunRequest, RunState, RunStatus};
 pub use service::{ServiceParts, start_service};
-pub use settings::{Mode, Settings};
+pub use settings::{BalancerMode, Settings};

@@ -24,7 +24,7 @@ use crate::metrics::BalancerMetrics;
 use crate::monitor::{Monitor, Report};
 use crate::observer::is_klamm_broker;
 use crate::run::{Run, RunRequest, RunState, RunStatus};
-use crate::settings::{Mode, Settings};
+use crate::settings::{BalancerMode, Settings};
 
 /// The dependencies of the continuous balancer.
 pub struct ServiceParts {
@@ -86,7 +86,7 @@ impl Service {
     fn settings(&self) -> Settings {
         let mut settings = Settings::of_node(&(self.parts.config)());
         if !self.is_active_controller() {
-            settings.mode = Mode::Off;
+            settings.mode = BalancerMode::Off;
         }
         Settings {
             options: settings.continuous_options(),
@@ -109,7 +109,7 @@ impl Service {
             Entry::Heartbeat(_) | Entry::Drain(_) | Entry::Leaving { .. } => false,
         });
         if self.is_active_controller() {
-            return config.connects_to_brokers() && (has_work || Settings::of_node(&config).mode != Mode::Off);
+            return config.connects_to_brokers() && (has_work || Settings::of_node(&config).mode != BalancerMode::Off);
         }
         let controller = self.parts.quorum.borrow().leader.leader;
         let is_dedicated = controller.is_some_and(|id| published.image.cluster.broker(id).is_none());
@@ -194,7 +194,7 @@ impl Service {
         if is_controller {
             self.metrics.record_report(&report);
         }
-        let new_advice = if settings.mode == Mode::Advise {
+        let new_advice = if settings.mode == BalancerMode::Advise {
             describe_advice(&report)
         } else {
             String::new()
@@ -248,7 +248,7 @@ impl Service {
         let mut completed = 0;
         loop {
             let settings = settings();
-            if action == Action::CleanUp || (action == Action::Balance && settings.mode != Mode::Auto) {
+            if action == Action::CleanUp || (action == Action::Balance && settings.mode != BalancerMode::Auto) {
                 run.wind_down();
             }
             run.set_settings(settings);
@@ -298,7 +298,7 @@ impl Service {
 
 /// Decides how to react to a report. Optional moves start only if the previous check also found some, so that brokers
 /// which start one after another, or a short burst of traffic, do not cause moves that would be undone.
-fn choose_action(report: &Report, mode: Mode, is_controller: bool, was_unbalanced: bool) -> Option<Action> {
+fn choose_action(report: &Report, mode: BalancerMode, is_controller: bool, was_unbalanced: bool) -> Option<Action> {
     let is_free = report.suspension.is_none()
         && report
             .run
@@ -310,7 +310,7 @@ fn choose_action(report: &Report, mode: Mode, is_controller: bool, was_unbalance
     let has_leader_moves = [Reason::Maintenance, Reason::MaintenanceEnd]
         .iter()
         .any(|reason| report.startable.contains(reason));
-    if is_free && mode == Mode::Auto && (has_own_moves || (has_moves && report.pause.is_none())) {
+    if is_free && mode == BalancerMode::Auto && (has_own_moves || (has_moves && report.pause.is_none())) {
         Some(Action::Balance)
     } else if has_leader_moves {
         Some(Action::MoveLeaders)

@@ -12,7 +12,7 @@ use crate::configs::BrokerConfigs;
 
 /// The value of `klamm.balancer.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum BalancerMode {
     Off,
     Advise,
     Auto,
@@ -20,7 +20,7 @@ pub enum Mode {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    pub mode: Mode,
+    pub mode: BalancerMode,
     pub check_interval: Duration,
     /// The downtime after which the continuous balancer replaces a broker's replicas, or `None` for never.
     pub dead_broker_timeout: Option<Duration>,
@@ -31,7 +31,7 @@ pub struct Settings {
     pub options: Options,
 }
 
-impl Mode {
+impl BalancerMode {
     pub fn name(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -58,7 +58,7 @@ impl Settings {
     /// Returns the planner options of the continuous balancer, which also replaces the replicas of dead brokers and of
     /// failed disks.
     pub fn continuous_options(&self) -> Options {
-        let timeout = self.dead_broker_timeout.filter(|_| self.mode != Mode::Off);
+        let timeout = self.dead_broker_timeout.filter(|_| self.mode != BalancerMode::Off);
         Options {
             dead_after: timeout,
             failed_after: self.options.failed_after.or(timeout),
@@ -85,12 +85,12 @@ impl Settings {
                 (None, _) => "",
             }
         });
-        let modes = [Mode::Advise, Mode::Auto];
+        let modes = [BalancerMode::Advise, BalancerMode::Auto];
         Self {
             mode: modes
                 .into_iter()
                 .find(|known| known.name() == mode)
-                .unwrap_or(Mode::Off),
+                .unwrap_or(BalancerMode::Off),
             check_interval: Duration::from_millis(number(interval)),
             dead_broker_timeout: dead.parse().ok().map(Duration::from_millis),
             down_brokers_percent_max: number(down),
@@ -137,7 +137,10 @@ mod tests {
     #[test]
     fn unset_and_invalid_keys_have_the_planners_defaults() {
         let defaults = Settings::parse(|key| key.ends_with("percent").then_some("101"));
-        assert_eq!((defaults.mode, &defaults.options), (Mode::Off, &Options::default()));
+        assert_eq!(
+            (defaults.mode, &defaults.options),
+            (BalancerMode::Off, &Options::default())
+        );
         assert_eq!(defaults.continuous_options().dead_after, None);
         let configured = Settings::parse(|key| match key {
             "klamm.balancer.mode" => Some(" auto"),
@@ -145,7 +148,10 @@ mod tests {
             "klamm.balancer.excluded.topics" => Some("a, b*"),
             _ => None,
         });
-        assert_eq!((configured.mode, configured.dead_broker_timeout), (Mode::Auto, None));
+        assert_eq!(
+            (configured.mode, configured.dead_broker_timeout),
+            (BalancerMode::Auto, None)
+        );
         assert_eq!(configured.options.excluded_topics, ["a", "b*"]);
     }
 }

@@ -7,7 +7,7 @@
 
 use std::time::Instant;
 
-use klamm_planner::{Broker, Directory, Options, Partition, Replica, Scope, Snapshot, Space, plan};
+use klamm_planner::{Broker, Directory, DirectorySpace, Options, Partition, Replica, Scope, Snapshot, plan};
 use klamm_types::TopicPartition;
 
 const RACKS: usize = 3;
@@ -102,7 +102,7 @@ fn generate(brokers: usize, used_brokers: usize, replicas: usize) -> Snapshot {
 fn broker(index: usize) -> Broker {
     let directory = |number| Directory {
         path: format!("/disk{number}"),
-        space: Some(Space {
+        space: Some(DirectorySpace {
             total: DISK_BYTES,
             used: 0,
         }),

@@ -35,5 +35,7 @@ pub use obstacle::{BlockedPartition, Obstacle};
 pub use options::{Goal, Options, Scope};
 pub use plan::{BrokerLoad, BrokerSummary, DirectorySummary, Move, Note, Plan, Reason, ReplicaCopy};
 pub use planning::plan;
-pub use snapshot::{Broker, BrokerState, Directory, FutureReplica, Partition, Replica, ReplicaChange, Snapshot, Space};
+pub use snapshot::{
+    Broker, BrokerState, Directory, DirectorySpace, FutureReplica, Partition, Replica, ReplicaChange, Snapshot,
+};
 pub use units::{ByteSize, TimeSpan};

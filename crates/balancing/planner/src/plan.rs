@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_types::TopicPartition;
 
 use crate::obstacle::BlockedPartition;
-use crate::snapshot::Space;
+use crate::snapshot::DirectorySpace;
 use crate::units::ByteSize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -131,8 +131,8 @@ pub struct BrokerLoad {
 pub struct DirectorySummary {
     pub path: String,
     /// The disk usage before the plan, or `None` if it is unknown.
-    pub before: Option<Space>,
-    pub after: Option<Space>,
+    pub before: Option<DirectorySpace>,
+    pub after: Option<DirectorySpace>,
 }
 
 impl Plan {

@@ -10,7 +10,7 @@ use crate::options::{Goal, Options, Scope};
 use crate::placement::{Placement, Slot};
 use crate::plan::{BrokerLoad, BrokerSummary, DirectorySummary, Move, Note, Plan, Reason, ReplicaCopy};
 use crate::replica_index::IndexedPlacement;
-use crate::snapshot::{Snapshot, Space};
+use crate::snapshot::{DirectorySpace, Snapshot};
 
 /// Plans the moves that meet the goals in `options`.
 ///
@@ -267,7 +267,7 @@ fn summarize(placement: &Placement<'_>) -> Vec<BrokerSummary> {
                     after: directory
                         .space
                         .zip(placement.used_after(index, number))
-                        .map(|(space, used)| Space { used, ..space }),
+                        .map(|(space, used)| DirectorySpace { used, ..space }),
                 });
             BrokerSummary {
                 id: broker.id,

@@ -47,7 +47,7 @@ pub enum BrokerState {
 pub struct Directory {
     pub path: String,
     /// The size of the file system, or `None` if the broker does not report it.
-    pub space: Option<Space>,
+    pub space: Option<DirectorySpace>,
     pub is_offline: bool,
     pub is_cordoned: bool,
     /// Whether the directory is being decommissioned.
@@ -58,7 +58,7 @@ pub struct Directory {
 
 /// The total and the used bytes of a file system. The used bytes include files that do not belong to the broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Space {
+pub struct DirectorySpace {
     pub total: u64,
     pub used: u64,
 }
@@ -223,7 +223,7 @@ impl Directory {
     }
 }
 
-impl Space {
+impl DirectorySpace {
     /// Returns the used bytes at which the disk is `percent` full.
     pub fn bytes_at(self, percent: u8) -> u64 {
         u64::try_from(u128::from(self.total) * u128::from(percent) / 100).unwrap_or(u64::MAX)

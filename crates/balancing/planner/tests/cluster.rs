@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use klamm_planner::safety::{self, Reservations};
 use klamm_planner::{
-    Broker, BrokerState, Directory, Goal, Move, Options, Partition, Plan, Replica, ReplicaChange, Scope, Snapshot,
-    Space,
+    Broker, BrokerState, Directory, DirectorySpace, Goal, Move, Options, Partition, Plan, Replica, ReplicaChange,
+    Scope, Snapshot,
 };
 use klamm_types::TopicPartition;
 
@@ -73,7 +73,7 @@ impl Cluster {
     pub(crate) fn add_broker(&mut self, rack: Option<char>, disks: &[u64]) {
         let directories = disks.iter().enumerate().map(|(index, total)| Directory {
             path: format!("/disk{index}"),
-            space: Some(Space { total: *total, used: 0 }),
+            space: Some(DirectorySpace { total: *total, used: 0 }),
             ..Directory::default()
         });
         self.snapshot.brokers.push(Broker {

@@ -5,7 +5,7 @@ use klamm_pattern::Pattern;
 use crate::error::{ConfigError, ConfigErrors};
 use crate::keys::{Scope, client_metrics as keys};
 use crate::topic::Overrides;
-use crate::values::Values;
+use crate::values::ConfigValues;
 
 /// The client attributes that a pattern can match.
 const MATCH_PARAMETERS: [&str; 6] = [
@@ -18,8 +18,8 @@ const MATCH_PARAMETERS: [&str; 6] = [
 ];
 
 /// Returns the effective configuration of a subscription.
-pub fn client_metrics_values(overrides: &Overrides) -> Result<Values, ConfigErrors> {
-    Values::parse(Scope::ClientMetrics, |definition| {
+pub fn client_metrics_values(overrides: &Overrides) -> Result<ConfigValues, ConfigErrors> {
+    ConfigValues::parse(Scope::ClientMetrics, |definition| {
         overrides.get(definition.name).map(String::as_str)
     })
 }

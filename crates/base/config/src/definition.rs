@@ -9,7 +9,7 @@ use crate::error::ConfigError;
 use crate::validator::Validator;
 use crate::value::{ConfigType, ConfigValue, Value};
 
-/// A key whose value has type `T`, for use with `Values::get`.
+/// A key whose value has type `T`, for use with `ConfigValues::get`.
 pub struct Key<T> {
     definition: &'static Definition,
     value: PhantomData<fn() -> T>,

@@ -8,7 +8,7 @@ use crate::keys::{Scope, quota};
 use crate::secrets::has_printable_key;
 use crate::topic::{Overrides, TopicConfig, broker_synonyms};
 use crate::value::{ConfigType, Value};
-use crate::values::Values;
+use crate::values::ConfigValues;
 
 /// One entry of a DescribeConfigs response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -265,7 +265,7 @@ fn default_synonym(definition: &Definition) -> Option<ConfigSynonym> {
 /// `source`.
 fn describe_resource(
     scope: Scope,
-    values: &Values,
+    values: &ConfigValues,
     overrides: &Overrides,
     source: ConfigSource,
     synonyms_for: impl Fn(&str) -> Vec<ConfigSynonym>,

@@ -10,12 +10,12 @@ use crate::keys::{self, Scope, group};
 use crate::node::NodeConfig;
 use crate::topic::Overrides;
 use crate::value::{ConfigValue, Value, java_trim, split_list};
-use crate::values::Values;
+use crate::values::ConfigValues;
 
 /// The effective configuration of one group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupConfig {
-    values: Values,
+    values: ConfigValues,
 }
 
 /// A group key and the broker keys for its minimum and maximum.
@@ -167,7 +167,7 @@ impl GroupConfig {
     /// Parses the configuration without applying the limits.
     pub(crate) fn parse(overrides: &Overrides, node: &NodeConfig) -> Result<Self, ConfigErrors> {
         let defaults = broker_defaults(node);
-        let values = Values::parse(Scope::Group, |definition| {
+        let values = ConfigValues::parse(Scope::Group, |definition| {
             overrides
                 .get(definition.name)
                 .or_else(|| defaults.get(definition.name))
@@ -181,7 +181,7 @@ impl GroupConfig {
         self.values.get(key)
     }
 
-    pub fn values(&self) -> &Values {
+    pub fn values(&self) -> &ConfigValues {
         &self.values
     }
 }

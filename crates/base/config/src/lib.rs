@@ -1,6 +1,6 @@
 //! Defines every configuration key in one place: name, type, default, validator, update mode and documentation.
 //!
-//! Input arrives as [`Properties`] and is parsed into [`Values`] using the tables in [`keys`]. It is exposed as typed
+//! Input arrives as [`Properties`] and is parsed into [`ConfigValues`] using the tables in [`keys`]. It is exposed as typed
 //! values (`config.get(keys::NUM_NETWORK_THREADS)`) and as DescribeConfigs entries. This crate reads neither files nor
 //! the environment: callers pass the data in. Error messages match Kafka's, because users search for them.
 
@@ -85,4 +85,4 @@ pub use topic::{Overrides, TopicConfig, broker_synonyms, validate_topic};
 pub use topic_policy::{PolicyViolation, TopicPolicy};
 pub use validator::Validator;
 pub use value::{ConfigType, ConfigValue, HIDDEN, Password, Value, java_double};
-pub use values::Values;
+pub use values::ConfigValues;

@@ -20,13 +20,13 @@ use crate::secrets;
 use crate::strimzi::StrimziPlugins;
 use crate::topic_policy::{self, TopicPolicy};
 use crate::value::ConfigValue;
-use crate::values::Values;
+use crate::values::ConfigValues;
 
 /// The complete, validated configuration of one node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeConfig {
     properties: Properties,
-    values: Values,
+    values: ConfigValues,
     listeners: Listeners,
     voters: BTreeMap<NodeId, HostPort>,
     bootstrap_servers: Vec<HostPort>,
@@ -64,7 +64,7 @@ impl NodeConfig {
         if properties.contains(keys::KLAMM_REMOTE_STORAGE_URL.name()) && !properties.contains(tiering) {
             properties.set(tiering, "true");
         }
-        let values = Values::parse(Scope::Broker, |definition| properties.get(definition.name))?;
+        let values = ConfigValues::parse(Scope::Broker, |definition| properties.get(definition.name))?;
         let into_errors = |error: ConfigError| ConfigErrors(vec![error]);
         let voters = parse_voters(&values.get(keys::CONTROLLER_QUORUM_VOTERS)).map_err(into_errors)?;
         let bootstrap_servers =
@@ -130,7 +130,7 @@ impl NodeConfig {
         applies.then_some(DEAD_PEER_TIMEOUT)
     }
 
-    pub fn values(&self) -> &Values {
+    pub fn values(&self) -> &ConfigValues {
         &self.values
     }
 
@@ -154,7 +154,7 @@ impl NodeConfig {
             return;
         }
         let node = &*self;
-        let values = Values::parse(Scope::Broker, |definition| {
+        let values = ConfigValues::parse(Scope::Broker, |definition| {
             let configured = node.properties.get(definition.name);
             configured.or_else(|| crate::kafka_3::broker_default(node, definition.name))
         });
@@ -325,7 +325,7 @@ fn populate_node_id(properties: &mut Properties) {
 
 fn parse_listeners(
     properties: &Properties,
-    values: &Values,
+    values: &ConfigValues,
     voters: &BTreeMap<NodeId, HostPort>,
 ) -> Result<Listeners, ConfigError> {
     Listeners::new(&RawListenerConfig {

@@ -10,7 +10,7 @@ use crate::error::{ConfigError, ConfigErrors};
 use crate::keys::{Scope, topic as keys};
 use crate::node::NodeConfig;
 use crate::value::{ConfigValue, Value};
-use crate::values::Values;
+use crate::values::ConfigValues;
 
 /// The overrides of one resource by key, as stored in the metadata log.
 pub type Overrides = BTreeMap<String, String>;
@@ -18,7 +18,7 @@ pub type Overrides = BTreeMap<String, String>;
 /// The effective configuration of one topic on one broker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
-    values: Values,
+    values: ConfigValues,
 }
 
 /// The broker synonyms of each topic key, in order of precedence.
@@ -81,7 +81,7 @@ impl TopicConfig {
     /// Returns the effective configuration of a topic with `overrides`. `node` includes the broker's dynamic configuration.
     pub fn resolve(overrides: &Overrides, node: &NodeConfig) -> Result<Self, ConfigErrors> {
         let defaults = broker_defaults(node);
-        let values = Values::parse(Scope::Topic, |definition| {
+        let values = ConfigValues::parse(Scope::Topic, |definition| {
             overrides
                 .get(definition.name)
                 .or_else(|| defaults.get(definition.name))
@@ -116,7 +116,7 @@ impl TopicConfig {
                 }
             }
         }
-        match Values::parse(Scope::Topic, |definition| texts.get(definition.name).copied()) {
+        match ConfigValues::parse(Scope::Topic, |definition| texts.get(definition.name).copied()) {
             Ok(values) => (Self { values }, skipped),
             Err(errors) => panic!("validated topic configs failed to parse: {errors}"),
         }
@@ -127,7 +127,7 @@ impl TopicConfig {
         self.values.get(key)
     }
 
-    pub fn values(&self) -> &Values {
+    pub fn values(&self) -> &ConfigValues {
         &self.values
     }
 

@@ -9,12 +9,12 @@ use crate::value::{ConfigValue, Value};
 
 /// One value, or null, for each key of a scope.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Values {
+pub struct ConfigValues {
     scope: Scope,
     values: BTreeMap<&'static str, Option<Value>>,
 }
 
-impl Values {
+impl ConfigValues {
     /// Parses the text that `look_up` returns for each key. If `look_up` returns `None`, the key's default is used. On
     /// failure, the errors of all keys are returned.
     pub fn parse<'a>(scope: Scope, look_up: impl Fn(&Definition) -> Option<&'a str>) -> Result<Self, ConfigErrors> {

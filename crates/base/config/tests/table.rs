@@ -169,7 +169,7 @@ fn every_key_is_documented_by_one_sentence() {
 
 #[test]
 fn values_get_their_types_from_their_keys() {
-    use klamm_config::{Values, keys};
+    use klamm_config::{ConfigValues, keys};
     let configured = |definition: &Definition| match definition.name {
         "num.network.threads" => Some("7"),
         "process.roles" => Some("broker,controller"),
@@ -178,7 +178,7 @@ fn values_get_their_types_from_their_keys() {
         "log.retention.ms" => Some("-1"),
         _ => None,
     };
-    let values = Values::parse(Scope::Broker, configured).unwrap();
+    let values = ConfigValues::parse(Scope::Broker, configured).unwrap();
     assert_eq!(values.get(keys::NUM_NETWORK_THREADS), 7);
     assert_eq!(values.get(keys::PROCESS_ROLES), ["broker", "controller"]);
     assert_eq!(values.get(keys::LOG_RETENTION_MS), Some(-1));
@@ -186,7 +186,7 @@ fn values_get_their_types_from_their_keys() {
     assert_eq!(values.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR), 0.9);
     assert_eq!(values.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR), 3);
     assert!(values.get(keys::AUTO_CREATE_TOPICS_ENABLE));
-    let errors = Values::parse(Scope::Broker, |_| None).unwrap_err();
+    let errors = ConfigValues::parse(Scope::Broker, |_| None).unwrap_err();
     let missing = |name: &str| format!("Missing required configuration \"{name}\" which has no default value.");
     let expected = ["controller.listener.names", "node.id", "process.roles"]
         .map(missing)

@@ -14,7 +14,7 @@ pub(crate) struct Message {
     pub(crate) compression: Option<CompressionType>,
     /// The producer ID, or `None` if the record's producer was not idempotent.
     pub(crate) producer_id: Option<i64>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: MessageKind,
     pub(crate) key: Option<Payload>,
     pub(crate) value: Option<Payload>,
     /// The first few headers of the record. `headers_count` is the total number of headers.
@@ -23,7 +23,7 @@ pub(crate) struct Message {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MessageKind {
     Plain,
     Committed,
     Aborted,
@@ -68,7 +68,7 @@ pub(crate) struct RecordLimits {
 }
 
 impl Message {
-    pub(super) fn from_batch(partition: i32, offset: i64, batch: &Batch<'_>, kind: Kind) -> Self {
+    pub(super) fn from_batch(partition: i32, offset: i64, batch: &Batch<'_>, kind: MessageKind) -> Self {
         Self {
             partition,
             offset,
@@ -88,9 +88,9 @@ impl Message {
         self.timestamp = record.timestamp.0;
         if is_control {
             self.kind = match ControlRecord::decode(record) {
-                Ok(ControlRecord::EndTransaction(marker)) if marker.is_commit => Kind::CommitMarker,
-                Ok(ControlRecord::EndTransaction(_)) => Kind::AbortMarker,
-                _ => Kind::OtherControl,
+                Ok(ControlRecord::EndTransaction(marker)) if marker.is_commit => MessageKind::CommitMarker,
+                Ok(ControlRecord::EndTransaction(_)) => MessageKind::AbortMarker,
+                _ => MessageKind::OtherControl,
             };
             return self;
         }

@@ -17,7 +17,7 @@ use klamm_records::{Batch, Batches, DecompressionLimits, RecordError};
 use super::Cluster;
 use super::admin::leader_of;
 use super::filter::{RecordFilter, UndecodedPayloads};
-use super::message::{Kind, Message, RecordLimits};
+use super::message::{Message, MessageKind, RecordLimits};
 use super::offsets::{ByPartition, OffsetRange, all_partitions};
 use super::user::quota_exceeded;
 use crate::decoding::RecordDecoder;
@@ -388,10 +388,10 @@ impl<'a> Reader<'a> {
         for batch in Batches::new(bytes) {
             let batch = batch.map_err(|error| Failure::unavailable(format!("The log is corrupt: {error}")))?;
             let kind = match (batch.is_transactional(), aborted.should_skip(&batch)) {
-                (false, _) => Kind::Plain,
-                (true, _) if !is_stable => Kind::Unstable,
-                (true, true) => Kind::Aborted,
-                (true, false) => Kind::Committed,
+                (false, _) => MessageKind::Plain,
+                (true, _) if !is_stable => MessageKind::Unstable,
+                (true, true) => MessageKind::Aborted,
+                (true, false) => MessageKind::Committed,
             };
             let (begin, end) = (batch.first_offset().0, batch.next_offset().0);
             cursor.offset_bytes = batch.size_bytes() as i64 / (end - begin).max(1);
@@ -468,7 +468,7 @@ impl<'a> Reader<'a> {
         &mut self,
         partition: i32,
         batch: &Batch<'_>,
-        kind: &Kind,
+        kind: &MessageKind,
         range: &std::ops::Range<i64>,
         found: &mut VecDeque<Message>,
     ) {
@@ -518,7 +518,7 @@ impl<'a> Reader<'a> {
             .err()
             .filter(|_| range.contains(&next) && next < batch.next_offset().0)
         {
-            let unreadable = Message::from_batch(partition, next, batch, Kind::Unreadable(error.to_string()));
+            let unreadable = Message::from_batch(partition, next, batch, MessageKind::Unreadable(error.to_string()));
             keep(unreadable);
         }
     }

@@ -1,7 +1,7 @@
 //! `/balance`: the load of each broker now and after the balancer's plan, the moves in progress, and the planned moves.
 
 use axum::extract::Query;
-use klamm_balancer::{Mode, OngoingMove, Report, Settings};
+use klamm_balancer::{BalancerMode, OngoingMove, Report, Settings};
 use klamm_planner::{BlockedPartition, BrokerLoad, BrokerSummary, Move};
 use klamm_types::{NodeId, TopicPartition};
 use maud::{Markup, html};
@@ -62,7 +62,7 @@ fn summary(settings: &Settings, report: &Report) -> Markup {
             (figure("Plan at full speed", duration(report.plan.duration_at(settings.throttle).as_secs_f64())))
         }
         @if let Some(pause) = &report.pause { p.notice.warn { "No move starts while " (pause.to_string()) "." } }
-        @if report.state() == "unbalanced" && settings.mode != Mode::Auto {
+        @if report.state() == "unbalanced" && settings.mode != BalancerMode::Auto {
             p.faint { "Run klamm balance apply to execute the plan, or set klamm.balancer.mode to auto." }
         }
         @for note in &report.plan.notes { p.notice { (Name(&note.to_string(), MESSAGE_LENGTH_MAX)) } }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::{FormResult, PageResult, Visit, confirmation, topic};
 use crate::cluster::is_internal;
-use crate::cluster::message::{Kind, Message, RecordLimits};
+use crate::cluster::message::{Message, MessageKind, RecordLimits};
 use crate::decoding::SchemaId;
 use crate::failure::Failure;
 use crate::render::{PayloadStyle, PayloadView, count, figure, name, or_dash, plural, table, time, topic_url};
@@ -109,7 +109,7 @@ pub(super) fn message_url(topic: &str, partition: i32, offset: i64) -> String {
 pub(super) fn has_content(message: &Message) -> bool {
     matches!(
         message.kind,
-        Kind::Plain | Kind::Committed | Kind::Aborted | Kind::Unstable
+        MessageKind::Plain | MessageKind::Committed | MessageKind::Aborted | MessageKind::Unstable
     )
 }
 
@@ -118,14 +118,14 @@ pub(super) fn kind(message: &Message) -> Markup {
     let producer = message.producer_id.unwrap_or(-1);
     html! {
         @match &message.kind {
-            Kind::Plain => {},
-            Kind::Committed => span.tag.good { "committed" },
-            Kind::Aborted => span.tag.bad { "aborted" },
-            Kind::Unstable => span.tag.warn { "at or after an open transaction" },
-            Kind::CommitMarker => { span.tag { "control record" } " Producer " (producer) " committed its transaction." },
-            Kind::AbortMarker => { span.tag { "control record" } " Producer " (producer) " aborted its transaction." },
-            Kind::OtherControl => span.tag { "control record" },
-            Kind::Unreadable(reason) => { span.tag.bad { "not shown" } " Cannot decode the rest of this batch: " (name(reason)) },
+            MessageKind::Plain => {},
+            MessageKind::Committed => span.tag.good { "committed" },
+            MessageKind::Aborted => span.tag.bad { "aborted" },
+            MessageKind::Unstable => span.tag.warn { "at or after an open transaction" },
+            MessageKind::CommitMarker => { span.tag { "control record" } " Producer " (producer) " committed its transaction." },
+            MessageKind::AbortMarker => { span.tag { "control record" } " Producer " (producer) " aborted its transaction." },
+            MessageKind::OtherControl => span.tag { "control record" },
+            MessageKind::Unreadable(reason) => { span.tag.bad { "not shown" } " Cannot decode the rest of this batch: " (name(reason)) },
         }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_balancer::{Mode, Monitor, Observation};
+use klamm_balancer::{BalancerMode, Monitor, Observation};
 use klamm_client::Replica;
 use klamm_planner::{Assignment, Goal, Note, Plan, Scope};
 
@@ -110,7 +110,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let settings = &mut session.request.settings;
     // Unlike a stopped broker, a failed disk does not return by itself, so a command does not wait for it.
     settings.options.failed_after = settings.options.has(Goal::Replicas).then_some(Duration::ZERO);
-    if settings.mode == Mode::Auto {
+    if settings.mode == BalancerMode::Auto {
         // The command displaces the continuous balancer, so it must replace a dead broker's replicas instead of waiting.
         settings.options = settings.continuous_options();
     }

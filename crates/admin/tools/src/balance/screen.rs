@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use klamm_balancer::{Journal, Mode, Observation, OngoingMove, Report, RunHolder, RunStatus};
-use klamm_planner::{BlockedPartition, BrokerLoad, BrokerSummary, ByteSize, Plan, Space, TimeSpan};
+use klamm_balancer::{BalancerMode, Journal, Observation, OngoingMove, Report, RunHolder, RunStatus};
+use klamm_planner::{BlockedPartition, BrokerLoad, BrokerSummary, ByteSize, DirectorySpace, Plan, TimeSpan};
 
 use super::session::Session;
 use crate::failure::{Failure, Outcome};
@@ -66,7 +66,7 @@ pub(super) fn print_status(report: &Report, session: &Session, terminal: &mut Te
         ("interrupted", ..) => "interrupted; run klamm balance apply to continue, or klamm balance cancel".to_owned(),
         (state, ..) => state.to_owned(),
     };
-    let suspension = report.suspension.filter(|_| settings.mode == Mode::Auto);
+    let suspension = report.suspension.filter(|_| settings.mode == BalancerMode::Auto);
     let suspension = suspension.map(|left| format!(", suspended for {} by klamm balance cancel", TimeSpan(left)));
     let mut lines = vec![
         format!("State:           {state}"),
@@ -137,7 +137,7 @@ pub(super) fn print_cancellation(
                 .map(|(partition, obstacle)| format!("- {partition}: {obstacle}")),
         );
     }
-    if session.request.settings.mode == Mode::Auto {
+    if session.request.settings.mode == BalancerMode::Auto {
         lines.push("The continuous balancer is suspended for one hour, or until klamm balance apply.".to_owned());
     }
     let advice = "The next run continues to empty it, unless you run klamm brokers decommission with --cancel.";
@@ -210,11 +210,12 @@ fn broker_table(brokers: &[BrokerSummary]) -> Vec<String> {
 }
 
 fn disk_table(brokers: &[BrokerSummary]) -> Vec<String> {
-    let show = |space: Option<Space>, show: fn(Space) -> String| space.map_or("-".to_owned(), show);
+    let show = |space: Option<DirectorySpace>, show: fn(DirectorySpace) -> String| space.map_or("-".to_owned(), show);
     let rows = brokers.iter().flat_map(|broker| {
         broker.directories.iter().map(move |directory| {
-            let cell =
-                |format: fn(Space) -> String| change(show(directory.before, format), show(directory.after, format));
+            let cell = |format: fn(DirectorySpace) -> String| {
+                change(show(directory.before, format), show(directory.after, format))
+            };
             [
                 broker.id.to_string(),
                 directory.path.clone(),

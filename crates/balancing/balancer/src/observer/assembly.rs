@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_client::Reassignment;
 use klamm_planner::{
-    Broker, BrokerState, Directory, FutureReplica, Partition, Replica, ReplicaChange, Snapshot, Space,
+    Broker, BrokerState, Directory, DirectorySpace, FutureReplica, Partition, Replica, ReplicaChange, Snapshot,
 };
 use klamm_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use klamm_protocol::messages::describe_log_dirs_response::{DescribeLogDirsResult, DescribeLogDirsTopic};
@@ -183,7 +183,7 @@ fn to_directory(result: &DescribeLogDirsResult) -> Directory {
     let used = total.saturating_sub(to_bytes(result.usable_bytes));
     Directory {
         path: result.log_dir.clone(),
-        space: (total > 0 && result.usable_bytes >= 0).then_some(Space { total, used }),
+        space: (total > 0 && result.usable_bytes >= 0).then_some(DirectorySpace { total, used }),
         is_offline: result.error_code != 0,
         is_cordoned: result.is_cordoned,
         ..Directory::default()
