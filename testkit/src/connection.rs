@@ -53,6 +53,15 @@ pub enum Reply {
 }
 
 impl ConnectionOptions {
+    /// Returns options whose timeout only detects a hanging node.
+    pub const fn new(client_id: &'static str) -> Self {
+        Self {
+            client_id,
+            connect_timeout: None,
+            request_timeout: crate::WAIT_TIMEOUT,
+        }
+    }
+
     /// Connects to a port on the loopback address.
     pub fn connect(self, port: u16) -> Result<Connection> {
         self.connect_to(Ipv4Addr::LOCALHOST, port)

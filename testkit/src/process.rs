@@ -4,13 +4,13 @@
 use std::fs;
 use std::ops::{Deref, DerefMut};
 use std::process::{Child, Command, ExitStatus};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::runner::command_line;
+use crate::waiting::retry_with_backoff;
 
 /// The polling interval while waiting for an exit. It is also the resolution of the benchmark's shutdown times.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -29,16 +29,8 @@ impl Process {
 
     /// Waits for the exit. Returns `None` if the process is still running after `timeout`.
     pub fn wait_timeout(&mut self, timeout: Duration) -> Result<Option<ExitStatus>> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            if let Some(status) = self.0.try_wait()? {
-                return Ok(Some(status));
-            }
-            if Instant::now() >= deadline {
-                return Ok(None);
-            }
-            thread::sleep(EXIT_POLL_INTERVAL);
-        }
+        let exit = retry_with_backoff(timeout, EXIT_POLL_INTERVAL, || self.0.try_wait().transpose().ok_or(()));
+        Ok(exit.ok().transpose()?)
     }
 
     /// Sends SIGKILL and waits for the exit.

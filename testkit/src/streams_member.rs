@@ -87,8 +87,4 @@ fn join_request(group: &str, source: &str) -> StreamsGroupHeartbeatRequest {
     }
 }
 
-pub(crate) const OPTIONS: ConnectionOptions = ConnectionOptions {
-    client_id: "stream-thread-1",
-    connect_timeout: None,
-    request_timeout: Duration::from_secs(30),
-};
+pub(crate) const OPTIONS: ConnectionOptions = ConnectionOptions::new("stream-thread-1");

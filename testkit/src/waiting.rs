@@ -2,30 +2,52 @@
 
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+use anyhow::anyhow;
+
+/// The timeout of a test's waits. It only detects hangs, so it is long enough for an overloaded machine.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const BACKOFF: Duration = Duration::from_millis(100);
 
 /// Repeats `attempt` until it succeeds, and returns its last error after `timeout`. The backoff leaves the CPU to the process
 /// that the caller is waiting for.
-pub fn retry<T, E>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    let deadline = Instant::now() + timeout;
-    loop {
-        let outcome = attempt();
-        if outcome.is_ok() || Instant::now() >= deadline {
-            return outcome;
-        }
-        std::thread::sleep(BACKOFF);
-    }
+pub fn retry<T, E>(timeout: Duration, attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    retry_with_backoff(timeout, BACKOFF, attempt)
+}
+
+/// Calls `probe` every `backoff` until it returns a value or an error. A benchmark chooses its resolution with `backoff`.
+pub fn poll<T>(
+    description: &str,
+    timeout: Duration,
+    backoff: Duration,
+    mut probe: impl FnMut() -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<T> {
+    retry_with_backoff(timeout, backoff, || probe().transpose().ok_or(()))
+        .map_err(|()| anyhow!("timed out after {timeout:?} waiting until {description}"))?
 }
 
 /// Polls until `probe` returns a value. Panics after two minutes.
 #[track_caller]
 pub fn eventually<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    retry(TIMEOUT, || probe().ok_or(description)).expect("timed out waiting until")
+    retry(WAIT_TIMEOUT, || probe().ok_or(description)).expect("timed out waiting until")
 }
 
 /// Polls until `condition` returns `true`. Panics after two minutes.
 #[track_caller]
 pub fn wait_until(mut condition: impl FnMut() -> bool) {
     eventually("the condition is met", || condition().then_some(()));
+}
+
+pub(crate) fn retry_with_backoff<T, E>(
+    timeout: Duration,
+    backoff: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let outcome = attempt();
+        if outcome.is_ok() || Instant::now() >= deadline {
+            return outcome;
+        }
+        std::thread::sleep(backoff);
+    }
 }

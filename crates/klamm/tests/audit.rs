@@ -2,10 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use crate::cluster::ProcessCluster;
 use crate::process::klamm;
+use klamm_testkit::{ProcessCluster, WAIT_TIMEOUT, retry};
 use serde_json::{Value, json};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -34,10 +33,8 @@ fn alice() -> String {
 }
 
 /// Waits for an event with the `awaited` resource name or activity, and returns all events in the file.
-#[expect(clippy::disallowed_methods, reason = "another process writes the file in real time")]
 fn events_until(file: &Path, awaited: &str) -> Vec<Value> {
-    let start_time = Instant::now();
-    loop {
+    let probe = || {
         let text = std::fs::read_to_string(file).unwrap_or_default();
         assert!(!text.contains("canary"), "{text}");
         let events: Vec<Value> = text
@@ -45,12 +42,9 @@ fn events_until(file: &Path, awaited: &str) -> Vec<Value> {
             .filter_map(|line| serde_json::from_str(line).ok())
             .collect();
         let is_awaited = |event: &Value| event["resources"][0]["name"] == awaited || event["activity_name"] == awaited;
-        if events.iter().any(is_awaited) {
-            return events;
-        }
-        assert!(start_time.elapsed() < Duration::from_secs(60), "no {awaited} in {text}");
-        std::thread::yield_now();
-    }
+        events.iter().any(is_awaited).then_some(events).ok_or(text)
+    };
+    retry(WAIT_TIMEOUT, probe).expect(awaited)
 }
 
 #[test]
@@ -93,7 +87,7 @@ fn events_survive_log_rotation_and_cannot_be_forged() {
         );
     }
 
-    let node = cluster.nodes.take(0);
+    let node = cluster.nodes[0].take_process();
     node.stop_cleanly();
     let events = events_until(&file, "Stop");
     let stopped = events.iter().find(|event| event["activity_name"] == "Stop");
@@ -118,5 +112,5 @@ fn a_topic_with_a_small_batch_limit_receives_all_events() {
     let read = cluster.tool("console-consumer", &alice, &read, "");
     let read = String::from_utf8_lossy(&read.stdout);
     assert!(read.matches("\"DeleteRecords\"").count() >= 50, "{read}");
-    cluster.nodes.take(0).stop_cleanly();
+    cluster.nodes[0].stop();
 }

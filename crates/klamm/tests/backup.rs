@@ -4,10 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use klamm_testkit::wait_until;
+use klamm_testkit::{ProcessCluster, wait_until};
 
 use crate::assertions::AssertText;
-use crate::cluster::ProcessCluster;
 use crate::process::klamm;
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use klamm_testkit::PipedNode;
+use klamm_testkit::{PipedNode, wait_until};
 
 use crate::process::{klamm, reserve_port_pair, run_with_input, start_dev, tool_command};
 
@@ -48,7 +48,7 @@ impl ToolRunner {
             "console-share-consumer",
             &format!("--group g --topic {topic} --reject --max-messages {count}"),
         );
-        while self.dead_letters("show").matches("rejected by client").count() < queued {}
+        wait_until(|| self.dead_letters("show").matches("rejected by client").count() >= queued);
     }
 
     fn records(&self, topic: &str, count: usize) -> String {
@@ -191,7 +191,7 @@ fn a_copy_is_replayed_after_its_topic_is_recreated() {
     );
 
     tools.run("topics", "--delete --topic orders");
-    while tools.run("topics", "--list").contains("orders") {}
+    wait_until(|| !tools.run("topics", "--list").contains("orders"));
     let (rejected, is_success) = tools.try_run("share-groups", "--group g --dead-letters replay --execute", "");
     assert!(
         !is_success && rejected.contains("The queue keeps its copy."),

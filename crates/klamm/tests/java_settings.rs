@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use klamm_testkit::PipedNode;
+use klamm_testkit::{PipedNode, combined_output};
 
 use crate::assertions::AssertText;
 use crate::process::{klamm, reserve_port_pair, tool_command};
@@ -58,8 +58,7 @@ fn jaas_options(dir: &Path) -> String {
 
 #[track_caller]
 fn printed(output: &Output, succeeds: bool) -> String {
-    let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-    assert_eq!(output.status.success(), succeeds, "{text}");
+    let text = combined_output(output, succeeds);
     text.assert_lacks("canary");
     text
 }

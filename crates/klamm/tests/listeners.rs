@@ -5,7 +5,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 
-use crate::cluster::ProcessCluster;
+use klamm_testkit::ProcessCluster;
+
 use crate::process::{klamm, reserve_port_pair, start_broker};
 
 #[test]
@@ -16,7 +17,7 @@ fn a_broker_logs_which_listener_another_one_lacks() {
     let create = ["--create", "--topic", "t", "--replica-assignment", "1:2"];
     assert!(cluster.tool("topics", "", &create, "").status.success());
 
-    cluster.nodes.take(1).kill();
+    cluster.nodes[1].kill();
     let file = dir.path().join("server-2.properties");
     let other = format!("\nlisteners=OTHER://127.0.0.1:{},", reserve_port_pair());
     let text = std::fs::read_to_string(&file).unwrap();
@@ -29,7 +30,7 @@ fn a_broker_logs_which_listener_another_one_lacks() {
     if !follower.startup_log.contains(expected) {
         follower.read_until(expected);
     }
-    for mut node in cluster.nodes.into_running().chain([follower]) {
+    for mut node in cluster.into_running().chain([follower]) {
         node.kill();
     }
 }
@@ -48,7 +49,7 @@ fn variables_and_arguments_that_are_not_utf_8_cause_no_panic() {
     let map = "listener.security.protocol.map=CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT\n";
     let mut cluster = ProcessCluster::start(dir.path(), 1, with_latin_1_environment, |_| map.to_owned());
     let listed = cluster.tool("topics", "", &["--list"], "");
-    cluster.nodes.take(0).stop_cleanly();
+    cluster.nodes[0].stop();
     assert!(listed.status.success(), "{listed:?}");
     // Without a file, the node reads its configuration from the environment and reports that it is incomplete.
     let mut from_environment = with_latin_1_environment();

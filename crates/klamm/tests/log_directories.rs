@@ -1,12 +1,15 @@
 //! Tests the messages that a node logs when one of its log directories is missing or has moved.
 
-use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use klamm_testkit::PipedNode;
 
 use crate::assertions::AssertText;
-use crate::process::{format_storage_for_cluster, klamm, reserve_port_pair, run_with_input, tool_command};
+use crate::process::{
+    format_storage_for_cluster, klamm, reserve_port_pair, run_with_input, success_output, tool_command,
+    write_properties,
+};
 
 /// A node that has two log directories and can also be started with only one of them.
 struct Host {
@@ -30,23 +33,13 @@ impl Host {
     }
 
     fn properties(&self, log_dirs: &[&str]) -> PathBuf {
-        let (port, file) = (self.port, self.path("server.properties"));
         let log_dirs: Vec<String> = log_dirs
             .iter()
             .map(|name| self.path(name).display().to_string())
             .collect();
-        let text = format!(
-            "process.roles=broker,controller\nnode.id=1\n\
-             listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\ncontroller.listener.names=CONTROLLER\n\
-             controller.quorum.bootstrap.servers=127.0.0.1:{}\nlog.dirs={}\nmetadata.log.dir={}\n\
-             offsets.topic.replication.factor=1\n",
-            port + 1,
-            port + 1,
-            log_dirs.join(","),
-            self.path("a").display()
-        );
-        std::fs::write(&file, text).unwrap();
-        file
+        let metadata = self.path("a").display().to_string();
+        let extra = format!("metadata.log.dir={metadata}\noffsets.topic.replication.factor=1\n");
+        write_properties(self.dir.path(), Path::new(&log_dirs.join(",")), self.port, &extra)
     }
 
     fn server(&self, log_dirs: &[&str]) -> Command {
@@ -63,12 +56,8 @@ impl Host {
     fn produce(&self) {
         let mut producer = self.tool("console-producer --topic orders --reader-property parse.key=true");
         let lines: String = (0..50).map(|key| format!("{key}\tvalue\n")).collect();
-        check_success(&run_with_input(&mut producer, &lines));
+        success_output(&run_with_input(&mut producer, &lines));
     }
-}
-
-fn check_success(output: &Output) {
-    assert!(output.status.success(), "{output:?}");
 }
 
 fn check_warned(text: &str, expected: &[&str]) {
@@ -85,7 +74,7 @@ fn replicas_in_a_missing_directory_are_reported_at_startup() {
     let host = Host::formatted();
     let mut node = PipedNode::start(&mut host.server(&["a", "b"]));
     let create = "topics --create --topic orders --partitions 2";
-    check_success(&host.tool(create).output().unwrap());
+    success_output(&host.tool(create).output().unwrap());
     // Wait until the broker sends its replica-to-directory assignments, because only then does the metadata record each
     // replica's log directory.
     node.read_until("maybeSendAssignments: sending 2 assignments");
@@ -113,7 +102,7 @@ fn replicas_in_a_missing_directory_are_reported_at_startup() {
 fn a_partition_directory_that_disappears_after_a_crash_is_reported() {
     let host = Host::formatted();
     let node = PipedNode::start(&mut host.server(&["a"]));
-    check_success(&host.tool("topics --create --topic orders").output().unwrap());
+    success_output(&host.tool("topics --create --topic orders").output().unwrap());
     host.produce();
     // The clean shutdown writes the checkpoints, and dropping the next process kills it.
     node.stop();
@@ -134,7 +123,7 @@ fn the_last_step_of_decommissioning_a_disk_makes_the_settings_changeable_again()
         command.args(options.split(' ')).output().unwrap()
     };
     let node = PipedNode::start(&mut host.server(&["a", "b"]));
-    check_success(&alter(&format!(
+    success_output(&alter(&format!(
         "--add-config cordoned.log.dirs={}",
         host.path("b").display()
     )));
@@ -146,9 +135,9 @@ fn the_last_step_of_decommissioning_a_disk_makes_the_settings_changeable_again()
     rejected.assert_contains("All entries in cordoned.log.dirs must be present");
     let last_step = "--delete-config cordoned.log.dirs";
     assert!(include_str!("../../../docs/operating/log-directories.md").contains(last_step));
-    check_success(&alter(last_step));
+    success_output(&alter(last_step));
     node.read_until("Deleted cordoned.log.dirs for broker 1");
-    check_success(&alter(change));
+    success_output(&alter(change));
 }
 
 #[test]
@@ -180,7 +169,7 @@ fn a_new_disk_can_be_formatted_with_the_command_from_the_error() {
     let (_, command) = text.trim().split_once("run: klamm storage ").unwrap();
     let file = host.properties(&["a", "b"]).display().to_string();
     let command = command.replace("FILE", &file);
-    check_success(&klamm().arg("storage").args(command.split(' ')).output().unwrap());
+    success_output(&klamm().arg("storage").args(command.split(' ')).output().unwrap());
     PipedNode::start(&mut host.server(&["a", "b"])).stop();
 }
 

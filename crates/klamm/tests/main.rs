@@ -7,7 +7,6 @@ mod backup;
 mod balancing;
 mod check;
 mod clients;
-mod cluster;
 mod completions;
 mod console;
 mod container;

@@ -2,9 +2,8 @@
 
 use std::process::Output;
 
-use klamm_testkit::{AUDIENCE, ISSUER, IdentityProvider};
+use klamm_testkit::{AUDIENCE, ISSUER, IdentityProvider, ProcessCluster, combined_output};
 
-use crate::cluster::ProcessCluster;
 use crate::process::{klamm, traced, words};
 
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
@@ -25,9 +24,7 @@ fn client(extra: &str) -> String {
 /// Returns a tool's output after checking that it contains no secret or token.
 #[track_caller]
 fn checked_output(output: &Output, succeeds: bool) -> String {
-    let text = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    let text = text.concat();
-    assert_eq!(output.status.success(), succeeds, "{text}");
+    let text = combined_output(output, succeeds);
     check_no_secret(&text);
     text
 }
@@ -75,7 +72,7 @@ fn a_node_validates_tokens_with_keys_from_a_file() {
     let forged = from("forged.jwt", &other_provider.token("alice"));
     let rejected = checked_output(&cluster.tool("topics", &forged, &["--list"], ""), false);
     assert!(rejected.contains(r#"{"status":"invalid_token"}"#), "{rejected}");
-    for node in cluster.nodes.into_running() {
+    for node in cluster.into_running() {
         assert!(node.startup_log.contains(" DEBUG "));
         check_no_secret(&node.startup_log);
         check_no_secret(&node.stop().log);
@@ -123,7 +120,7 @@ fn an_https_identity_provider_is_trusted_through_the_login_module_options() {
         let rejected = list(module, false);
         assert!(rejected.contains("certificate"), "{rejected}");
     }
-    for node in cluster.nodes.into_running() {
+    for node in cluster.into_running() {
         node.stop_cleanly();
     }
 }
@@ -167,7 +164,7 @@ fn a_cluster_authenticates_with_an_identity_provider() {
     let unsigned = client("").replace("required;", "required unsecuredLoginStringClaim_sub=\"alice\";");
     let unsigned = checked_output(&cluster.tool("topics", &unsigned, &["--list"], ""), false);
     assert!(unsigned.contains(r#"{"status":"invalid_token"}"#), "{unsigned}");
-    for node in cluster.nodes.into_running() {
+    for node in cluster.into_running() {
         check_no_secret(&node.startup_log);
         let rest = node.stop_cleanly();
         check_no_secret(&rest);

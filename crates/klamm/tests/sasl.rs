@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Output;
 
 use crate::assertions::AssertText;
-use crate::cluster::ProcessCluster;
 use crate::process::{traced, words};
+use klamm_testkit::{ProcessCluster, wait_until};
 use rcgen::{CertificateParams, KeyPair};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -14,7 +14,7 @@ const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule req
 /// A marker that every password in these tests contains, so that a leaked password can be found in the logs.
 const CANARY: &str = "canary";
 
-fn start(dir: &Path, count: u16) -> ProcessCluster {
+fn start(dir: &Path, count: usize) -> ProcessCluster {
     let node = format!("{PLAIN} username=\"node\" password=\"{CANARY}-node\" user_node=\"{CANARY}-node\"");
     let certificate = certificate(dir);
     ProcessCluster::start(dir, count, traced, |_| {
@@ -65,11 +65,10 @@ fn checked_output(output: &Output, succeeds: bool) -> String {
 /// Waits until all brokers list the topic. They learn of users and ACLs shortly after the controller has responded.
 fn wait_until_all_show(cluster: &ProcessCluster, client: &str, topic: &str) {
     for server in cluster.servers() {
-        let shows = |_| {
+        wait_until(|| {
             let listed = cluster.tool_at(&server, "topics", client, &["--list"], "").stdout;
             String::from_utf8_lossy(&listed).trim() == topic
-        };
-        assert!((0..500).any(shows), "{server} does not show {topic}");
+        });
     }
 }
 
@@ -110,7 +109,7 @@ fn clients_and_nodes_authenticate_and_no_secret_is_logged() {
 }
 
 fn stop_and_check_logs(cluster: ProcessCluster) {
-    for node in cluster.nodes.into_running() {
+    for node in cluster.into_running() {
         let start = node.startup_log.clone();
         let rest = node.stop_cleanly();
         let has_secret = |line: &&str| line.contains(CANARY);

@@ -1,28 +1,21 @@
 //! Tests that the data directories, buckets and export files of earlier releases stay readable. `stored_formats/README.md`
 //! describes the archives.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the node is a separate process that runs in real time"
-)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use klamm_builders::requests;
 use klamm_protocol::Request;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::{FetchRequest, OffsetFetchRequest};
 use klamm_records::{Batches, DecompressionLimits, Record};
-use klamm_testkit::{Connection, ConnectionOptions, NodeExit};
+use klamm_testkit::{Connection, ConnectionOptions, NodeExit, WAIT_TIMEOUT, retry};
 use serde_json::{Value, json};
 
 use crate::process::{format_storage, klamm, reserve_port_pair, start_broker};
 
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPIC_RESOURCE: i8 = 2;
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const READ_COMMITTED: i8 = 1;
@@ -320,11 +313,7 @@ struct Client(Connection);
 
 impl Client {
     fn connect(port: u16) -> Self {
-        let options = ConnectionOptions {
-            client_id: "stored-formats",
-            connect_timeout: None,
-            request_timeout: WAIT_TIMEOUT,
-        };
+        let options = ConnectionOptions::new("stored-formats");
         Self(options.connect(port).unwrap())
     }
 
@@ -338,14 +327,10 @@ impl Client {
     where
         R: Request<Response: std::fmt::Debug>,
     {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let response = self.call(request, version);
-            if is_final(&response) {
-                return response;
-            }
-            assert!(Instant::now() < deadline, "{}: {response:?}", R::NAME);
-            klamm_io::block_on(klamm_io::time::sleep(Duration::from_millis(20))).unwrap();
-        }
+        let probe = || match self.call(request, version) {
+            response if is_final(&response) => Ok(response),
+            response => Err(format!("{response:?}")),
+        };
+        retry(WAIT_TIMEOUT, probe).expect(R::NAME)
     }
 }

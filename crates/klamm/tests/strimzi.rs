@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use klamm_testkit::{ISSUER, IdentityProvider, PipedNode};
+use klamm_testkit::{ISSUER, IdentityProvider, PipedNode, ProcessCluster};
 
-use crate::cluster::ProcessCluster;
 use crate::process::{klamm, remove_kafka_variables, reserve_port_pairs};
 
 /// A single node and its consecutive ports: clients, controller, probes, operator, JMX exporter and metrics reporter.

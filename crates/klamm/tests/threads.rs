@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use klamm_testkit::PipedNode;
+use klamm_testkit::{PipedNode, eventually};
 
 use crate::process::{klamm, reserve_port_pair, tool_command};
 
@@ -23,19 +23,13 @@ fn run_tool(address: &str, arguments: &str) {
 /// Waits until the node has `count` threads whose name starts with `prefix`. A thread sets its name when it first runs.
 pub(crate) fn await_threads(node: &PipedNode, prefix: &str, count: usize) {
     let name = |task: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(task.unwrap().path().join("comm"));
-    for _ in 0..POLLS_MAX {
+    eventually(&format!("{count} threads are named {prefix}"), || {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", node.process.id())).unwrap();
         // Skip a thread whose name cannot be read because the thread has just exited.
         let names = tasks.filter_map(|task| name(task).ok());
-        if names.filter(|name| name.starts_with(prefix)).count() == count {
-            return;
-        }
-        std::thread::yield_now();
-    }
-    panic!("timed out waiting for {count} threads named {prefix}");
+        (names.filter(|name| name.starts_with(prefix)).count() == count).then_some(())
+    });
 }
-
-const POLLS_MAX: usize = 100_000;
 
 #[test]
 fn thread_pools_follow_the_cores() {

@@ -4,9 +4,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use crate::cluster::ProcessCluster;
+use crate::assertions::AssertText;
 use crate::process::{klamm, success_output, words};
 use crate::threads::await_threads;
+use klamm_testkit::{ProcessCluster, failure_output};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 struct CertificateAuthority {
@@ -49,7 +50,7 @@ fn klamm_on_eight_cores() -> std::process::Command {
 }
 
 /// Starts a cluster in which each node must present its own certificate to the others.
-fn start(dir: &Path, ca: &CertificateAuthority, count: u16) -> ProcessCluster {
+fn start(dir: &Path, ca: &CertificateAuthority, count: usize) -> ProcessCluster {
     ProcessCluster::start(dir, count, klamm_on_eight_cores, |id| {
         format!(
             "listener.security.protocol.map=CLIENTS:SSL,CONTROLLER:SSL\n\
@@ -74,14 +75,14 @@ fn a_cluster_with_tls_everywhere_replicates_and_survives_a_node_failure() {
     let produce = ["--topic", "orders", "--command-property", "acks=all"];
     success_output(&cluster.tool("console-producer", &client, &produce, &lines(0..1000)));
 
-    cluster.nodes.take(0).kill();
+    cluster.nodes[0].kill();
     success_output(&cluster.tool("console-producer", &client, &produce, &lines(1000..2000)));
     let consume = ["--topic", "orders", "--from-beginning", "--max-messages", "2000"];
     assert_eq!(
         success_output(&cluster.tool("console-consumer", &client, &consume, "")),
         lines(0..2000)
     );
-    for node in cluster.nodes.into_running() {
+    for node in cluster.into_running() {
         await_threads(&node, "klamm-tls-", 3);
         await_threads(&node, "klamm-ctls-", 2);
         node.stop_cleanly();
@@ -95,12 +96,8 @@ fn failed_handshakes_are_reported_to_the_client_and_logged() {
     let other_ca = CertificateAuthority::new(dir.path(), "stranger");
     let mut cluster = start(dir.path(), &ca, 1);
     let list = |client: String| cluster.tool("topics", &client, &["--list"], "");
-    let check_rejected = |client: String, expected: &str| {
-        let output = list(client);
-        // As in Kafka's tool, errors during a request go to standard output.
-        let text = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-        assert!(!output.status.success() && text.concat().contains(expected), "{text:?}");
-    };
+    // As in Kafka's tool, errors during a request go to standard output.
+    let check_rejected = |client: String, expected: &str| failure_output(&list(client)).assert_contains(expected);
     let trust = |path: &Path| {
         let path = path.display();
         format!("security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location={path}\n")
@@ -122,13 +119,13 @@ fn failed_handshakes_are_reported_to_the_client_and_logged() {
         "UnknownCA",
     );
     // A plaintext client gets no Kafka response.
-    let mut plain = TcpStream::connect(("127.0.0.1", cluster.port)).unwrap();
+    let mut plain = TcpStream::connect(("127.0.0.1", cluster.nodes[0].port)).unwrap();
     plain.write_all(b"\0\0\0\x0c\0\x12\0\0\0\0\0\x01\0\x02ab").unwrap();
     let mut response = Vec::new();
     plain.read_to_end(&mut response).unwrap();
     assert!(response.len() < 20, "{response:?}");
     drop(plain);
-    let mut node = cluster.nodes.take(0);
+    let mut node = cluster.nodes[0].take_process();
     let log = node.read_until("the peer does not use TLS");
     node.stop_cleanly();
     let count = log.matches("Failed authentication with /127.0.0.1 (channelId=").count();

@@ -2,7 +2,8 @@
 
 use std::process::Output;
 
-use crate::cluster::ProcessCluster;
+use klamm_testkit::ProcessCluster;
+
 use crate::process::klamm;
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password=\"p\"";
@@ -25,7 +26,7 @@ fn a_wrong_client_configuration_is_named_and_the_right_one_works() {
     let requires_sasl = format!(
         "127.0.0.1:{} requires SASL authentication. Set security.protocol=SASL_PLAINTEXT, sasl.mechanism (enabled: PLAIN) \
          and sasl.jaas.config in the client configuration.\n",
-        cluster.port
+        cluster.nodes[0].port
     );
     for (tool, args) in [
         ("topics", &["--list"][..]),

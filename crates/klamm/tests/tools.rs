@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use klamm_testkit::{PipedNode, Signal, send_signal};
+use klamm_testkit::{PipedNode, Signal, eventually, send_signal};
 
 use crate::process::{
     klamm, reserve_port_pair, start_broker, start_dev, success_output, tool_command, words, write_properties,
@@ -247,12 +247,10 @@ fn lag_is_reported_in_records_and_seconds() {
     run("console-consumer --topic t --group done --from-beginning --max-messages 5");
     run("console-consumer --topic t --group stopped --from-beginning --max-messages 2");
     run("console-share-consumer --topic t --group shares --max-messages 5");
-    let lags = loop {
+    let lags = eventually("a group lags by 1.5 s", || {
         let lags = lags(&server);
-        if lags.iter().any(|(_, _, seconds)| *seconds >= 1.5) {
-            break lags;
-        }
-    };
+        lags.iter().any(|(_, _, seconds)| *seconds >= 1.5).then_some(lags)
+    });
     let [done, shares, stopped] = &lags[..] else {
         panic!("{lags:?}")
     };

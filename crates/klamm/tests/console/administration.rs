@@ -46,7 +46,7 @@ fn groups_are_shown_in_full_and_deleted_only_when_empty() {
     let console =
         ConsoleNode::start("group.streams.initial.rebalance.delay.ms=0\ngroup.streams.assignment.interval.ms=0");
     console.run("topics --create --topic t --partitions 2");
-    join_streams_group(console.cluster.port, "app", "t").unwrap();
+    join_streams_group(console.cluster.nodes[0].port, "app", "t").unwrap();
     console.get("/group?id=app").check(
         200,
         &[
@@ -132,8 +132,8 @@ fn a_groups_page_shows_the_telemetry_of_its_clients() {
     console.get("/group/metrics?id=g").check(200, &["No values found."]);
     console.run("client-metrics --alter --name all --metrics *");
     let gauges = [("org.apache.kafka.consumer.lag", "t", 1234.0), ("<b>rate", "", 0.25)];
-    let _member = push_gauges(console.cluster.port, "reader", "g", &gauges).unwrap();
-    let _stranger = push_gauges(console.cluster.port, "stranger", "other", &gauges).unwrap();
+    let _member = push_gauges(console.cluster.nodes[0].port, "reader", "g", &gauges).unwrap();
+    let _stranger = push_gauges(console.cluster.nodes[0].port, "stranger", "other", &gauges).unwrap();
     let values = |search: &str| -> Vec<Vec<String>> {
         let rows = console.get(&format!("/group/metrics?id=g&q={search}")).rows();
         rows.iter().map(|row| row[1..4].to_vec()).collect()

@@ -5,11 +5,11 @@ use std::net::TcpStream;
 
 use klamm_client::{Producer, ProducerConfig, ProducerRecord};
 use klamm_io::{Clock, Io, SystemClock, block_on};
+use klamm_testkit::ProcessCluster;
 pub(crate) use klamm_testkit::eventually;
 use tempfile::TempDir;
 
 use crate::clients::broker_client;
-use crate::cluster::ProcessCluster;
 use crate::process::{klamm, reserve_port_pair};
 
 pub(crate) struct ConsoleNode {
@@ -70,7 +70,7 @@ impl ConsoleNode {
 
     /// Runs `action` with a producer.
     pub(crate) fn with_producer(&self, config: ProducerConfig, action: impl AsyncFnOnce(&Producer)) {
-        let client = broker_client(Io::real(1).unwrap(), "127.0.0.1", self.cluster.port);
+        let client = broker_client(Io::real(1).unwrap(), "127.0.0.1", self.cluster.nodes[0].port);
         block_on(async { action(&Producer::new(client, config)).await }).unwrap();
     }
 

@@ -3,11 +3,9 @@
 
 use klamm_client::{ProducerConfig, ProducerRecord};
 use klamm_records::{Compression, CompressionType};
-use klamm_testkit::PipedNode;
 
 use super::console_node::{ConsoleNode, eventually, now, record, send};
 use crate::clients::transactional_config;
-use crate::process::klamm;
 
 /// Returns the message values of the page at the path `first` and of all following pages.
 fn values(console: &ConsoleNode, first: &str) -> Vec<String> {
@@ -219,18 +217,14 @@ fn every_record_of_a_compressed_legacy_message_has_a_page() {
     let mut console = ConsoleNode::start("");
     console.run("topics --create --topic t --partitions 1 --config retention.ms=-1");
     console.produce([record("t", 0, now(), "k", "v")]);
-    console.cluster.nodes.take(0).kill();
+    console.cluster.nodes[0].kill();
     let segment = console.dir.path().join("data-1/t-0/00000000000000000000.log");
     std::fs::write(
         segment,
         include_bytes!("../../../wire/records/tests/fixtures/legacy.log"),
     )
     .unwrap();
-    let properties = console.dir.path().join("server-1.properties");
-    console
-        .cluster
-        .nodes
-        .start(&[0], |_| PipedNode::start(klamm().arg("server").arg(&properties)));
+    console.cluster.nodes[0].start();
     let status = |offset: i64| console.get(&format!("/topics/t/messages/0/{offset}")).status;
     eventually("the log is served", || (status(26) == 200).then_some(()));
     for offset in 0..26 {

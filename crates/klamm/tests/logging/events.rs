@@ -1,11 +1,11 @@
 //! Tests the lines about startup, metadata changes, rejected registrations and rejected batches.
 
 use klamm_records::Compression;
-use klamm_testkit::{PipedNode, directory_id};
+use klamm_testkit::{ClusterNode, PipedNode, directory_id};
 use klamm_types::ErrorCode;
 
 use super::{Host, batch, check_lines};
-use crate::process::{format_storage, klamm, reserve_port_pair};
+use crate::process::klamm;
 
 #[test]
 fn startup_logs_the_version_and_the_non_default_settings_without_secrets() {
@@ -80,26 +80,14 @@ fn a_leader_change_is_logged() {
 fn the_controller_logs_why_it_rejects_a_copied_directory_id() {
     let host = Host::new("");
     let mut controller = host.start();
-    let (file, data) = (host.path("copy.properties"), host.path("copy"));
-    let text = format!(
-        "process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://127.0.0.1:{}\ncontroller.listener.names=CONTROLLER\n\
-         controller.quorum.bootstrap.servers=127.0.0.1:{}\nlog.dirs={}\n",
-        reserve_port_pair(),
-        host.port + 1,
-        data.display()
-    );
-    std::fs::write(&file, text).unwrap();
-    format_storage(&file, &[]);
+    let copy = ClusterNode::new(host.dir.path(), klamm, 2, "broker");
+    let quorum = format!("controller.quorum.bootstrap.servers=127.0.0.1:{}", host.port + 1);
+    copy.configure(&quorum).format(&[]);
     let id = directory_id(&host.path("data")).unwrap();
-    let copied = host
-        .read("copy/meta.properties")
-        .replace(&directory_id(&data).unwrap(), &id);
-    std::fs::write(data.join("meta.properties"), copied).unwrap();
+    let copied = host.read("data-2/meta.properties").replace(&copy.directory_id(), &id);
+    std::fs::write(copy.data.join("meta.properties"), copied).unwrap();
 
-    drop(PipedNode::start_until(
-        klamm().arg("server").arg(&file),
-        "see the controller's log for the reason",
-    ));
+    PipedNode::start_until(&mut copy.server(), "see the controller's log for the reason").kill();
     let expected = format!(
         "WARN Rejected the registration of broker 2 with INVALID_REGISTRATION: Broker 1 is already registered with \
          directory {id}."

@@ -7,7 +7,6 @@ mod loggers;
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use klamm_builders::{batches, requests};
 use klamm_records::{BatchBuilder, Compression};
@@ -79,11 +78,7 @@ impl Host {
     /// Produces a batch to the topic `orders`.
     fn produce(&self, batch: &[u8]) -> ErrorCode {
         let request = requests::produce("orders", 0, batch.to_vec(), -1, 60_000);
-        let options = ConnectionOptions {
-            client_id: "log-test",
-            connect_timeout: None,
-            request_timeout: Duration::from_secs(120),
-        };
+        let options = ConnectionOptions::new("log-test");
         let response = options.connect(self.port).unwrap().call(9, &request).unwrap();
         ErrorCode(response.responses[0].partition_responses[0].error_code)
     }

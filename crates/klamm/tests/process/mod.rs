@@ -1,15 +1,10 @@
 //! Runs the binary as a separate process.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
-use klamm_testkit::{PipedNode, Runner, ports};
-
-const CLUSTER_ID: &str = "NRKYJUxCS0SPNH2sUVRQLg";
-/// Formatting takes milliseconds. The timeout only keeps a hanging tool from blocking the test run.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(300);
+use klamm_testkit::{CLUSTER_ID, PipedNode, Runner, WAIT_TIMEOUT, ports};
+pub(crate) use klamm_testkit::{run_with_input, success_output};
 
 /// Formats the log directories of a properties file. `options` are further options of `kafka-storage format`.
 pub(crate) fn format_storage(properties_path: &Path, options: &[&str]) {
@@ -17,7 +12,7 @@ pub(crate) fn format_storage(properties_path: &Path, options: &[&str]) {
 }
 
 pub(crate) fn format_storage_for_cluster(cluster_id: &str, properties_path: &Path, options: &[&str]) {
-    let runner = Runner::new(FORMAT_TIMEOUT);
+    let runner = Runner::new(WAIT_TIMEOUT);
     klamm_testkit::format_storage(runner, klamm().arg("storage"), cluster_id, properties_path, options).unwrap();
 }
 
@@ -72,22 +67,6 @@ pub(crate) fn tool_command(server: &str, line: &str) -> Command {
     let mut command = klamm();
     command.args(words(line)).args(["--bootstrap-server", server]);
     command
-}
-
-/// Runs a command to completion with `input` on its standard input.
-pub(crate) fn run_with_input(command: &mut Command, input: &str) -> Output {
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut process = command.stdin(Stdio::piped()).spawn().unwrap();
-    process.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    process.wait_with_output().unwrap()
-}
-
-/// Asserts that a program succeeded, and returns its standard output.
-#[track_caller]
-pub(crate) fn success_output(output: &Output) -> String {
-    let [out, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    assert!(output.status.success(), "{out}{error}");
-    out
 }
 
 /// Returns a command for the binary that logs at every level.

@@ -1,33 +1,31 @@
 //! Follows docs/operating/quorum-recovery.md with real processes, which are formatted as the Helm chart formats them.
 //! Every command and every node start of the recovery is killed once and repeated.
 
-use std::io::Write;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::Duration;
 
-use klamm_testkit::{NodeSet, PipedNode, Process};
+use klamm_testkit::{
+    CLUSTER_ID, ClusterNode, PipedNode, Process, ProcessCluster, Runner, WAIT_TIMEOUT, failure_output, output, poll,
+    run_with_input, success_output, wait_until,
+};
 
-use super::cluster::{WAIT_TIMEOUT, failure_output, output};
 use crate::assertions::AssertText;
-use crate::process::{klamm, reserve_port_pairs, start_node};
+use crate::process::{klamm, reserve_port_pair, start_node};
 
 /// Three nodes, whose IDs are their indexes.
 struct Deployment {
+    cluster: ProcessCluster,
+    /// The options of `container prepare` that list the nodes and the controllers.
+    peers: Vec<String>,
     dir: tempfile::TempDir,
-    roles: [&'static str; 3],
-    /// Each node's client port, which its controller port and its metrics port follow.
-    ports: [u16; 3],
 }
 
 #[test]
 fn the_last_combined_node_recovers_all_records() {
-    let deployment = Deployment::new(["broker,controller"; 3]);
+    let mut deployment = Deployment::new(["broker,controller"; 3]);
     output(&mut deployment.save_report(2));
-    let mut nodes = deployment.start_and_fill("0:1:2,1:2:0,2:0:1");
-    for index in 0..3 {
-        nodes.take(index).kill();
-    }
+    deployment.start_and_fill("0:1:2,1:2:0,2:0:1");
+    deployment.cluster.nodes.iter_mut().for_each(ClusterNode::kill);
     deployment.lose_volumes(&[0, 1], "the state of node 2 is unknown");
     let rejected = failure_output(
         &deployment
@@ -44,17 +42,18 @@ fn the_last_combined_node_recovers_all_records() {
     let rejected = failure_output(&outdated.output().unwrap());
     rejected.assert_contains("older than the last metadata record");
     deployment.recover(2, &["--lost", "0,1"]);
-    PipedNode::start_until(klamm().arg("server").arg(deployment.config(2)), "role=Leader").kill();
-    nodes.start(&[2], |index| deployment.start(index));
+    PipedNode::start_until(&mut deployment.node(2).server(), "role=Leader").kill();
+    deployment.start(&[2]);
     for index in [0, 1] {
-        interrupt(&mut deployment.prepare(index), || deployment.data(index).exists());
-        output(&mut deployment.prepare(index));
-        PipedNode::start_until(klamm().arg("server").arg(deployment.config(index)), "leader=2").kill();
+        let node = deployment.node(index);
+        interrupt(&mut prepare(node, &deployment.peers), || node.data.exists());
+        output(&mut prepare(node, &deployment.peers));
+        PipedNode::start_until(&mut node.server(), "leader=2").kill();
     }
-    nodes.start(&[0, 1], |index| deployment.start(index));
+    deployment.start(&[0, 1]);
     deployment.check_records();
     wait_until(|| {
-        let status = output(deployment.tool("metadata-quorum").args(["describe", "--status"]));
+        let status = deployment.node(2).run_tool("metadata-quorum describe --status");
         status
             .lines()
             .any(|line| line.starts_with("CurrentVoters") && line.matches("directoryId").count() == 3)
@@ -63,18 +62,22 @@ fn the_last_combined_node_recovers_all_records() {
 
 #[test]
 fn a_dedicated_controller_recovers_from_brokers_whose_recorded_leaders_lack_records() {
-    let deployment = Deployment::new(["controller", "broker", "broker"]);
-    let mut nodes = deployment.start_and_fill("1:2,2:1");
-    nodes.take(0).kill();
+    let mut deployment = Deployment::new(["controller", "broker", "broker"]);
+    deployment.start_and_fill("1:2,2:1");
+    deployment.cluster.nodes[0].kill();
     deployment.lose_volumes(&[0], "node 2 has metadata");
     let rejected = failure_output(&deployment.save_report(1).output().unwrap());
     rejected.assert_contains("Stop the node");
     for index in [1, 2] {
-        nodes.take(index).kill();
+        deployment.cluster.nodes[index].kill();
     }
     for (index, partition) in [(1, "orders-0"), (2, "orders-1")] {
         std::fs::write(
-            deployment.data(index).join(partition).join("00000000000000000000.log"),
+            deployment
+                .node(index)
+                .data
+                .join(partition)
+                .join("00000000000000000000.log"),
             b"",
         )
         .unwrap();
@@ -84,66 +87,58 @@ fn a_dedicated_controller_recovers_from_brokers_whose_recorded_leaders_lack_reco
         let (_, rest) = text.split_once(", offset ").unwrap();
         rest.split_once(',').unwrap().0.parse::<i64>().unwrap()
     };
-    let source = deployment.data([1, 2].into_iter().max_by_key(offset).unwrap());
+    let source = &deployment.node([1, 2].into_iter().max_by_key(offset).unwrap()).data;
     deployment.recover(0, &["--from", source.to_str().unwrap()]);
-    PipedNode::start_until(klamm().arg("server").arg(deployment.config(0)), "role=Leader").kill();
-    nodes.start(&[0, 1, 2], |index| deployment.start(index));
+    PipedNode::start_until(&mut deployment.node(0).server(), "role=Leader").kill();
+    deployment.start(&[0, 1, 2]);
     deployment.check_records();
 }
 
 impl Deployment {
     fn new(roles: [&'static str; 3]) -> Self {
-        let deployment = Self {
-            dir: tempfile::tempdir().unwrap(),
-            roles,
-            ports: [(); 3].map(|()| reserve_port_pairs(2)),
-        };
-        let controllers = Vec::from_iter(deployment.controllers().map(|index| deployment.address(index, 1)));
-        for (index, role) in roles.into_iter().enumerate() {
-            let listener = |role: &str| match role {
-                "broker" => format!("PLAINTEXT://{}", deployment.address(index, 0)),
-                _ => format!("CONTROLLER://{}", deployment.address(index, 1)),
-            };
-            let text = format!(
-                "process.roles={role}\nnode.id={index}\nlisteners={}\ncontroller.listener.names=CONTROLLER\n\
-                 controller.quorum.bootstrap.servers={}\ncontroller.quorum.auto.join.enable={}\nklamm.metrics.listeners={}\n\
-                 broker.session.timeout.ms=3000\nbroker.heartbeat.interval.ms=300\nlog.dirs={}\nmin.insync.replicas=2\n\
-                 offsets.topic.num.partitions=1\noffsets.topic.replication.factor={}\ngroup.initial.rebalance.delay.ms=0\n",
-                Vec::from_iter(role.split(',').map(listener)).join(","),
-                controllers.join(","),
-                role != "broker",
-                deployment.address(index, 2),
-                deployment.data(index).display(),
-                roles.iter().filter(|role| role.contains("broker")).count()
-            );
-            std::fs::write(deployment.config(index), text).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let nodes = Vec::from_iter((0..3).map(|id| ClusterNode::new(dir.path(), klamm, id, roles[id])));
+        let (cluster, mut peers) = (ProcessCluster { nodes }, Vec::new());
+        let (quorum, brokers) = (cluster.dynamic_quorum(), cluster.servers().len());
+        for node in &cluster.nodes {
+            let metrics = format!("127.0.0.1:{}", reserve_port_pair());
+            node.configure(&format!(
+                "{quorum}controller.quorum.auto.join.enable={}\nklamm.metrics.listeners={metrics}\n\
+                 broker.session.timeout.ms=3000\nbroker.heartbeat.interval.ms=300\nmin.insync.replicas=2\n\
+                 offsets.topic.num.partitions=1\noffsets.topic.replication.factor={brokers}\n",
+                node.roles != "broker",
+            ));
+            peers.push(format!("--nodes={}@{metrics}", node.id));
         }
-        deployment
+        for node in cluster.controllers() {
+            peers.push(format!("--controllers={}@{}", node.id, node.controller()));
+        }
+        Self { cluster, peers, dir }
+    }
+
+    fn node(&self, index: usize) -> &ClusterNode {
+        &self.cluster.nodes[index]
     }
 
     /// Founds the cluster, writes records, and consumes them with a group.
-    fn start_and_fill(&self, assignment: &str) -> NodeSet {
-        let mut nodes = NodeSet::new(3);
-        nodes.start(&[0, 1, 2], |index| self.start(index));
-        output(
-            self.tool("topics --create --topic orders --replica-assignment")
-                .arg(assignment),
-        );
+    fn start_and_fill(&mut self, assignment: &str) {
+        self.start(&[0, 1, 2]);
+        let create = format!("topics --create --topic orders --replica-assignment {assignment}");
+        self.node(2).run_tool(&create);
         self.produce(0..1000);
         assert_eq!(self.consume("shop", 1000), Vec::from_iter(0..1000));
-        output(&mut self.tool("status --wait-healthy"));
+        self.node(2).run_tool("status --wait-healthy");
         let rejected = failure_output(&self.quorum("recover", 0).args(["--lost", "1,2"]).output().unwrap());
         rejected.assert_contains("A controller accepts connections");
-        nodes
     }
 
     /// Empties volumes, and checks that the first controller waits for `reason` instead of founding a quorum.
     fn lose_volumes(&self, indexes: &[usize], reason: &str) {
         for index in indexes {
-            std::fs::remove_dir_all(self.data(*index)).unwrap();
+            std::fs::remove_dir_all(&self.node(*index).data).unwrap();
         }
-        PipedNode::start_until(&mut self.prepare(0), reason).kill();
-        assert!(!self.data(0).exists());
+        PipedNode::start_until(&mut prepare(self.node(0), &self.peers), reason).kill();
+        assert!(!self.node(0).data.exists());
     }
 
     fn save_report(&self, index: usize) -> Command {
@@ -165,7 +160,7 @@ impl Deployment {
                 .arg(self.dir.path().join("reports"));
             command
         };
-        let journal = self.data(target).join("__cluster_metadata-0/klamm-recovery");
+        let journal = self.node(target).data.join("__cluster_metadata-0/klamm-recovery");
         interrupt(&mut command(), || true);
         assert!(output(&mut command()).contains("dry run") && !journal.exists());
         interrupt(command().arg("--execute"), || journal.exists());
@@ -176,100 +171,60 @@ impl Deployment {
 
     /// Checks that the cluster accepts changes, and has all records and the group's offsets.
     fn check_records(&self) {
-        output(&mut self.tool("topics --create --topic new --replication-factor 2"));
-        output(&mut self.tool("status --wait-healthy"));
+        self.node(2)
+            .run_tool("topics --create --topic new --replication-factor 2");
+        self.node(2).run_tool("status --wait-healthy");
         self.produce(1000..1100);
         assert_eq!(self.consume("shop", 100), Vec::from_iter(1000..1100));
         assert_eq!(self.consume("audit", 1100), Vec::from_iter(0..1100));
-        let segment = std::fs::read(self.data(2).join("orders-0/00000000000000000000.log")).unwrap();
+        let segment = std::fs::read(self.node(2).data.join("orders-0/00000000000000000000.log")).unwrap();
         let last = klamm_records::Batches::new(&segment).last().unwrap().unwrap();
         assert!(last.leader_epoch().0 >= 100_000);
     }
 
     fn produce(&self, values: std::ops::Range<i32>) {
-        let mut command = self.tool("console-producer --topic orders --reader-property parse.key=true");
-        let mut producer = command.stdin(Stdio::piped()).spawn().unwrap();
-        let lines = Vec::from_iter(values.map(|value| format!("{value}\t{value}")));
-        writeln!(producer.stdin.take().unwrap(), "{}", lines.join("\n")).unwrap();
-        assert!(producer.wait().unwrap().success());
+        let line = "console-producer --topic orders --reader-property parse.key=true";
+        let records: String = values.map(|value| format!("{value}\t{value}\n")).collect();
+        success_output(&run_with_input(&mut self.node(2).tool(line), &records));
     }
 
     fn consume(&self, group: &str, count: usize) -> Vec<i32> {
-        let text = output(&mut self.tool(&format!(
-            "console-consumer --topic orders --from-beginning --timeout-ms 30000 --group {group} --max-messages {count}"
-        )));
+        let text = self.node(2).run_tool(&format!(
+            "console-consumer --topic orders --from-beginning --timeout-ms 120000 --group {group} --max-messages {count}"
+        ));
         let mut values: Vec<i32> = text.lines().map(|line| line.parse().unwrap()).collect();
         values.sort_unstable();
         values
     }
 
-    fn start(&self, index: usize) -> PipedNode {
-        let mut process = Process::spawn(self.prepare(index).stdout(Stdio::null())).unwrap();
-        assert!(
-            process
-                .wait_timeout(WAIT_TIMEOUT)
-                .unwrap()
-                .is_some_and(|status| status.success())
-        );
-        start_node(&self.config(index))
-    }
-
-    fn prepare(&self, index: usize) -> Command {
-        let mut command = klamm();
-        command
-            .args(["container", "prepare", "--cluster-id", "NRKYJUxCS0SPNH2sUVRQLg"])
-            .arg(self.config(index));
-        command.args((0..3).map(|index| format!("--nodes={index}@{}", self.address(index, 2))));
-        command.args(
-            self.controllers()
-                .map(|index| format!("--controllers={index}@{}", self.address(index, 1))),
-        );
-        command
+    fn start(&mut self, indexes: &[usize]) {
+        let peers = &self.peers;
+        self.cluster.start_nodes_with(indexes, |node| {
+            Runner::new(WAIT_TIMEOUT)
+                .run_checked(&mut prepare(node, peers))
+                .unwrap();
+            node.process = Some(start_node(&node.config));
+        });
     }
 
     fn quorum(&self, step: &str, index: usize) -> Command {
         let mut command = klamm();
-        command.args(["quorum", step, "--config"]).arg(self.config(index));
+        command.args(["quorum", step, "--config"]).arg(&self.node(index).config);
         command
     }
+}
 
-    fn tool(&self, line: &str) -> Command {
-        let (mut command, mut words) = (klamm(), line.split(' '));
-        command
-            .args(words.next())
-            .args(["--bootstrap-server", &self.address(2, 0)])
-            .args(words);
-        command
-    }
-
-    fn controllers(&self) -> impl Iterator<Item = usize> {
-        (0..3).filter(|index| self.roles[*index] != "broker")
-    }
-
-    fn address(&self, index: usize, port_offset: u16) -> String {
-        format!("127.0.0.1:{}", self.ports[index] + port_offset)
-    }
-
-    fn config(&self, index: usize) -> PathBuf {
-        self.dir.path().join(format!("{index}.properties"))
-    }
-
-    fn data(&self, index: usize) -> PathBuf {
-        self.dir.path().join(format!("data-{index}"))
-    }
+fn prepare(node: &ClusterNode, peers: &[String]) -> Command {
+    let mut command = klamm();
+    command.args(["container", "prepare", "--cluster-id", CLUSTER_ID]);
+    command.arg(&node.config).args(peers);
+    command
 }
 
 /// Starts a command, and kills it as soon as `is_due` holds.
 fn interrupt(command: &mut Command, is_due: impl Fn() -> bool) {
     let mut process = Process::spawn(command.stdout(Stdio::null())).unwrap();
-    wait_until(is_due);
+    let backoff = Duration::from_micros(10);
+    poll("the kill is due", WAIT_TIMEOUT, backoff, || Ok(is_due().then_some(()))).unwrap();
     process.kill_and_wait().unwrap();
-}
-
-fn wait_until(is_done: impl Fn() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !is_done() {
-        assert!(Instant::now() < deadline, "timed out");
-        std::thread::yield_now();
-    }
 }

@@ -1,52 +1,29 @@
 //! Tests that the only controller and its broker both stop promptly when they are stopped together, in either order.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use klamm_testkit::{PipedNode, Signal};
+use klamm_testkit::{PipedNode, Signal, output};
+use tempfile::TempDir;
 
-use super::output;
+use super::new_cluster;
 use crate::assertions::AssertText;
-use crate::process::{format_storage, reserve_port_pair, start_broker, start_node};
+use crate::process::{start_broker, start_node};
 
-struct ControllerAndBroker {
-    controller: PathBuf,
-    broker: PathBuf,
-}
-
-impl ControllerAndBroker {
-    fn format(dir: &Path) -> Self {
-        let [quorum, clients] = [reserve_port_pair(), reserve_port_pair()];
-        let node = |id: u16, role: &str, listener: &str| {
-            let text = format!(
-                "process.roles={role}\nnode.id={id}\nlisteners={listener}\ncontroller.listener.names=CONTROLLER\n\
-                 controller.quorum.voters=1@127.0.0.1:{quorum}\nlog.dirs={}\n",
-                dir.join(role).display()
-            );
-            let config = dir.join(format!("{role}.properties"));
-            std::fs::write(&config, text).unwrap();
-            format_storage(&config, &[]);
-            config
-        };
-        Self {
-            controller: node(1, "controller", &format!("CONTROLLER://127.0.0.1:{quorum}")),
-            broker: node(2, "broker", &format!("PLAINTEXT://127.0.0.1:{clients}")),
-        }
-    }
-
-    fn start(&self) -> (PipedNode, PipedNode) {
-        let controller = start_node(&self.controller);
-        (controller, start_broker(&self.broker))
-    }
+/// Starts a controller and then its broker.
+fn start() -> (TempDir, PipedNode, PipedNode) {
+    let (dir, cluster) = new_cluster(&["controller", "broker"]);
+    cluster.format_static("");
+    let controller = start_node(&cluster.nodes[0].config);
+    (dir, controller, start_broker(&cluster.nodes[1].config))
 }
 
 #[test]
 fn a_stopping_controller_completes_the_controlled_shutdown_of_its_brokers() {
-    let dir = tempfile::tempdir().unwrap();
-    let (controller, broker) = ControllerAndBroker::format(dir.path()).start();
+    let (_dir, controller, broker) = start();
     let (controller_exit, broker_exit) = thread::scope(|scope| {
         let controller = scope.spawn(|| controller.stop());
         let broker = broker.stop();
@@ -60,9 +37,9 @@ fn a_stopping_controller_completes_the_controlled_shutdown_of_its_brokers() {
 /// Tests that a broker stops quickly when its only controller is down. Apache Kafka's broker waits five minutes in this
 /// case.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the broker runs in real time")]
 fn a_broker_stops_quickly_when_its_only_controller_is_down() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut controller, broker) = ControllerAndBroker::format(dir.path()).start();
+    let (_dir, mut controller, broker) = start();
     controller.kill();
     let start_time = Instant::now();
     let log = broker.stop_cleanly();
@@ -72,20 +49,18 @@ fn a_broker_stops_quickly_when_its_only_controller_is_down() {
 
 #[test]
 fn a_second_signal_aborts_the_wait_for_a_controller() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut controller, mut broker) = ControllerAndBroker::format(dir.path()).start();
+    let (dir, mut controller, mut broker) = start();
     controller.kill();
     broker.signal(Signal::TERM);
     broker.read_until("send Ctrl-C or SIGTERM again to stop immediately");
     let log = broker.stop_cleanly();
     log.assert_contains("stopping without a controlled shutdown");
-    assert!(dir.path().join("broker/.kafka_cleanshutdown").exists(), "{log}");
+    assert!(dir.path().join("data-2/.kafka_cleanshutdown").exists(), "{log}");
 }
 
 #[test]
 fn the_script_stops_brokers_before_controllers() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut controller, mut broker) = ControllerAndBroker::format(dir.path()).start();
+    let (dir, mut controller, mut broker) = start();
     // The stop script would stop every server on this machine, so a stub of `ps` lists only this test's controller and
     // broker.
     let ids = format!("{},{}", controller.process.id(), broker.process.id());

@@ -3,12 +3,12 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Instant;
 
 use klamm_builders::batches;
+use klamm_testkit::wait_until;
 use klamm_types::{ErrorCode, Timestamp};
 
-use super::node::{Node, TIMEOUT, format, sleep};
+use super::node::{Node, format};
 use crate::process::reserve_port_pair;
 
 const FILE_DESCRIPTORS: usize = 200;
@@ -25,11 +25,7 @@ fn a_connection_flood_is_logged_and_does_not_block_producers() {
     assert_eq!(client.create_topics(&topics, &[]), Some(ErrorCode::NONE));
     // Open more connections than the node accepts or its listen backlog holds.
     let flood: Vec<TcpStream> = (0..FLOOD).map(|_| node.connect()).collect();
-    let start_time = Instant::now();
-    while !node.log().contains("raise") {
-        assert!(start_time.elapsed() < TIMEOUT, "the connection limit was not logged");
-        sleep(std::time::Duration::from_millis(20));
-    }
+    wait_until(|| node.log().contains("raise"));
     let batch = batches::keyless(Timestamp(1_700_000_000_000), b"value");
     for topic in &topics {
         assert_eq!(client.produce(topic, &batch), Some((ErrorCode::NONE, 0)), "{topic}");

@@ -3,15 +3,16 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use klamm_builders::batches;
 use klamm_protocol::frame;
 use klamm_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceRequest};
 use klamm_records::{BatchBuilder, Compression};
+use klamm_testkit::wait_until;
 use klamm_types::{ErrorCode, Timestamp};
 
-use super::node::{Node, TIMEOUT, sleep};
+use super::node::{Node, sleep};
 
 /// The response time limit for a well-behaved client on a busy machine.
 const LATENCY_MAX: Duration = Duration::from_secs(2);
@@ -181,7 +182,6 @@ fn stalled_connections_use_little_memory_and_are_closed() {
     // grew by doubling. The other connections use almost no memory.
     let growth_kib = node.memory_kib("VmRSS") - before;
     assert!(growth_kib < 50 * 512 + 500 * 8, "{growth_kib} KiB of additional memory");
-    let start_time = Instant::now();
     // Skip the clients that do not read their responses, because reading from their connections would count as activity and
     // keep them from becoming idle.
     let mut idle: Vec<TcpStream> = connections
@@ -190,10 +190,9 @@ fn stalled_connections_use_little_memory_and_are_closed() {
         .filter(|(n, _)| n % 10 != 0)
         .map(|(_, s)| s)
         .collect();
-    while !idle.iter_mut().all(is_closed) {
-        assert!(start_time.elapsed() < TIMEOUT);
+    wait_until(|| {
         assert!(well_behaved.ping() < LATENCY_MAX);
-        sleep(Duration::from_millis(100));
-    }
+        idle.iter_mut().all(is_closed)
+    });
     node.stop();
 }

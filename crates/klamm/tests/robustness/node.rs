@@ -9,18 +9,12 @@ use klamm_builders::requests;
 use klamm_protocol::Request;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::messages::*;
-use klamm_testkit::{Connection, ConnectionOptions, NodeProcess, Signal, decode_response};
+use klamm_testkit::{Connection, ConnectionOptions, NodeProcess, Signal, WAIT_TIMEOUT, decode_response};
 use klamm_types::ErrorCode;
 
-use crate::process::{format_storage, klamm, reserve_port_pair};
+use crate::process::{format_storage, klamm, reserve_port_pair, write_properties};
 
-/// A timeout that is longer than any operation in these tests takes on a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-const WIRE: ConnectionOptions = ConnectionOptions {
-    client_id: "good",
-    connect_timeout: None,
-    request_timeout: TIMEOUT,
-};
+const WIRE: ConnectionOptions = ConnectionOptions::new("good");
 
 pub(crate) struct Node {
     pub(crate) port: u16,
@@ -56,7 +50,7 @@ impl Node {
             .unwrap();
         // The listener opens before the broker is unfenced, but creating a topic needs a live broker.
         let is_unfenced = || Client::open(port).is_some_and(|mut client| client.brokers() > 0);
-        node.wait_until_ready(TIMEOUT, is_unfenced).unwrap();
+        node.wait_until_ready(WAIT_TIMEOUT, is_unfenced).unwrap();
         Self { port, node }
     }
 
@@ -88,7 +82,7 @@ impl Node {
 
     /// Waits for the process to exit by itself and returns its status.
     pub(crate) fn wait_for_exit(&mut self) -> ExitStatus {
-        let status = self.node.process.wait_timeout(TIMEOUT).unwrap();
+        let status = self.node.process.wait_timeout(WAIT_TIMEOUT).unwrap();
         status.unwrap_or_else(|| panic!("the node is still running\n{}", self.log()))
     }
 }
@@ -100,15 +94,8 @@ pub(crate) fn sleep(duration: Duration) {
 
 pub(crate) fn format(directory: &Path, extra: &str) {
     let port = reserve_port_pair();
-    let controller = port + 1;
-    let text = format!(
-        "# port {port}\nprocess.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-         controller.quorum.bootstrap.servers=127.0.0.1:{controller}\nlog.dirs={}\n{extra}",
-        directory.join("data").display()
-    );
-    let file = directory.join("server.properties");
-    std::fs::write(&file, text).unwrap();
+    let extra = format!("# port {port}\n{extra}");
+    let file = write_properties(directory, &directory.join("data"), port, &extra);
     format_storage(&file, &["--standalone"]);
 }
 
@@ -157,7 +144,7 @@ impl Client {
         };
         let request = CreateTopicsRequest {
             topics: names.iter().map(topic).collect(),
-            timeout_ms: 10_000,
+            timeout_ms: 60_000,
             ..Default::default()
         };
         let response = self.try_call(&request, 5)?;
@@ -167,7 +154,7 @@ impl Client {
 
     /// Produces and returns the error code and offset, or `None` if the node closes the connection.
     pub(crate) fn produce(&mut self, topic: &str, records: &[u8]) -> Option<(ErrorCode, i64)> {
-        let request = requests::produce(topic, 0, records.to_vec(), -1, 10_000);
+        let request = requests::produce(topic, 0, records.to_vec(), -1, 60_000);
         let start_time = Instant::now();
         loop {
             let response = self.try_call(&request, 9)?;
@@ -175,7 +162,7 @@ impl Client {
             let code = ErrorCode(partition.error_code);
             // These errors mean that a newly created topic has no leader yet.
             let is_early = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NOT_LEADER_OR_FOLLOWER].contains(&code);
-            if !is_early || start_time.elapsed() > TIMEOUT {
+            if !is_early || start_time.elapsed() > WAIT_TIMEOUT {
                 return Some((code, partition.base_offset));
             }
             sleep(Duration::from_millis(20));
