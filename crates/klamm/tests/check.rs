@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
+use klamm_builders::metadata_records;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
 use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
 use klamm_protocol::messages::zk_migration_state_record::ZkMigrationStateRecord;
 use klamm_records::{BatchBuilder, BatchSpec};
@@ -93,13 +93,7 @@ impl TestNode {
     /// Like [`Self::write_metadata`], for configs that are given as resource type, resource name, key and value.
     fn write_configs(&self, share_version: i16, configs: &[(i8, &str, &str, &str)]) {
         let configs = configs.iter().map(|&(resource_type, resource, key, value)| {
-            MetadataRecord::Config(ConfigRecord {
-                resource_type,
-                resource_name: resource.to_owned(),
-                name: key.to_owned(),
-                value: Some(value.to_owned()),
-                ..Default::default()
-            })
+            metadata_records::config(resource_type, resource, key, Some(value))
         });
         let features = [feature("metadata.version", 30), feature("share.version", share_version)];
         self.write_records(features.into_iter().chain(configs));

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::fixture::{self, TestBroker, directory, directory_id, directory_record, remove_topic_record, topic_id};
+use klamm_builders::metadata_records;
 use klamm_io::{Disk, sim, time};
 use klamm_log::{DirKind, DirName, LogError};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::ConfigRecord;
 use klamm_replica::{DirectoryAssignment, Isolation, MoveError};
 use klamm_types::{Offset, PartitionId, TopicPartition};
 
@@ -472,13 +472,8 @@ fn a_new_replica_is_created_in_the_previously_requested_directory() {
 
 /// Returns the record that sets the move throttle in bytes per second.
 pub(crate) fn move_throttle_record(bytes: i64) -> MetadataRecord {
-    MetadataRecord::Config(ConfigRecord {
-        resource_type: 4,
-        resource_name: fixture::NODE.0.to_string(),
-        name: "replica.alter.log.dirs.io.max.bytes.per.second".to_owned(),
-        value: Some(bytes.to_string()),
-        ..ConfigRecord::default()
-    })
+    let key = "replica.alter.log.dirs.io.max.bytes.per.second";
+    metadata_records::config(4, &fixture::NODE.0.to_string(), key, Some(&bytes.to_string()))
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use klamm_builders::metadata_records;
 use klamm_io::sim::{self, Simulation};
 use klamm_io::time;
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::ConfigRecord;
 
 use crate::cluster::Cluster;
 
@@ -13,13 +13,8 @@ const RECORD_BYTES: usize = 10_000;
 const RECORDS: i64 = 500;
 
 fn config(resource_type: i8, resource: &str, key: &str, value: Option<&str>) -> MetadataRecord {
-    MetadataRecord::Config(ConfigRecord {
-        resource_type,
-        resource_name: resource.to_owned(),
-        name: format!("follower.replication.throttled.{key}"),
-        value: value.map(str::to_owned),
-        ..ConfigRecord::default()
-    })
+    let key = format!("follower.replication.throttled.{key}");
+    metadata_records::config(resource_type, resource, &key, value)
 }
 
 fn rate(value: Option<&str>) -> MetadataRecord {

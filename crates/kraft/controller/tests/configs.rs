@@ -1,16 +1,17 @@
 //! Tests changes to dynamic configurations. The expected error messages match Apache Kafka's.
 
+use klamm_builders::metadata_records;
+use klamm_builders::requests::config_change;
 use klamm_metadata::{ConfigResource, MetadataVersion, ResourceType};
-use klamm_protocol::MetadataRecord;
+use klamm_protocol::messages::CreateTopicsResponse;
 use klamm_protocol::messages::alter_configs_request::{
     self as legacy, AlterConfigsRequest, AlterConfigsResource as LegacyResource,
 };
 use klamm_protocol::messages::alter_configs_response::AlterConfigsResponse;
 use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+    AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
 use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
-use klamm_protocol::messages::{ConfigRecord, CreateTopicsResponse};
 use klamm_types::ErrorCode;
 
 use crate::cluster::{Cluster, create_request};
@@ -28,12 +29,9 @@ const METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
 fn change(resource_type: i8, name: &str, configs: &[(&str, i8, Option<&str>)]) -> AlterConfigsResource {
-    let configs = configs.iter().map(|(name, operation, value)| AlterableConfig {
-        name: (*name).to_owned(),
-        config_operation: *operation,
-        value: value.map(str::to_owned),
-        ..Default::default()
-    });
+    let configs = configs
+        .iter()
+        .map(|(name, operation, value)| config_change(name, *operation, *value));
     AlterConfigsResource {
         resource_type,
         resource_name: name.to_owned(),
@@ -282,13 +280,7 @@ fn an_append_beyond_the_maximum_value_size_is_rejected() {
 /// Stores a `key=value` setting without validation, as another controller could have done.
 fn store(cluster: &mut Cluster, resource_type: i8, name: &str, setting: &str) {
     let (key, value) = setting.split_once('=').unwrap();
-    cluster.write(&MetadataRecord::Config(ConfigRecord {
-        resource_type,
-        resource_name: name.to_owned(),
-        name: key.to_owned(),
-        value: Some(value.to_owned()),
-        ..Default::default()
-    }));
+    cluster.write(&metadata_records::config(resource_type, name, key, Some(value)));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod hung_disks;
 
+use klamm_builders::{metadata_records, requests};
 use klamm_controller::{ControllerRequest, RequestContext};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataVersion};
@@ -12,11 +13,7 @@ use klamm_protocol::messages::assign_replicas_to_dirs_request::{
 };
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::clear_elr_record::ClearElrRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
 use klamm_protocol::messages::delete_topics_request::DeleteTopicsRequest;
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_types::{NodeId, Uuid};
@@ -59,22 +56,8 @@ fn set_elr(cluster: &mut Cluster, level: i16, upgrade_type: i8) {
 }
 
 fn set_min_isr(cluster: &mut Cluster, resource_type: i8, name: &str) {
-    let config = AlterableConfig {
-        name: "min.insync.replicas".to_owned(),
-        config_operation: 0,
-        value: Some("2".to_owned()),
-        ..Default::default()
-    };
-    let resource = AlterConfigsResource {
-        resource_type,
-        resource_name: name.to_owned(),
-        configs: vec![config],
-        ..Default::default()
-    };
-    let response: IncrementalAlterConfigsResponse = cluster.request_response(IncrementalAlterConfigsRequest {
-        resources: vec![resource],
-        ..Default::default()
-    });
+    let request = requests::set_config(resource_type, name, "min.insync.replicas", "2");
+    let response: IncrementalAlterConfigsResponse = cluster.request_response(request);
     assert_eq!(response.responses[0].error_message, None);
 }
 
@@ -578,13 +561,7 @@ fn whitespace_in_min_isr_does_not_make_an_incomplete_replica_eligible() {
         cluster.start_broker(broker);
     }
     cluster.create("t", 1, 3);
-    cluster.write(&MetadataRecord::Config(ConfigRecord {
-        resource_type: 2,
-        resource_name: "t".to_owned(),
-        name: "min.insync.replicas".to_owned(),
-        value: Some(" 2".to_owned()),
-        ..Default::default()
-    }));
+    cluster.write(&metadata_records::config(2, "t", "min.insync.replicas", Some(" 2")));
     cluster.fence_broker(3);
     let state = cluster.partitions("t").swap_remove(0);
     assert!(state.ends_with(" isr 1,2 elr  last "), "{state}");

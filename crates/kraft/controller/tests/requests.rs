@@ -1,36 +1,11 @@
 //! Builds the topic and partition requests that several test files send.
 
-use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+pub(crate) use klamm_builders::requests::{assigned_topic as assigned, new_topic as topic};
 use klamm_protocol::messages::alter_partition_request::{PartitionData, TopicData};
 use klamm_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use klamm_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
+use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionRequest, CreatePartitionsRequest};
 use klamm_types::{ErrorCode, Uuid};
-
-pub(crate) fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
-    CreatableTopic {
-        name: name.to_owned(),
-        num_partitions,
-        replication_factor,
-        ..Default::default()
-    }
-}
-
-pub(crate) fn assigned(name: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
-    let assignments = assignments
-        .iter()
-        .map(|(partition_index, brokers)| CreatableReplicaAssignment {
-            partition_index: *partition_index,
-            broker_ids: brokers.to_vec(),
-            ..Default::default()
-        });
-    CreatableTopic {
-        assignments: assignments.collect(),
-        ..topic(name, -1, -1)
-    }
-}
 
 pub(crate) fn configured(name: &str, config: &str, value: Option<&str>) -> CreatableTopic {
     let config = CreatableTopicConfig {
@@ -67,20 +42,7 @@ pub(crate) fn create_partitions(topics: &[(&str, i32)]) -> CreatePartitionsReque
 }
 
 pub(crate) fn reassign(name: &str, index: i32, replicas: Option<Vec<i32>>) -> AlterPartitionReassignmentsRequest {
-    let partition = ReassignablePartition {
-        partition_index: index,
-        replicas,
-        ..Default::default()
-    };
-    let topic = ReassignableTopic {
-        name: name.to_owned(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    AlterPartitionReassignmentsRequest {
-        topics: vec![topic],
-        ..Default::default()
-    }
+    klamm_builders::requests::reassign(name, index, replicas, 60_000)
 }
 
 pub(crate) fn alter_isr(leader: i32, broker_epoch: i64, topic_id: Uuid, data: PartitionData) -> AlterPartitionRequest {

@@ -1,9 +1,9 @@
 //! Tests the built-in topic policy on every request that creates or changes a topic.
 
+use klamm_builders::requests::{alter_configs, config_change};
 use klamm_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
@@ -72,21 +72,9 @@ fn alter(cluster: &mut Cluster, resource_type: i8, name: &str, change: &str) -> 
     let (key, value) = change
         .split_once('=')
         .map_or((change, None), |(key, value)| (key, Some(value)));
-    let config = AlterableConfig {
-        name: key.to_owned(),
-        config_operation: i8::from(value.is_none()),
-        value: value.map(str::to_owned),
-        ..Default::default()
-    };
-    let mut response: IncrementalAlterConfigsResponse = cluster.request_response(IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type,
-            resource_name: name.to_owned(),
-            configs: vec![config],
-            ..Default::default()
-        }],
-        ..Default::default()
-    });
+    let config = config_change(key, i8::from(value.is_none()), value);
+    let request = alter_configs(resource_type, name, vec![config]);
+    let mut response: IncrementalAlterConfigsResponse = cluster.request_response(request);
     let result = response.responses.remove(0);
     reasons(name, result.error_code, result.error_message)
 }

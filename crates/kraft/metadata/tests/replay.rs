@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use klamm_builders::metadata_records;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataLoader};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::{
-    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord,
-    PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, PartitionRecord,
+    RemoveTopicRecord, TopicRecord,
 };
 use klamm_types::{Offset, PartitionId, Uuid};
 use proptest::prelude::*;
@@ -24,11 +25,7 @@ fn metadata_version(level: i16) -> MetadataRecord {
 }
 
 fn topic(n: u64) -> MetadataRecord {
-    MetadataRecord::Topic(TopicRecord {
-        name: format!("t{n}"),
-        topic_id: topic_id(n),
-        ..Default::default()
-    })
+    metadata_records::topic(&format!("t{n}"), topic_id(n))
 }
 
 fn partition(n: u64, id: i32) -> MetadataRecord {
@@ -46,23 +43,11 @@ fn partition(n: u64, id: i32) -> MetadataRecord {
 }
 
 fn new_leader(n: u64, id: i32, leader: i32) -> MetadataRecord {
-    MetadataRecord::PartitionChange(PartitionChangeRecord {
-        partition_id: id,
-        topic_id: topic_id(n),
-        leader,
-        isr: Some(vec![leader]),
-        ..Default::default()
-    })
+    metadata_records::leader_and_isr(topic_id(n), id, leader, &[leader])
 }
 
 fn topic_config(n: u64, value: Option<String>) -> MetadataRecord {
-    MetadataRecord::Config(ConfigRecord {
-        resource_type: 2,
-        resource_name: format!("t{n}"),
-        name: "retention.ms".to_owned(),
-        value,
-        ..Default::default()
-    })
+    metadata_records::config(2, &format!("t{n}"), "retention.ms", value.as_deref())
 }
 
 fn remove(n: u64) -> MetadataRecord {
@@ -194,11 +179,7 @@ fn a_recreated_topic_is_a_different_topic() {
         ],
     )
     .into_image();
-    let recreated = MetadataRecord::Topic(TopicRecord {
-        name: "t1".to_owned(),
-        topic_id: topic_id(9),
-        ..Default::default()
-    });
+    let recreated = metadata_records::topic("t1", topic_id(9));
     let delta = replay(base, &[remove(1), recreated]);
     let ids = |topics: Vec<Uuid>| topics;
     assert_eq!(

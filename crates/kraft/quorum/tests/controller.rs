@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use klamm_builders::requests;
 use klamm_controller::{ControllerRequest, RequestContext};
 use klamm_io::metrics::Reading;
 use klamm_io::{Clock, Io, TaskKind, block_on, sim};
@@ -11,7 +12,7 @@ use klamm_protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+    AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
 use klamm_protocol::messages::update_raft_voter_request::{KRaftVersionFeature, Listener, UpdateRaftVoterRequest};
 use klamm_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
@@ -169,11 +170,7 @@ fn a_request_whose_records_cannot_be_encoded_does_not_stop_the_node() {
         let metrics = |name: String| AlterConfigsResource {
             resource_type: 16,
             resource_name: name,
-            configs: vec![AlterableConfig {
-                name: "interval.ms".to_owned(),
-                value: Some("1000".to_owned()),
-                ..Default::default()
-            }],
+            configs: vec![requests::config_change("interval.ms", 0, Some("1000"))],
             ..Default::default()
         };
         let request = IncrementalAlterConfigsRequest {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_builders::requests;
 use klamm_client::Connection;
 use klamm_io::time;
-use klamm_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use klamm_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 use serde_json::{Value, json};
@@ -50,11 +50,7 @@ fn config_change(kind: i8, name: &str, key: &str, value: &str) -> AlterConfigsRe
     AlterConfigsResource {
         resource_type: kind,
         resource_name: name.to_owned(),
-        configs: vec![AlterableConfig {
-            name: key.to_owned(),
-            value: Some(value.to_owned()),
-            ..Default::default()
-        }],
+        configs: vec![requests::config_change(key, 0, Some(value))],
         ..Default::default()
     }
 }

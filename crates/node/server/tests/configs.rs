@@ -89,12 +89,7 @@ pub(crate) fn set(
     value: Option<&str>,
 ) -> IncrementalAlterConfigsRequest {
     use incremental_alter_configs_request::AlterableConfig;
-    let config = AlterableConfig {
-        name: key.to_owned(),
-        config_operation: operation,
-        value: value.map(str::to_owned),
-        ..Default::default()
-    };
+    let config = requests::config_change(key, operation, value);
     requests::alter_configs(kind, name, vec![config])
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use klamm_builders::requests;
 use klamm_io::time;
-use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_types::ErrorCode;
 
 use super::groups::set;
@@ -32,13 +31,7 @@ fn a_cordon_takes_effect_before_the_next_regular_heartbeat() {
 #[test]
 fn a_manual_assignment_to_a_cordoned_broker_is_rejected() {
     with_node("cordoned.log.dirs=*", |node| async move {
-        let topic = CreatableTopic {
-            assignments: vec![CreatableReplicaAssignment {
-                broker_ids: vec![1],
-                ..Default::default()
-            }],
-            ..requests::new_topic("t", -1, -1)
-        };
+        let topic = requests::assigned_topic("t", &[(0, &[1])]);
         let request = requests::create_topic(topic, 60_000);
         let message = node.send(&request).await.topics.remove(0).error_message;
         let expected = "The manual partition assignment includes broker 1, but all its log directories are cordoned.";

@@ -4,7 +4,6 @@ use klamm_builders::requests;
 use klamm_client::Connection;
 use klamm_metadata::{FEATURES, METADATA_VERSION, VersionRange};
 use klamm_protocol::messages::broker_registration_request::{Feature, Listener};
-use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
@@ -71,14 +70,7 @@ pub(crate) async fn register_other_broker(node: &Node) -> OtherBroker {
 
 /// Creates a topic with one partition on both brokers, led by the first.
 pub(crate) async fn create_topic(node: &Node, name: &str, brokers: [i32; 2]) {
-    let topic = CreatableTopic {
-        assignments: vec![CreatableReplicaAssignment {
-            partition_index: 0,
-            broker_ids: brokers.to_vec(),
-            ..Default::default()
-        }],
-        ..requests::new_topic(name, -1, -1)
-    };
+    let topic = requests::assigned_topic(name, &[(0, brokers)]);
     let request = requests::create_topic(topic, 1000);
     assert_eq!(node.send(&request).await.topics[0].error_code, 0);
     node.wait_until(|image| image.topics.id(name).is_some()).await;

@@ -217,11 +217,7 @@ pub(crate) async fn with_coordinator(node: &Node, reset: &str) {
 pub(crate) async fn configure(node: &Node, configs: &[(&str, &str)]) {
     let configs = configs
         .iter()
-        .map(|(name, value)| incremental_alter_configs_request::AlterableConfig {
-            name: (*name).to_owned(),
-            value: Some((*value).to_owned()),
-            ..Default::default()
-        });
+        .map(|(name, value)| requests::config_change(name, 0, Some(*value)));
     let request = requests::alter_configs(32, "g", configs.collect());
     assert_eq!(node.send(&request).await.responses[0].error_code, 0);
 }

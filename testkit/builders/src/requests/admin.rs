@@ -8,7 +8,9 @@ use klamm_protocol::messages::alter_replica_log_dirs_request::{
 };
 use klamm_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
-use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use klamm_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use klamm_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, TopicData};
@@ -46,6 +48,19 @@ pub fn new_topic(name: &str, num_partitions: i32, replication_factor: i16) -> Cr
         num_partitions,
         replication_factor,
         ..Default::default()
+    }
+}
+
+/// Builds a topic from the replicas of each partition index.
+pub fn assigned_topic(name: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
+    let assignments = assignments.iter().map(|(index, brokers)| CreatableReplicaAssignment {
+        partition_index: *index,
+        broker_ids: brokers.to_vec(),
+        ..Default::default()
+    });
+    CreatableTopic {
+        assignments: assignments.collect(),
+        ..new_topic(name, -1, -1)
     }
 }
 
@@ -131,12 +146,17 @@ pub fn alter_replica_log_dir(topic: &str, partition: i32, path: &str) -> AlterRe
 }
 
 pub fn set_config(resource_type: i8, resource: &str, name: &str, value: &str) -> IncrementalAlterConfigsRequest {
-    let config = AlterableConfig {
+    alter_configs(resource_type, resource, vec![config_change(name, 0, Some(value))])
+}
+
+/// Builds one change of an IncrementalAlterConfigs request. Operation 0 sets the value, and 1 deletes it.
+pub fn config_change(name: &str, config_operation: i8, value: Option<&str>) -> AlterableConfig {
+    AlterableConfig {
         name: name.to_owned(),
-        value: Some(value.to_owned()),
+        config_operation,
+        value: value.map(str::to_owned),
         ..Default::default()
-    };
-    alter_configs(resource_type, resource, vec![config])
+    }
 }
 
 pub fn alter_configs(

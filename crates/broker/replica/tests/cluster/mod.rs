@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::metadata_records;
 use klamm_client::ClientSecurity;
 use klamm_io::sim::{SimHost, Simulation};
 use klamm_io::{NetworkThreads, time};
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
 use klamm_records::{BatchSpec, Batches, DecompressionLimits};
 use klamm_replica::{AppendResult, Commit, Isolation, OffsetQuery, Partition, PartitionError, ReplicaManager};
@@ -130,27 +130,16 @@ impl Cluster {
 
     /// Elects a leader, with these in-sync replicas.
     pub(crate) async fn elect(&mut self, leader: i32, isr: &[i32]) {
-        let change = PartitionChangeRecord {
-            topic_id: topic_id(1),
-            partition_id: 0,
-            leader,
-            isr: Some(isr.to_vec()),
-            ..PartitionChangeRecord::default()
-        };
-        self.apply(&[MetadataRecord::PartitionChange(change)]).await;
+        let change = metadata_records::leader_and_isr(topic_id(1), 0, leader, isr);
+        self.apply(&[change]).await;
     }
 
     /// Waits until a leader proposes an ISR change, and commits it.
     pub(crate) async fn commit_isr_change(&mut self, leader: i32) -> Vec<i32> {
         let changes = self.brokers[&leader].manager.isr().isr_changes().await;
         let isr: Vec<i32> = changes[0].isr.iter().map(|(node, _)| node.0).collect();
-        let change = PartitionChangeRecord {
-            topic_id: topic_id(1),
-            partition_id: 0,
-            isr: Some(isr.clone()),
-            ..PartitionChangeRecord::default()
-        };
-        self.apply(&[MetadataRecord::PartitionChange(change)]).await;
+        let change = metadata_records::leader_and_isr(topic_id(1), 0, -2, &isr);
+        self.apply(&[change]).await;
         isr
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::metadata_records;
 use klamm_config::{NodeConfig, Properties};
 use klamm_coordinator_runtime::shard::{CoordinatorEpoch, Outbox, ShardError, ShardMachine, Shards, ShardsConfig};
 use klamm_io::sim::Simulation;
@@ -13,7 +14,7 @@ use klamm_lifecycle::BrokerSession;
 use klamm_log::LogDir;
 use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::{FeatureLevelRecord, PartitionChangeRecord, PartitionRecord, TopicRecord};
+use klamm_protocol::messages::{FeatureLevelRecord, PartitionRecord};
 use klamm_records::Compression;
 use klamm_replica::{Directory, ReplicaManager};
 use klamm_types::{NodeId, PartitionId, Uuid};
@@ -142,22 +143,12 @@ pub(super) fn node_config() -> Arc<NodeConfig> {
 }
 
 fn election(leader: i32, isr: &[i32]) -> MetadataRecord {
-    MetadataRecord::PartitionChange(PartitionChangeRecord {
-        partition_id: 0,
-        topic_id: STATE_TOPIC_ID,
-        leader,
-        isr: Some(isr.to_vec()),
-        ..Default::default()
-    })
+    metadata_records::leader_and_isr(STATE_TOPIC_ID, 0, leader, isr)
 }
 
 /// A topic with one partition, whose first replica is the leader and the only in-sync replica.
 fn topic(name: &str, topic_id: Uuid, replicas: &[i32]) -> [MetadataRecord; 2] {
-    let topic = TopicRecord {
-        name: name.to_owned(),
-        topic_id,
-        ..Default::default()
-    };
+    let topic = metadata_records::topic(name, topic_id);
     let partition = PartitionRecord {
         partition_id: 0,
         topic_id,
@@ -169,5 +160,5 @@ fn topic(name: &str, topic_id: Uuid, replicas: &[i32]) -> [MetadataRecord; 2] {
         replicas: replicas.to_vec(),
         ..Default::default()
     };
-    [MetadataRecord::Topic(topic), MetadataRecord::Partition(partition)]
+    [topic, MetadataRecord::Partition(partition)]
 }

@@ -23,6 +23,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use klamm_builders::metadata_records;
 use klamm_config::{NodeConfig, Properties};
 use klamm_coordinator::{
     DescribableTopics, GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupRecord, GroupRequest, GroupResponse,
@@ -31,7 +32,6 @@ use klamm_coordinator::{
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::{ConfigRecord, PartitionRecord, TopicRecord};
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 
 use super::{parse, render, render_shares};
@@ -281,21 +281,10 @@ impl Script {
             .get(topic_id)
             .map_or(0, |topic| topic.partitions.len());
         if known == 0 {
-            records.push(MetadataRecord::Topic(TopicRecord {
-                name: name.to_owned(),
-                topic_id,
-                ..Default::default()
-            }));
+            records.push(metadata_records::topic(name, topic_id));
         }
         for partition_id in known as i32..partitions {
-            records.push(MetadataRecord::Partition(PartitionRecord {
-                partition_id,
-                topic_id,
-                replicas: vec![1],
-                isr: vec![1],
-                leader: 1,
-                ..Default::default()
-            }));
+            records.push(metadata_records::unreplicated_partition(topic_id, partition_id));
         }
         self.publish(&records, vec![topic_id], vec![]);
     }
@@ -322,15 +311,9 @@ impl Script {
     /// Sets group configurations from text such as `g consumer.heartbeat.interval.ms=7000`.
     fn configure(&mut self, text: &str) -> Vec<String> {
         let (group, rest) = text.split_once(' ').unwrap();
-        let records = parse::pairs(rest).into_iter().map(|(name, value)| {
-            MetadataRecord::Config(ConfigRecord {
-                resource_type: 32,
-                resource_name: group.to_owned(),
-                name: name.to_owned(),
-                value: Some(value.to_owned()),
-                ..Default::default()
-            })
-        });
+        let records = parse::pairs(rest)
+            .into_iter()
+            .map(|(name, value)| metadata_records::config(32, group, name, Some(value)));
         let records: Vec<_> = records.collect();
         self.publish(&records, vec![], vec![])
     }

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use klamm_builders::metadata_records;
 use klamm_coordinator::{GroupCall, GroupCoordinator, GroupRequest, GroupResponse, RequestContext, Token};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
-use klamm_protocol::MetadataRecord;
+use klamm_protocol::messages::OffsetCommitRequest;
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use klamm_protocol::messages::consumer_group_heartbeat_response::{
     ConsumerGroupHeartbeatResponse, TopicPartitions as Assigned,
@@ -14,7 +15,6 @@ use klamm_protocol::messages::consumer_group_heartbeat_response::{
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use klamm_protocol::messages::{OffsetCommitRequest, PartitionRecord, TopicRecord};
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 
 use super::script::config;
@@ -172,23 +172,11 @@ fn a_consumer_group_rejects_members_beyond_its_maximum_size() {
 /// Returns a metadata image with one topic that has `partitions` partitions.
 fn image(partitions: i32) -> Arc<MetadataImage> {
     let topic_id = Uuid::from_u64_pair(7, 7);
-    let topic = TopicRecord {
-        name: "t".to_owned(),
-        topic_id,
-        ..Default::default()
-    };
-    let partitions = (0..partitions).map(|partition_id| {
-        MetadataRecord::Partition(PartitionRecord {
-            partition_id,
-            topic_id,
-            replicas: vec![1],
-            isr: vec![1],
-            leader: 1,
-            ..Default::default()
-        })
-    });
+    let topic = metadata_records::topic("t", topic_id);
+    let partitions =
+        (0..partitions).map(|partition_id| metadata_records::unreplicated_partition(topic_id, partition_id));
     let mut delta = MetadataDelta::new(MetadataImage::default());
-    for record in std::iter::once(MetadataRecord::Topic(topic)).chain(partitions) {
+    for record in std::iter::once(topic).chain(partitions) {
         delta.replay(&record).unwrap();
     }
     Arc::new(delta.into_image())

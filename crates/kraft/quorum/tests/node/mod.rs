@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_config::{NodeConfig, Properties};
 use klamm_controller::{
     Activation, ControllerCall, ControllerConfig, ControllerRequest, ControllerResponse, RequestContext,
@@ -11,7 +12,6 @@ use klamm_controller::{
 use klamm_io::Io;
 use klamm_metadata::{FEATURES, METADATA_VERSION, MetadataVersion, VersionRange};
 use klamm_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
-use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse, CreateTopicsResponse,
 };
@@ -161,15 +161,7 @@ impl Node {
     }
 
     pub(crate) async fn create_topic(&self, name: &str) -> ErrorCode {
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: name.to_owned(),
-                num_partitions: 3,
-                replication_factor: 1,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::create_topic(requests::new_topic(name, 3, 1), 60_000);
         let response: CreateTopicsResponse = self.call(request).await;
         ErrorCode(response.topics[0].error_code)
     }

@@ -8,13 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_controller::{ControllerCall, ControllerRequest, ControllerResponse, RequestContext};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Io, Random, time};
 use klamm_metadata::{ConfigResource, ResourceType};
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use klamm_quorum::ControllerHandle;
 use parking_lot::Mutex;
 
@@ -153,20 +151,8 @@ impl Cluster {
 }
 
 pub(crate) async fn change(controller: ControllerHandle, group: String, acknowledged: AcknowledgedGroups) {
-    let config = AlterableConfig {
-        name: "consumer.session.timeout.ms".to_owned(),
-        value: Some("50000".to_owned()),
-        ..Default::default()
-    };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: ResourceType::Group.id(),
-            resource_name: group.clone(),
-            configs: vec![config],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let key = "consumer.session.timeout.ms";
+    let request = requests::set_config(ResourceType::Group.id(), &group, key, "50000");
     let request = ControllerRequest {
         context: RequestContext::new(1),
         call: ControllerCall::from(request),
