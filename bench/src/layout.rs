@@ -1,6 +1,9 @@
 //! The paths of project files, and of the files built, downloaded or written under `target`.
 
+use std::fs;
 use std::path::{Path, PathBuf};
+
+use anyhow::Result;
 
 /// The root of the project.
 pub(crate) fn project() -> PathBuf {
@@ -46,4 +49,18 @@ pub(crate) fn relative(text: &str) -> String {
 
 fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| project().join("target"), PathBuf::from)
+}
+
+/// Returns the segment files below a directory.
+pub(crate) fn log_files(directory: &Path) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            found.extend(log_files(&path)?);
+        } else if path.extension().is_some_and(|extension| extension == "log") {
+            found.push(path);
+        }
+    }
+    Ok(found)
 }

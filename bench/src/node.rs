@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use klamm_testkit::{Process, properties_text};
+use klamm_testkit::{Process, poll, properties_text};
 use klamm_types::ErrorCode;
 
 use crate::implementation::Implementation;
@@ -212,14 +212,9 @@ impl Node {
 
     /// Waits until the files of a deleted topic are removed.
     pub(crate) fn wait_until_removed(&self, topic: &str) -> Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        while !self.partition_dirs(topic)?.is_empty() {
-            if Instant::now() >= deadline {
-                bail!("timed out waiting for the files of {topic} to be deleted");
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
-        Ok(())
+        let description = format!("the files of {topic} are deleted");
+        let probe = || Ok(self.partition_dirs(topic)?.is_empty().then_some(()));
+        poll(&description, START_TIMEOUT, Duration::from_millis(50), probe)
     }
 
     /// Returns the directories of a topic's partitions, including deleted ones.

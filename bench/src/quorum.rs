@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
-use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::describe_quorum_response::PartitionData;
 use klamm_records::{Batches, DecompressionLimits};
-use klamm_testkit::Process;
+use klamm_testkit::{Process, poll};
 
 use crate::implementation::Implementation;
+use crate::layout::log_files;
 use crate::server::{Server, free_port};
 use crate::wire::Connection;
 
@@ -158,8 +158,7 @@ impl Quorum {
 
     /// Polls the running controllers with DescribeQuorum until `check` accepts the active controller's response.
     fn wait_for<T>(&mut self, check: impl Fn(&PartitionData) -> Option<T>) -> Result<T> {
-        let deadline = Instant::now() + READY_TIMEOUT;
-        loop {
+        poll("the controllers are ready", READY_TIMEOUT, POLL_INTERVAL, || {
             for controller in &mut self.controllers {
                 if controller.server.process().is_err() {
                     continue;
@@ -169,16 +168,11 @@ impl Quorum {
                 let response =
                     Connection::open(controller.port).and_then(|mut connection| connection.describe_quorum());
                 if let Some(found) = response.ok().flatten().and_then(|partition| check(&partition)) {
-                    return Ok(found);
+                    return Ok(Some(found));
                 }
             }
-            ensure!(
-                Instant::now() < deadline,
-                "{}: timed out waiting for the controllers",
-                self.implementation
-            );
-            thread::sleep(POLL_INTERVAL);
-        }
+            Ok(None)
+        })
     }
 
     fn controller(&self, id: i32) -> Result<&Controller> {
@@ -195,14 +189,7 @@ impl Quorum {
 impl Controller {
     /// Returns the paths of the segment files of this controller's metadata log.
     fn segments(&self) -> Result<Vec<PathBuf>> {
-        let mut segments = Vec::new();
-        for entry in fs::read_dir(self.server.log_dir().join(METADATA_LOG_DIR))? {
-            let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == "log") {
-                segments.push(path);
-            }
-        }
-        Ok(segments)
+        log_files(&self.server.log_dir().join(METADATA_LOG_DIR))
     }
 }
 

@@ -3,18 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::requests;
+use klamm_protocol::Request;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use klamm_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use klamm_protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use klamm_protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
 use klamm_protocol::messages::describe_quorum_response;
-use klamm_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use klamm_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use klamm_protocol::{Records, Request};
+use klamm_protocol::messages::produce_request::ProduceRequest;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_testkit::{ConnectionOptions, decode_response};
 use klamm_types::{ErrorCode, Timestamp};
@@ -49,12 +43,7 @@ impl Connection {
 
     /// Creates topics in one request. Returns the first error code, or `NONE`.
     pub(crate) fn create_topics(&mut self, names: &[String], partitions: i32, replicas: i16) -> Result<ErrorCode> {
-        let topic = |name: &String| CreatableTopic {
-            name: name.clone(),
-            num_partitions: partitions,
-            replication_factor: replicas,
-            ..CreatableTopic::default()
-        };
+        let topic = |name: &String| requests::new_topic(name, partitions, replicas);
         self.create_topics_from_specs(names.iter().map(topic).collect())
     }
 
@@ -78,14 +67,7 @@ impl Connection {
     }
 
     pub(crate) fn delete_topic(&mut self, topic: &str) -> Result<ErrorCode> {
-        let request = DeleteTopicsRequest {
-            topics: vec![DeleteTopicState {
-                name: Some(topic.to_owned()),
-                ..DeleteTopicState::default()
-            }],
-            timeout_ms: 30_000,
-            ..DeleteTopicsRequest::default()
-        };
+        let request = requests::delete_topic(topic, 30_000);
         let response = self.call(&request, DELETE_TOPICS_VERSION)?;
         let topic = response
             .responses
@@ -101,14 +83,7 @@ impl Connection {
 
     /// Returns the quorum state, or `None` if the connected node is not the active controller.
     pub(crate) fn describe_quorum(&mut self) -> Result<Option<describe_quorum_response::PartitionData>> {
-        let request = DescribeQuorumRequest {
-            topics: vec![describe_quorum_request::TopicData {
-                topic_name: "__cluster_metadata".to_owned(),
-                partitions: vec![describe_quorum_request::PartitionData::default()],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::describe_quorum("__cluster_metadata");
         let mut response = self.call(&request, DESCRIBE_QUORUM_VERSION)?;
         let partition = response.topics.pop().and_then(|mut topic| topic.partitions.pop());
         Ok(partition.filter(|partition| ErrorCode(partition.error_code).is_none()))
@@ -116,15 +91,8 @@ impl Connection {
 
     /// Returns a topic's configuration value, or `None` if the topic or key does not exist.
     pub(crate) fn topic_config(&mut self, topic: &str, name: &str) -> Result<Option<String>> {
-        let request = DescribeConfigsRequest {
-            resources: vec![DescribeConfigsResource {
-                resource_type: TOPIC_RESOURCE,
-                resource_name: topic.to_owned(),
-                configuration_keys: Some(vec![name.to_owned()]),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let mut request = requests::describe_configs(TOPIC_RESOURCE, topic);
+        request.resources[0].configuration_keys = Some(vec![name.to_owned()]);
         let mut response = self.call(&request, DESCRIBE_CONFIGS_VERSION)?;
         let config = response.results.pop().and_then(|mut result| result.configs.pop());
         Ok(config.and_then(|config| config.value))
@@ -132,28 +100,13 @@ impl Connection {
 
     /// Sends FindCoordinator, which triggers the creation of `__consumer_offsets`.
     pub(crate) fn find_coordinator(&mut self, group: &str) -> Result<()> {
-        let request = FindCoordinatorRequest {
-            coordinator_keys: vec![group.to_owned()],
-            ..Default::default()
-        };
+        let request = requests::find_coordinator(0, group);
         self.call(&request, FIND_COORDINATOR_VERSION).map(|_| ())
     }
 
     pub(crate) fn set_topic_configs(&mut self, topic: &str, configs: &[(&str, &str)]) -> Result<()> {
-        let config = |(name, value): &(&str, &str)| AlterableConfig {
-            name: (*name).to_owned(),
-            value: Some((*value).to_owned()),
-            ..Default::default()
-        };
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![AlterConfigsResource {
-                resource_type: TOPIC_RESOURCE,
-                resource_name: topic.to_owned(),
-                configs: configs.iter().map(config).collect(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let config = |(name, value): &(&str, &str)| requests::config_change(name, 0, Some(*value));
+        let request = requests::alter_configs(TOPIC_RESOURCE, topic, configs.iter().map(config).collect());
         let response = self.call(&request, ALTER_CONFIGS_VERSION)?;
         let code = ErrorCode(
             response
@@ -193,19 +146,6 @@ pub(crate) fn produce_frame(topic: &str, partition: i32, value: &[u8]) -> Result
 
 /// Builds a Produce request with acks=all for an encoded batch.
 pub(crate) fn produce_batch_frame(topic: &str, partition: i32, batch: Vec<u8>) -> Result<Vec<u8>> {
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: vec![TopicProduceData {
-            name: topic.to_owned(),
-            partition_data: vec![PartitionProduceData {
-                index: partition,
-                records: Some(Records::from(batch)),
-                ..PartitionProduceData::default()
-            }],
-            ..TopicProduceData::default()
-        }],
-        ..ProduceRequest::default()
-    };
+    let request = requests::produce(topic, partition, batch, -1, 30_000);
     OPTIONS.encode_request(PRODUCE_VERSION, &request)
 }

@@ -14,6 +14,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
+use crate::layout::log_files;
 use crate::node::Node;
 use crate::wire;
 use crate::workloads::Bench;
@@ -159,12 +160,7 @@ fn read_cold(bench: &Bench, cold: &ColdNode, duration: Duration) -> Result<()> {
 fn segments(node: &Node) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for dir in node.partition_dirs(COLD_TOPIC)? {
-        for entry in fs::read_dir(dir)? {
-            let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == "log") {
-                found.push(path);
-            }
-        }
+        found.extend(log_files(&dir)?);
     }
     Ok(found)
 }

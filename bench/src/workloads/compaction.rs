@@ -7,12 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail, ensure};
-use klamm_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use klamm_protocol::messages::offset_fetch_request::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
+use klamm_builders::requests;
+use klamm_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use klamm_records::{BatchBuilder, BatchSpec, Compression};
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -159,18 +155,7 @@ fn time_to_loaded_offsets(node: &mut Node, expected: i64) -> Result<Duration> {
     let start = Instant::now();
     node.measure_startup(TOPIC, 0)?;
     let mut connection = node.connect()?;
-    let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: "group-0".to_owned(),
-            topics: Some(vec![OffsetFetchRequestTopics {
-                name: TOPIC.to_owned(),
-                partition_indexes: vec![0],
-                ..OffsetFetchRequestTopics::default()
-            }]),
-            ..OffsetFetchRequestGroup::default()
-        }],
-        ..OffsetFetchRequest::default()
-    };
+    let request = requests::fetch_offset("group-0", TOPIC, 0);
     while start.elapsed() < CLEANING_TIME_MAX {
         let response = connection.call(&request, OFFSET_FETCH_VERSION)?;
         let partitions = response.groups.iter().flat_map(|group| &group.topics);
@@ -223,16 +208,8 @@ fn commit(node: &Node, partitions: i32, offset: i64) -> Result<()> {
             committed_offset: offset,
             ..OffsetCommitRequestPartition::default()
         };
-        let request = OffsetCommitRequest {
-            group_id: format!("group-{group}"),
-            generation_id_or_member_epoch: -1,
-            topics: vec![OffsetCommitRequestTopic {
-                name: TOPIC.to_owned(),
-                partitions: (0..partitions).map(partition).collect(),
-                ..OffsetCommitRequestTopic::default()
-            }],
-            ..OffsetCommitRequest::default()
-        };
+        let offsets = (0..partitions).map(partition).collect();
+        let request = requests::commit_offsets(&format!("group-{group}"), TOPIC, offsets);
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             let response = connection.call(&request, OFFSET_COMMIT_VERSION)?;

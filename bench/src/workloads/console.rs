@@ -7,9 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use klamm_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use klamm_builders::requests;
+use klamm_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
@@ -101,15 +100,7 @@ fn fill(connection: &mut Connection, topics: usize) -> Result<()> {
             committed_offset: 1,
             ..Default::default()
         });
-        let request = OffsetCommitRequest {
-            group_id: format!("group-{number}"),
-            topics: vec![OffsetCommitRequestTopic {
-                name: topic.clone(),
-                partitions: partitions.collect(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::commit_offsets(&format!("group-{number}"), topic.as_str(), partitions.collect());
         wait_until("offsets are committed", || {
             let response = connection.call(&request, COMMIT_VERSION)?;
             Ok(response

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use klamm_testkit::poll;
 use klamm_types::ErrorCode;
 
 use crate::implementation::Implementation;
@@ -199,15 +200,8 @@ fn wait_until_known(quorum: &Quorum, id: i32, topic: &str) -> Result<()> {
     })
 }
 
-fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> Result<T> {
-    let deadline = Instant::now() + READY_TIME_MAX;
-    loop {
-        if let Some(response) = poll() {
-            return Ok(response);
-        }
-        ensure!(Instant::now() < deadline, "timed out waiting for the controllers");
-        thread::sleep(POLL);
-    }
+fn wait<T>(mut probe: impl FnMut() -> Option<T>) -> Result<T> {
+    poll("the controllers are ready", READY_TIME_MAX, POLL, || Ok(probe()))
 }
 
 /// Verifies that a recovered controller still has `topic`.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::Result;
-use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use klamm_builders::requests;
 use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use klamm_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use klamm_protocol::messages::metadata_request::MetadataRequest;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use super::load::{cpu_per_request, run_small};
@@ -27,18 +27,7 @@ pub(super) fn measure_cost(bench: &Bench, journal: &mut Journal, implementation:
     }
     let mut nodes = replicas::start(implementation, "followers", &[])?;
     for (name, brokers) in [("alone", &[1][..]), ("followed", &[1, 2])] {
-        let assignments = (0..6).map(|partition_index| CreatableReplicaAssignment {
-            partition_index,
-            broker_ids: brokers.to_vec(),
-            ..Default::default()
-        });
-        let topic = CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: assignments.collect(),
-            ..Default::default()
-        };
+        let topic = requests::assigned_topic(name, &Vec::from_iter((0..6).map(|index| (index, brokers))));
         nodes[0].retry("create a topic", |connection| {
             connection.create_topics_from_specs(vec![topic.clone()])
         })?;
@@ -106,12 +95,8 @@ pub(super) fn measure_takeover(bench: &Bench, journal: &mut Journal, implementat
 
 /// Returns the metadata of one topic, or of all.
 pub(super) fn metadata(connection: &mut Connection, topic: Option<&str>) -> Result<Vec<MetadataResponseTopic>> {
-    let named = |name: &str| MetadataRequestTopic {
-        name: Some(name.to_owned()),
-        ..Default::default()
-    };
     let request = MetadataRequest {
-        topics: topic.map(|name| vec![named(name)]),
+        topics: topic.map(|name| vec![requests::metadata_topic(name)]),
         allow_auto_topic_creation: false,
         ..Default::default()
     };

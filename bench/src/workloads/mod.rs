@@ -32,10 +32,10 @@ mod tls;
 mod topics;
 mod transactions;
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use klamm_testkit::{WAIT_TIMEOUT, poll};
 
 use crate::implementation::Implementation;
 use crate::journal::Journal;
@@ -96,15 +96,8 @@ pub(crate) fn is_selected(only: &[String], workload: &str) -> bool {
 }
 
 fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
-    let start = Instant::now();
-    while !condition()? {
-        ensure!(
-            start.elapsed().as_secs() < 120,
-            "timed out after two minutes waiting until {description}"
-        );
-        thread::sleep(Duration::from_millis(20));
-    }
-    Ok(())
+    let probe = || Ok(condition()?.then_some(()));
+    poll(description, WAIT_TIMEOUT, Duration::from_millis(20), probe)
 }
 
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;

@@ -1,7 +1,7 @@
 //! Measures steady loads on one node, which leaves a JVM enough CPU time to warm up even on a small machine.
 
 use anyhow::{Context, Result};
-use klamm_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use klamm_builders::requests;
 use klamm_types::ErrorCode;
 
 use super::{Bench, max_rate, steady};
@@ -20,9 +20,7 @@ const AUTHORIZER: [(&str, &str); 2] = [
 const ACL_COUNT: usize = 1000;
 const CREATE_ACLS_VERSION: i16 = 3;
 const TOPIC_RESOURCE: i8 = 2;
-const LITERAL_PATTERN: i8 = 3;
 const ALL_OPERATIONS: i8 = 2;
-const ALLOW: i8 = 3;
 
 pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Implementation) -> Result<()> {
     let plan = &bench.plan;
@@ -64,10 +62,9 @@ pub(super) fn measure_secured(bench: &Bench, journal: &mut Journal, implementati
     let mut node = Node::format_with_sasl(implementation, workload, &AUTHORIZER)?;
     node.start_with_topic("started", 1)?;
     let topics = (1..ACL_COUNT).map(|number| format!("other-{number}"));
-    let request = CreateAclsRequest {
-        creations: topics.chain([workload.to_owned()]).map(allow_topic).collect(),
-        ..Default::default()
-    };
+    let principal = format!("User:{SASL_USER}");
+    let allow = |topic: String| requests::allow(TOPIC_RESOURCE, &topic, &principal, "*", ALL_OPERATIONS);
+    let request = requests::create_acls(topics.chain([workload.to_owned()]).map(allow).collect());
     node.retry("create ACLs", |connection| {
         let response = connection.call(&request, CREATE_ACLS_VERSION)?;
         let codes = response.results.iter().map(|result| result.error_code);
@@ -77,19 +74,6 @@ pub(super) fn measure_secured(bench: &Bench, journal: &mut Journal, implementati
     let arguments = steady::format_arguments(&bench.plan, bench.plan.steady_rate);
     repeat(bench, journal, &node, workload, &arguments)?;
     node.kill()
-}
-
-fn allow_topic(topic: String) -> AclCreation {
-    AclCreation {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: topic,
-        resource_pattern_type: LITERAL_PATTERN,
-        principal: format!("User:{SASL_USER}"),
-        host: "*".to_owned(),
-        operation: ALL_OPERATIONS,
-        permission_type: ALLOW,
-        ..Default::default()
-    }
 }
 
 fn repeat(bench: &Bench, journal: &mut Journal, node: &Node, workload: &'static str, arguments: &str) -> Result<()> {

@@ -3,21 +3,19 @@
 //! Both implementations use the layout and the settings of Kafka's `LocalTieredStorage` on a directory.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
-use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use klamm_protocol::messages::{AlterPartitionReassignmentsRequest, ListOffsetsRequest, MetadataRequest};
+use klamm_builders::requests;
 use serde_json::Value;
 
 use super::cold_reader::{LIVE_TOPIC, percentile, produce};
 use super::{Bench, replicas, wait_until};
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
+use crate::layout::log_files;
 use crate::node::Node;
 use crate::{layout, prerequisites, slow_store};
 
@@ -160,34 +158,12 @@ pub(super) fn measure_new_replica(bench: &Bench, journal: &mut Journal, implemen
     wait_until("only the active segment is local", || {
         Ok(local_bytes(&nodes[0])? <= SEGMENT_BYTES.parse::<u64>()?)
     })?;
-    let partitions = vec![ReassignablePartition {
-        replicas: Some(vec![1, 2]),
-        ..Default::default()
-    }];
-    let topics = vec![ReassignableTopic {
-        name: TOPIC.to_owned(),
-        partitions,
-        ..Default::default()
-    }];
+    let request = requests::reassign(TOPIC, 0, Some(vec![1, 2]), 60_000);
     let (mut connection, started) = (nodes[0].connect()?, Instant::now());
-    let response = connection.call(
-        &AlterPartitionReassignmentsRequest {
-            topics,
-            ..Default::default()
-        },
-        0,
-    )?;
+    let response = connection.call(&request, 0)?;
     ensure!(response.error_code == 0, "the reassignment failed: {response:?}");
     wait_until("the new replica is in sync", || {
-        let topics = connection
-            .call(
-                &MetadataRequest {
-                    topics: None,
-                    ..Default::default()
-                },
-                12,
-            )?
-            .topics;
+        let topics = connection.call(&requests::metadata_of_all_topics(), 12)?.topics;
         let mut tiered = topics.iter().filter(|topic| topic.name.as_deref() == Some(TOPIC));
         Ok(tiered.any(|topic| topic.partitions.iter().any(|partition| partition.isr_nodes.len() == 2)))
     })?;
@@ -239,16 +215,7 @@ fn new_bucket() -> Result<PathBuf> {
 
 /// Creates the topic with one replica on broker 1, and produces to it.
 fn fill(bench: &Bench, node: &mut Node, configs: &[(&str, &str)], bytes: u64) -> Result<()> {
-    let topic = CreatableTopic {
-        name: TOPIC.to_owned(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment {
-            broker_ids: vec![1],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let topic = requests::assigned_topic(TOPIC, &[(0, &[1])]);
     node.retry("create a topic", |connection| {
         connection.create_topics_from_specs(vec![topic.clone()])
     })?;
@@ -298,39 +265,9 @@ fn produce_beside_reader(bench: &Bench, node: &Node, phase: Duration) -> Result<
 
 /// Returns -1 after an error response.
 fn list_offset(node: &Node, timestamp: i64) -> Result<i64> {
-    let partitions = vec![ListOffsetsPartition {
-        timestamp,
-        ..Default::default()
-    }];
-    let topics = vec![ListOffsetsTopic {
-        name: TOPIC.to_owned(),
-        partitions,
-        ..Default::default()
-    }];
-    let response = node.connect()?.call(
-        &ListOffsetsRequest {
-            replica_id: -1,
-            topics,
-            ..Default::default()
-        },
-        8,
-    )?;
+    let response = node.connect()?.call(&requests::list_offsets(TOPIC, 0, timestamp), 8)?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     Ok(partition.context("the ListOffsets response has no partition")?.offset)
-}
-
-/// Returns the segment files below a directory.
-fn log_files(directory: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            found.extend(log_files(&path)?);
-        } else if path.extension().is_some_and(|extension| extension == "log") {
-            found.push(path);
-        }
-    }
-    Ok(found)
 }
 
 fn run<const N: usize>(

@@ -1,9 +1,9 @@
 //! Measures the creation of many partitions, and the restart time after a clean shutdown and after a kill.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use klamm_testkit::poll;
 use serde_json::Value;
 
 use crate::implementation::Implementation;
@@ -71,18 +71,11 @@ fn restart(bench: &Bench, journal: &mut Journal, node: &mut Node) -> Result<()> 
 /// Waits until all partition directories exist, so that the restart loads them all. A partition can have a leader before
 /// its directory exists.
 fn wait_for_directories(node: &Node, wanted: usize) -> Result<()> {
-    let deadline = Instant::now() + DIRECTORIES_TIME_MAX;
-    loop {
+    let description = format!("{wanted} partitions have a directory");
+    poll(&description, DIRECTORIES_TIME_MAX, Duration::from_millis(50), || {
         let found = node.partition_dirs("measured")?.len() + node.partition_dirs("more")?.len();
-        if found == wanted {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "{found} of {wanted} partitions have a directory"
-        );
-        thread::sleep(Duration::from_millis(50));
-    }
+        Ok((found == wanted).then_some(()))
+    })
 }
 
 const DIRECTORIES_TIME_MAX: Duration = Duration::from_secs(120);
