@@ -1,13 +1,12 @@
 //! Tests changing listeners and security settings through dynamic configs, on a complete node in the simulator.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
 use klamm_builders::requests;
 use klamm_client::{ClientError, ClientSecurity, Connection, ConnectionConfig};
-use klamm_config::{NodeConfig, Properties};
+use klamm_config::Properties;
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{ConnectOptions, Disk, Io, SocketAddr, TaskKind, time};
 use klamm_protocol::messages::MetadataRequest;
@@ -15,8 +14,8 @@ use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig
 use klamm_sasl::ClientSasl;
 use klamm_tls::{ClientTls, SslSettings};
 use rcgen::{CertificateParams, KeyPair};
-use tokio::sync::oneshot;
 
+use crate::simulated_node::{parse_config, spawn_node};
 use crate::simulated_storage::format;
 
 const MAIN: u16 = 9092;
@@ -60,14 +59,7 @@ impl Fixture {
              inter.broker.listener.name=MAIN\n\
              listener.security.protocol.map=MAIN:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD:PLAINTEXT,\n{file}"
         );
-        let properties = Properties::parse_text(&text).unwrap();
-        let config = Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap());
-        let (sender, result) = oneshot::channel();
-        let starting = Node::start(io.clone(), NodeOptions { config });
-        io.tasks.spawn(TaskKind::Workload, async move {
-            let _ = sender.send(starting.await);
-        });
-        self.node = Some(result.await.unwrap().map_err(|error| error.to_string())?);
+        self.node = Some(spawn_node(&io, parse_config(&text)).await?);
         Ok(())
     }
 
@@ -360,7 +352,7 @@ fn a_broker_finds_a_controller_whose_first_address_drops_packets() {
         second.disk.replace(Path::new("/data/meta.properties"), meta).unwrap();
         let text = "process.roles=broker\nnode.id=2\ncontroller.listener.names=CONTROLLER\nlog.dirs=/data\n\
                     listeners=PLAINTEXT://second:9092\ncontroller.quorum.voters=1@controllers:9093\n";
-        let config = Arc::new(NodeConfig::from_properties(&Properties::parse_text(text).unwrap(), &[]).unwrap());
+        let config = parse_config(text);
         let started = Node::start(second.io(), NodeOptions { config }).await;
         assert_eq!(started.map(drop).map_err(|error| error.to_string()), Ok(()));
     });

@@ -2,19 +2,18 @@
 //! records.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
 use klamm_builders::requests;
 use klamm_client::{Client, ConsumerConfig, PartitionConsumer, Producer, ProducerConfig, StartOffset, Target};
-use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Disk, TaskKind, time};
 use klamm_types::{ErrorCode, TopicPartition};
 use tokio::sync::oneshot;
 
 use crate::clients::{broker_client, keyless_record};
+use crate::simulated_node::parse_config;
 use crate::simulated_storage::format;
 
 const DISK_BYTES: u64 = 24 << 20;
@@ -26,8 +25,7 @@ fn options(extra: &str) -> NodeOptions {
          listeners=PLAINTEXT://broker:9092,CONTROLLER://broker:9093\ncontroller.quorum.voters=1@broker:9093\n\
          log.segment.bytes=1048576\n{extra}"
     );
-    let properties = Properties::parse(text.as_bytes()).unwrap();
-    let config = Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap());
+    let config = parse_config(&text);
     NodeOptions { config }
 }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
-use klamm_config::{NodeConfig, Properties};
+use klamm_config::NodeConfig;
 use klamm_io::sim::{self, SimHost, SimNet, Simulation};
 use klamm_io::{Clock, Disk, Io, time};
-use klamm_tools::{Terminal, execute};
 use klamm_types::NodeId;
 
+use crate::simulated_node::{parse_config, run_tool};
 use crate::simulated_storage::format_disks;
 
 pub(crate) struct SimulatedCluster {
@@ -101,15 +101,8 @@ impl SimulatedCluster {
         } else {
             servers.into_iter().chain(words).collect()
         };
-        let (mut out, mut err) = (Vec::new(), Vec::new());
-        let mut terminal = Terminal::in_memory(&mut out, &mut err, self.tools.io());
-        let code = execute(&tool, &args, &mut terminal).await;
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        ToolOutput {
-            out: text(out),
-            err: text(err),
-            code,
-        }
+        let (code, out, err) = run_tool(self.tools.io(), &tool, &args).await;
+        ToolOutput { out, err, code }
     }
 
     /// Runs a tool that must succeed and returns its output.
@@ -211,6 +204,5 @@ fn config(id: i32, log_dirs: &[&str], extra: &str) -> Arc<NodeConfig> {
          log.dirs={}\nklamm.scrub.interval.ms=10000\n{extra}",
         log_dirs.join(",")
     );
-    let properties = Properties::parse(text.as_bytes()).unwrap();
-    Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap())
+    parse_config(&text)
 }

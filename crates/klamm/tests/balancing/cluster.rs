@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use klamm::{Node, NodeOptions};
 use klamm_client::{Client, ClientConfig, Endpoint, EndpointKind, Producer, ProducerConfig};
-use klamm_config::{NodeConfig, Properties};
+use klamm_config::NodeConfig;
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Io, time};
 use klamm_metadata::{ConfigResource, MetadataImage, PartitionRegistration};
-use klamm_tools::{Terminal, execute};
 use klamm_types::NodeId;
 
 use crate::clients::keyless_record;
+use crate::simulated_node::{parse_config, run_tool};
 use crate::simulated_storage::format_disks;
 
 pub(super) struct TestCluster {
@@ -102,7 +102,7 @@ impl TestCluster {
              replica.fetch.max.bytes=16384\nreplica.fetch.response.max.bytes=32768\n{}",
             self.properties
         );
-        Arc::new(NodeConfig::from_properties(&Properties::parse(text.as_bytes()).unwrap(), &[]).unwrap())
+        parse_config(&text)
     }
 
     /// Kills a node like `kill -9`.
@@ -241,14 +241,8 @@ impl Tools {
         let args: Vec<String> = words
             .chain(["--bootstrap-server", SERVERS].map(str::to_owned))
             .collect();
-        let (mut out, mut err) = (Vec::new(), Vec::new());
-        let code = Box::pin(execute(
-            &tool,
-            &args,
-            &mut Terminal::in_memory(&mut out, &mut err, self.0.clone()),
-        ))
-        .await;
-        (code, String::from_utf8([out, err].concat()).unwrap())
+        let (code, out, err) = run_tool(self.0.clone(), &tool, &args).await;
+        (code, out + &err)
     }
 
     /// Runs a tool, and checks its exit code and that its output contains each of `parts`.

@@ -54,10 +54,7 @@ fn a_log_from_an_earlier_release_is_replayed_on_the_bootstrap_snapshot() {
     let quorum = format!("controller.quorum.voters=1@{}\n", broker.controller());
     start(&mut broker, "used-by-format-2", &quorum);
     check_bootstrap_records(&broker);
-    assert!(
-        !broker
-            .run_tool("configs --describe --entity-type users")
-            .contains("bob")
-    );
+    let users = broker.run_tool("configs --describe --entity-type users");
+    assert!(!users.contains("bob"), "{users}");
     assert_eq!(broker.run_tool("topics --list").trim(), "orders");
 }

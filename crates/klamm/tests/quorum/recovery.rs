@@ -72,15 +72,8 @@ fn a_dedicated_controller_recovers_from_brokers_whose_recorded_leaders_lack_reco
         deployment.cluster.nodes[index].kill();
     }
     for (index, partition) in [(1, "orders-0"), (2, "orders-1")] {
-        std::fs::write(
-            deployment
-                .node(index)
-                .data
-                .join(partition)
-                .join("00000000000000000000.log"),
-            b"",
-        )
-        .unwrap();
+        let log = deployment.node(index).data.join(partition);
+        std::fs::write(log.join("00000000000000000000.log"), b"").unwrap();
     }
     let offset = |index: &usize| {
         let text = output(&mut deployment.quorum("inspect", *index));

@@ -7,7 +7,6 @@ use klamm_client::{Producer, ProducerConfig, Target};
 use klamm_io::ConnectOptions;
 use klamm_io::sim::{self, NetBehavior, Simulation};
 use klamm_protocol::messages::ListGroupsRequest;
-use klamm_tools::{Terminal, execute};
 use klamm_types::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,6 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::simulated_cluster::{Cluster, LATEST, TIERED, sleep_seconds, until};
 use crate::assertions::AssertText;
 use crate::clients::keyless_record;
+use crate::simulated_node::run_tool;
 
 /// Appends the first broker to a command line as its bootstrap server.
 fn arguments(cluster: &Cluster, line: &str) -> Vec<String> {
@@ -24,10 +24,8 @@ fn arguments(cluster: &Cluster, line: &str) -> Vec<String> {
 
 /// Runs a tool, checks its exit code and that it prints `expected`, and returns its standard output.
 async fn check(cluster: &Cluster, line: &str, code: u8, expected: &str) -> String {
-    let (words, mut out, mut err) = (arguments(cluster, line), Vec::new(), Vec::new());
-    let mut terminal = Terminal::in_memory(&mut out, &mut err, cluster.client.io().clone());
-    let exit_code = Box::pin(execute(&words[0], &words[1..], &mut terminal)).await;
-    let [out, err] = [out, err].map(|bytes| String::from_utf8(bytes).unwrap());
+    let words = arguments(cluster, line);
+    let (exit_code, out, err) = run_tool(cluster.client.io().clone(), &words[0], &words[1..]).await;
     assert!(
         exit_code == code && (out.contains(expected) || err.contains(expected)),
         "{line}: {exit_code}\n{out}{err}"

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm::{Node, NodeOptions};
+use klamm::Node;
 use klamm_builders::requests;
 use klamm_client::{
     Admin, Client, ClientConfig, ConsumerConfig, Endpoint, EndpointKind, IsolationLevel, PartitionConsumer, Producer,
     ProducerConfig, ProducerRecord, StartOffset, Target, new_topic, resource_type,
 };
-use klamm_config::{NodeConfig, Properties};
+use klamm_config::NodeConfig;
 use klamm_io::metrics::Reading;
 use klamm_io::object_store::StoreErrorKind;
 use klamm_io::sim::{BucketBehavior, SimBucket, SimHost, Simulation};
-use klamm_io::{Disk, TaskKind, time};
+use klamm_io::{Disk, time};
 use klamm_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use klamm_remote::{SegmentStorage, StorageSettings, tools};
 use klamm_types::{NodeId, TopicPartition};
-use tokio::sync::oneshot;
 
 use crate::clients::transactional_config;
+use crate::simulated_node::{parse_config, spawn_node};
 use crate::simulated_storage::format_disks;
 
 pub(super) const EARLIEST: i64 = -2;
@@ -92,7 +92,7 @@ impl Cluster {
             "{role}\nnode.id={id}\ncontroller.quorum.voters=0@{name}-0:9093\noffsets.topic.replication.factor={brokers}\n{COMMON}{}",
             self.extra
         );
-        Arc::new(NodeConfig::from_properties(&Properties::parse(text.as_bytes()).unwrap(), &[]).unwrap())
+        parse_config(&text)
     }
 
     fn format(&self, id: usize) {
@@ -106,18 +106,9 @@ impl Cluster {
     }
 
     pub(super) async fn start_node(&mut self, id: usize) -> Result<(), String> {
-        let (mut io, (sender, receiver)) = (self.hosts[id].io(), oneshot::channel());
+        let mut io = self.hosts[id].io();
         io.memory_limit = self.memory_limit;
-        let starting = Node::start(
-            io.clone(),
-            NodeOptions {
-                config: self.config(id),
-            },
-        );
-        io.tasks.spawn(TaskKind::Workload, async move {
-            let _ = sender.send(starting.await);
-        });
-        self.nodes[id] = Some(receiver.await.unwrap().map_err(|error| error.to_string())?);
+        self.nodes[id] = Some(spawn_node(&io, self.config(id)).await?);
         Ok(())
     }
 

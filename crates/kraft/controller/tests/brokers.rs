@@ -185,10 +185,7 @@ fn the_last_in_sync_replica_stays_in_the_isr_and_leads_again() {
 
 #[test]
 fn with_elr_the_isr_empties_and_the_eligible_replica_leads_alone() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "min.insync.replicas=2\n");
-    for id in 1..=3 {
-        cluster.start_broker(id);
-    }
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 3, "min.insync.replicas=2\n");
     cluster.create("t", 1, 3);
     let line = cluster.partitions("t")[0].clone();
     let replicas: Vec<i32> = line.split("replicas ").nth(1).unwrap()[..5]

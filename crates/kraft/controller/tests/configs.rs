@@ -241,8 +241,7 @@ fn alter_configs_removes_the_keys_that_it_omits() {
 
 #[test]
 fn with_elr_min_isr_must_be_set_at_the_cluster_level() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 1, "");
     let mut alter = |name: &str, operation: i8, value: Option<&str>| {
         let (records, response) = cluster.request(request(vec![change(
             BROKER,

@@ -225,9 +225,7 @@ fn no_broker_is_fenced_early_while_all_are_disconnected() {
 /// not be discarded in favor of a broker that may have lost unflushed records.
 #[test]
 fn a_replica_that_stopped_with_all_others_stays_eligible() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
     cluster.create("t", 1, 2);
     cluster.restart();
     report_connectivity(&mut cluster, 2, Connectivity::Unreachable);

@@ -22,8 +22,7 @@ use crate::cluster::{Cluster, directory, registration};
 
 /// Returns a cluster with two brokers and a leaderless partition whose last in-sync replica was on broker 1.
 fn leaderless_after_broker_1(version: MetadataVersion, factor: i16) -> Cluster {
-    let mut cluster = Cluster::formatted(version, "");
-    cluster.start_broker(1);
+    let mut cluster = Cluster::started(version, 1, "");
     if factor > 1 {
         cluster.start_broker(2);
     }
@@ -97,9 +96,7 @@ fn a_snapshot_keeps_the_last_known_leader_after_elr_is_disabled() {
 /// members lack.
 #[test]
 fn a_stale_elr_is_cleared_when_elr_is_enabled_again() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
     set_min_isr(&mut cluster, 4, "");
     cluster.create("t", 1, 2);
     cluster.fence_broker(1);
@@ -114,9 +111,7 @@ fn a_stale_elr_is_cleared_when_elr_is_enabled_again() {
 /// ELR members whenever `min.insync.replicas` allows.
 #[test]
 fn a_stale_elr_member_is_not_elected_after_elr_is_disabled() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "min.insync.replicas=2\n");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "min.insync.replicas=2\n");
     cluster.create("t", 1, 2);
     cluster.fence_broker(2);
     set_elr(&mut cluster, 0, 2);
@@ -162,8 +157,7 @@ fn the_last_leader_is_elected_after_min_isr_changes() {
 /// setting.
 #[test]
 fn min_isr_can_be_changed_with_any_number_of_offline_partitions() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 1, "");
     cluster.create("t", 6_000, 1);
     cluster.create("u", 6_000, 1);
     cluster.fence_broker(1);
@@ -176,9 +170,7 @@ fn min_isr_can_be_changed_with_any_number_of_offline_partitions() {
 #[test]
 fn a_complete_replica_is_elected_only_if_its_directory_is_online() {
     for has_directory in [true, false] {
-        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-        cluster.start_broker(1);
-        cluster.start_broker(2);
+        let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
         set_min_isr(&mut cluster, 4, "");
         cluster.create("t", 1, 2);
         cluster.fence_broker(1);
@@ -201,10 +193,7 @@ fn a_complete_replica_is_elected_only_if_its_directory_is_online() {
 #[test]
 fn the_replica_without_data_loss_is_elected_in_any_restart_order() {
     for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
-        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-        for broker in 1..=3 {
-            cluster.start_broker(broker);
-        }
+        let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 3, "");
         cluster.create("t", 1, 3);
         cluster.restart();
         for broker in order {
@@ -225,10 +214,7 @@ fn the_replica_without_data_loss_is_elected_in_any_restart_order() {
 #[test]
 fn an_election_does_not_wait_for_a_broker_that_fails_during_startup() {
     for properties in ["", "min.insync.replicas=2\n"] {
-        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, properties);
-        for broker in 1..=3 {
-            cluster.start_broker(broker);
-        }
+        let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 3, properties);
         cluster.create("t", 1, 3);
         cluster.restart_with(properties);
         for broker in 1..=3 {
@@ -299,8 +285,7 @@ fn assign_request(cluster: &Cluster, broker: i32, directory: Uuid) -> AssignRepl
 /// and the other replica would never be elected.
 #[test]
 fn a_replica_whose_directory_fails_as_its_broker_returns_is_not_elected() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 1, "");
     let mut request = registration(2, 1);
     request.log_dirs.push(directory(20));
     cluster.request(request);
@@ -364,9 +349,7 @@ fn a_replica_that_was_reported_as_lost_leads_again_once_it_is_open() {
 
 #[test]
 fn a_hung_disk_loses_its_leadership_unless_it_has_the_last_in_sync_replica() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
     cluster.create("t", 1, 2);
     assign(&mut cluster, 1, directory(1).offline_alias());
     assert_eq!(leader(&cluster), NodeId(2));
@@ -377,9 +360,7 @@ fn a_hung_disk_loses_its_leadership_unless_it_has_the_last_in_sync_replica() {
 /// Tests that broker 1 leaves the ELR when it reports that its log is shorter than at its clean shutdown.
 #[test]
 fn a_replica_that_was_reported_as_lost_leaves_the_elr() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
     set_min_isr(&mut cluster, 4, "");
     cluster.create("t", 1, 2);
     cluster.fence_broker(2);
@@ -431,10 +412,7 @@ fn a_crashed_last_leader_is_preferred_to_a_lost_replica() {
 #[test]
 fn neither_of_two_crashed_replicas_replaces_a_last_leader_with_an_empty_disk() {
     for order in [[2, 3], [3, 2]] {
-        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "min.insync.replicas=3");
-        for broker in 1..=3 {
-            cluster.start_broker(broker);
-        }
+        let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 3, "min.insync.replicas=3");
         cluster.create("t", 1, 3);
         for broker in [3, 2, 1] {
             cluster.fence_broker(broker);
@@ -450,9 +428,7 @@ fn neither_of_two_crashed_replicas_replaces_a_last_leader_with_an_empty_disk() {
 
 /// Returns a cluster whose partition is leaderless, with brokers 1 and 2 fenced and in the ELR.
 fn with_two_eligible_replicas() -> Cluster {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
     set_min_isr(&mut cluster, 4, "");
     cluster.create("t", 1, 2);
     cluster.fence_broker(2);
@@ -527,10 +503,7 @@ fn the_only_replica_leads_from_a_new_disk() {
 #[test]
 fn a_last_leader_with_an_empty_disk_does_not_lead() {
     for is_fenced_before in [true, false] {
-        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-        for broker in 1..=3 {
-            cluster.start_broker(broker);
-        }
+        let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 3, "");
         cluster.create("t", 1, 3);
         cluster.fence_broker(3);
         cluster.fence_broker(2);
@@ -556,10 +529,7 @@ fn a_last_leader_with_an_empty_disk_does_not_lead() {
 /// records with two replicas in sync.
 #[test]
 fn whitespace_in_min_isr_does_not_make_an_incomplete_replica_eligible() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    for broker in 1..=3 {
-        cluster.start_broker(broker);
-    }
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 3, "");
     cluster.create("t", 1, 3);
     cluster.write(&metadata_records::config(2, "t", "min.insync.replicas", Some(" 2")));
     cluster.fence_broker(3);

@@ -204,8 +204,7 @@ fn the_periodic_check_restores_the_preferred_leader() {
 #[test]
 fn features_are_upgraded_and_downgraded_only_if_that_is_safe() {
     let check = |name: &str, level: i16, upgrade_type: i8, expected: &str| {
-        let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-        cluster.start_broker(1);
+        let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 1, "");
         let before = cluster.image().features.clone();
         let rejected = cluster.update_feature(name, level, upgrade_type);
         let failed = "The update failed for all features since the following feature had an error: ";

@@ -158,8 +158,7 @@ fn an_invalid_manual_assignment_is_rejected() {
 
 #[test]
 fn config_records_precede_the_partition_records_of_a_new_topic() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 1, "");
     let (records, response) = cluster.request(create_request(vec![configured("t", "min.insync.replicas", Some("1"))]));
     let response: CreateTopicsResponse = response.try_into().unwrap();
     let id = response.topics[0].topic_id;

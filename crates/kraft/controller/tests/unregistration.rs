@@ -11,9 +11,7 @@ use crate::cluster::{Cluster, registration};
 /// Returns a cluster with a leaderless partition on brokers 1 and 2. Both replicas are eligible, and broker 1 is the last
 /// known leader.
 fn leaderless() -> Cluster {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "min.insync.replicas=2\n");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "min.insync.replicas=2\n");
     cluster.create("t", 1, 2);
     cluster.fence_broker(2);
     cluster.fence_broker(1);
@@ -73,9 +71,7 @@ fn an_unregistered_broker_that_another_controller_left_eligible_is_removed() {
 
 #[test]
 fn an_unregistered_follower_does_not_become_eligible() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "min.insync.replicas=2\n");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "min.insync.replicas=2\n");
     cluster.create("t", 1, 2);
     unregister(&mut cluster, 2);
     assert_eq!(state(&cluster), "leader 1 elr  last ");

@@ -1,19 +1,15 @@
 //! Tests a coordinator whose replica became the leader after being offline for longer than the tombstone retention.
 
-use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, REGEX_MEMBER_RECEIVES_BAR, REGEX_RESOLVES_TO_BAR};
+use super::prefixes::{
+    CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, LAST_CONSUMER_LEAVES, REGEX_MEMBER_RECEIVES_BAR, REGEX_RESOLVES_TO_BAR,
+};
 use super::script::check;
 
 #[test]
 fn a_leftover_member_whose_partitions_were_reassigned_is_removed() {
     check(&format!(
         "{CONSUMER_JOINS_FOO}
-         > heartbeat g m1 epoch=-1
-         current g m1 tombstone
-         target g m1 tombstone
-         member g m1 tombstone
-         epoch g 3
-         target-epoch g 3
-         = m1 -1
+         {LAST_CONSUMER_LEAVES}
          > heartbeat g m2 topics=foo
          member g m2 [foo]
          epoch g 4

@@ -1,7 +1,7 @@
 //! Tests joining, heartbeats, partition movement, leaving and rejected requests in consumer groups. The expected records
 //! and responses match those of Kafka 4.3.1's GroupMetadataManager.
 
-use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, SECOND_CONSUMER_JOINS_BAR};
+use super::prefixes::{CONSUMER_JOINS_BAR, CONSUMER_JOINS_FOO, LAST_CONSUMER_LEAVES, SECOND_CONSUMER_JOINS_BAR};
 use super::script::{check, check_with};
 
 #[test]
@@ -56,7 +56,7 @@ fn a_partition_is_revoked_before_it_is_reassigned() {
 
 #[test]
 fn the_partitions_of_a_member_that_leaves_are_reassigned() {
-    check(
+    check(&format!(
         "> heartbeat g m1 topics=bar assignor=range
          member g m1 [bar] assignor=range
          epoch g 2
@@ -64,13 +64,7 @@ fn the_partitions_of_a_member_that_leaves_are_reassigned() {
          target-epoch g 2
          current g m1 stable 2<-0 bar:0@2/1@2/2@2
          = m1 2 bar:0/1/2
-         > heartbeat g m1 epoch=-1
-         current g m1 tombstone
-         target g m1 tombstone
-         member g m1 tombstone
-         epoch g 3
-         target-epoch g 3
-         = m1 -1
+         {LAST_CONSUMER_LEAVES}
          > describe g
          = Empty 3/3 uniform
          > heartbeat g m1 epoch=2
@@ -97,8 +91,8 @@ fn the_partitions_of_a_member_that_leaves_are_reassigned() {
          epoch g tombstone
          = NONE
          > describe g
-         = GROUP_ID_NOT_FOUND Group g not found.",
-    );
+         = GROUP_ID_NOT_FOUND Group g not found."
+    ));
 }
 
 #[test]
@@ -174,15 +168,9 @@ fn invalid_heartbeats_are_rejected() {
 
 #[test]
 fn a_member_is_removed_when_its_session_expires() {
-    check(
+    check(&format!(
         "> config g consumer.session.timeout.ms=50000
-         > heartbeat g m1 topics=bar
-         member g m1 [bar]
-         epoch g 2
-         target g m1 bar:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 bar:0@2/1@2/2@2
-         = m1 2 bar:0/1/2
+         {CONSUMER_JOINS_BAR}
          > wait 40000
          > heartbeat g m1 epoch=2
          = m1 2
@@ -194,13 +182,13 @@ fn a_member_is_removed_when_its_session_expires() {
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
-         target-epoch g 3",
-    );
+         target-epoch g 3"
+    ));
 }
 
 #[test]
 fn a_member_that_does_not_revoke_in_time_is_removed() {
-    check(
+    check(&format!(
         "> heartbeat g m1 topics=bar timeout=10000
          member g m1 [bar]
          epoch g 2
@@ -208,14 +196,7 @@ fn a_member_that_does_not_revoke_in_time_is_removed() {
          target-epoch g 2
          current g m1 stable 2<-0 bar:0@2/1@2/2@2
          = m1 2 bar:0/1/2
-         > heartbeat g m2 topics=bar
-         member g m2 [bar]
-         epoch g 3
-         target g m1 bar:0/1
-         target g m2 bar:2
-         target-epoch g 3
-         current g m2 unreleased 3<-0
-         = m2 3 nothing
+         {SECOND_CONSUMER_JOINS_BAR}
          > heartbeat g m1 epoch=2
          current g m1 unrevoked 2<-2 bar:0@2/1@2 revoking bar:2@2
          = m1 2 bar:0/1
@@ -231,8 +212,8 @@ fn a_member_that_does_not_revoke_in_time_is_removed() {
          target g m2 bar:0/1/2
          target-epoch g 4
          current g m2 stable 4<-3 bar:0@4/1@4/2@4
-         = m2 4 bar:0/1/2",
-    );
+         = m2 4 bar:0/1/2"
+    ));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests the migration from a classic group to a consumer group and back.
 
-use super::prefixes::{CLASSIC_MEMBER_JOINS_FOO, CONSUMER_JOINS_BAR, STATIC_CONSUMER_JOINS_BAR};
+use super::prefixes::{CLASSIC_MEMBER_JOINS_FOO, CONSUMER_JOINS_BAR, LAST_CONSUMER_LEAVES, STATIC_CONSUMER_JOINS_BAR};
 use super::script::{check, check_with};
 
 #[test]
@@ -157,7 +157,7 @@ fn a_downgrade_preserves_the_supported_protocols_of_members() {
 
 #[test]
 fn an_empty_group_of_the_other_type_is_replaced() {
-    check(
+    check(&format!(
         "> join g i=i1 topics=bar
          classic g 0 none leader=none
          = parked
@@ -179,20 +179,14 @@ fn an_empty_group_of_the_other_type_is_replaced() {
          target-epoch g 2
          current g m1 stable 2<-0 bar:0@2/1@2/2@2
          = m1 2 bar:0/1/2
-         > heartbeat g m1 epoch=-1
-         current g m1 tombstone
-         target g m1 tombstone
-         member g m1 tombstone
-         epoch g 3
-         target-epoch g 3
-         = m1 -1
+         {LAST_CONSUMER_LEAVES}
          > join g i=i2 topics=bar
          target-epoch g tombstone
          partition-metadata g tombstone
          epoch g tombstone
          classic g 0 none leader=none
-         = parked",
-    );
+         = parked"
+    ));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Steps that many scenarios start with. Each scenario checks their output like that of its own steps.
+//! Steps that many scenarios share. Each scenario checks their output like that of its own steps.
 
 /// `m1` creates a consumer group and receives all partitions of `foo`.
 pub(super) const CONSUMER_JOINS_FOO: &str = "> heartbeat g m1 topics=foo
@@ -92,3 +92,29 @@ pub(super) const SECOND_STREAMS_MEMBER_JOINS_BAR: &str = "> streams g m2 reads=b
     target-epoch g 3
     current g m2 unreleased 3<-0
     = m2 3 nothing";
+
+/// `m1` leaves a consumer group at epoch 2, which becomes empty.
+pub(super) const LAST_CONSUMER_LEAVES: &str = "> heartbeat g m1 epoch=-1
+    current g m1 tombstone
+    target g m1 tombstone
+    member g m1 tombstone
+    epoch g 3
+    target-epoch g 3
+    = m1 -1";
+
+/// `m1` creates a share group whose topic does not exist.
+pub(super) const SHARE_MEMBER_JOINS_MISSING_TOPIC: &str = "> share g m1 topics=gone
+    member g m1 [gone]
+    epoch g 2
+    target g m1
+    target-epoch g 2
+    current g m1 2<-0
+    = m1 2 nothing";
+
+/// `m2` leaves a streams group at epoch 3.
+pub(super) const SECOND_STREAMS_MEMBER_LEAVES: &str = "> streams g m2 epoch=-1
+    current g m2 tombstone
+    target g m2 tombstone
+    member g m2 tombstone
+    epoch g 4 ready
+    = m2 -1";

@@ -2,7 +2,7 @@
 //! expected records and responses match those of Kafka 4.3.1's GroupMetadataManager, except that altering offsets bumps the
 //! group epoch.
 
-use super::prefixes::SHARE_MEMBER_JOINS_BAR;
+use super::prefixes::{SHARE_MEMBER_JOINS_BAR, SHARE_MEMBER_JOINS_MISSING_TOPIC};
 use super::script::{check, check_with};
 
 #[test]
@@ -84,71 +84,61 @@ fn partitions_are_distributed_and_shared_among_members() {
 fn a_member_is_removed_when_it_leaves_or_its_session_expires() {
     check_with(
         "group.share.max.size=2",
-        "> share g m1 topics=gone
-         member g m1 [gone]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         = m1 2 nothing
-         > share g m2 topics=gone
-         member g m2 [gone]
-         epoch g 3
-         target g m2
-         target-epoch g 3
-         current g m2 3<-0
-         = m2 3 nothing
-         > share g m3 topics=gone
-         = GROUP_MAX_SIZE_REACHED The share group has reached its maximum capacity of 2 members.
-         > wait 30000
-         > share g m2 epoch=3
-         = m2 3
-         > wait 15000
-         current g m1 tombstone
-         target g m1 tombstone
-         member g m1 tombstone
-         epoch g 4
-         > share g m1 epoch=2
-         = UNKNOWN_MEMBER_ID Member m1 is not a member of group g.
-         > share g m2 epoch=-1
-         current g m2 tombstone
-         target g m2 tombstone
-         member g m2 tombstone
-         epoch g 5
-         target-epoch g 5
-         = m2 -1
-         > share-describe g
-         = Empty 5/5 simple
-         > share g m2 epoch=-1
-         = UNKNOWN_MEMBER_ID Member m2 is not a member of group g.",
+        &format!(
+            "{SHARE_MEMBER_JOINS_MISSING_TOPIC}
+             > share g m2 topics=gone
+             member g m2 [gone]
+             epoch g 3
+             target g m2
+             target-epoch g 3
+             current g m2 3<-0
+             = m2 3 nothing
+             > share g m3 topics=gone
+             = GROUP_MAX_SIZE_REACHED The share group has reached its maximum capacity of 2 members.
+             > wait 30000
+             > share g m2 epoch=3
+             = m2 3
+             > wait 15000
+             current g m1 tombstone
+             target g m1 tombstone
+             member g m1 tombstone
+             epoch g 4
+             > share g m1 epoch=2
+             = UNKNOWN_MEMBER_ID Member m1 is not a member of group g.
+             > share g m2 epoch=-1
+             current g m2 tombstone
+             target g m2 tombstone
+             member g m2 tombstone
+             epoch g 5
+             target-epoch g 5
+             = m2 -1
+             > share-describe g
+             = Empty 5/5 simple
+             > share g m2 epoch=-1
+             = UNKNOWN_MEMBER_ID Member m2 is not a member of group g."
+        ),
     );
 }
 
 #[test]
 fn the_group_configuration_overrides_the_session_timeout() {
-    check(
+    check(&format!(
         "> config g share.session.timeout.ms=50000
-         > share g m1 topics=gone
-         member g m1 [gone]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         = m1 2 nothing
+         {SHARE_MEMBER_JOINS_MISSING_TOPIC}
          > wait 49999
          > wait 1
          current g m1 tombstone
          target g m1 tombstone
          member g m1 tombstone
          epoch g 3
-         target-epoch g 3",
-    );
+         target-epoch g 3"
+    ));
 }
 
 #[test]
 fn invalid_heartbeats_are_rejected() {
     check(
-        "> share g m1
+        &format!("> share g m1
          = INVALID_REQUEST SubscribedTopicNames must be set in first request.
          > share g m1 epoch=-2
          = INVALID_REQUEST MemberEpoch is invalid.
@@ -156,13 +146,7 @@ fn invalid_heartbeats_are_rejected() {
          = GROUP_ID_NOT_FOUND Share group g not found.
          > share g m1 epoch=-1
          = GROUP_ID_NOT_FOUND Group g not found.
-         > share g m1 topics=gone
-         member g m1 [gone]
-         epoch g 2
-         target g m1
-         target-epoch g 2
-         current g m1 2<-0
-         = m1 2 nothing
+         {SHARE_MEMBER_JOINS_MISSING_TOPIC}
          > share g m1 epoch=3
          = FENCED_MEMBER_EPOCH The share group member has a greater member epoch (3) than the one known by the group \
          coordinator (2). The member must abandon all its partitions and rejoin.
@@ -180,7 +164,7 @@ fn invalid_heartbeats_are_rejected() {
          current c m1 stable 2<-0
          = m1 2 nothing
          > share c m1 topics=foo
-         = GROUP_ID_NOT_FOUND Group c is not a share group.",
+         = GROUP_ID_NOT_FOUND Group c is not a share group."),
     );
 }
 

@@ -1,7 +1,7 @@
 //! Tests streams groups: task movement, standby tasks, static members and application shutdown. The expected records and
 //! responses match those of Kafka 4.4.0's GroupMetadataManager.
 
-use super::prefixes::{SECOND_STREAMS_MEMBER_JOINS_BAR, STREAMS_MEMBER_JOINS_BAR};
+use super::prefixes::{SECOND_STREAMS_MEMBER_JOINS_BAR, SECOND_STREAMS_MEMBER_LEAVES, STREAMS_MEMBER_JOINS_BAR};
 use super::script::{Script, check, check_with};
 
 #[test]
@@ -59,51 +59,48 @@ fn tasks_are_resent_to_a_member_that_missed_a_response() {
 fn standbys_are_on_other_processes() {
     check_with(
         "group.streams.num.standby.replicas=1",
-        "> topics c=3
-         > streams g m1 reads=bar*c
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
-         > streams g m2 reads=bar*c
-         member g m2 p-m2
-         epoch g 3 ready
-         target g m1 0:0/1 standby 0:2
-         target g m2 0:2 standby 0:0/1
-         target-epoch g 3
-         current g m2 unreleased 3<-0 standby 0:0/1
-         = m2 3 standby 0:0/1
-         > streams g m1 epoch=2
-         current g m1 unrevoked 2<-2 0:0@2/1@2 standby 0:2 revoking 0:2@2
-         = m1 2 0:0/1 standby 0:2
-         > streams g m1 epoch=2 owned=0:0/1 standby=0:2
-         current g m1 stable 3<-2 0:0@2/1@2 standby 0:2
-         = m1 3
-         > streams g m2 epoch=3
-         current g m2 stable 3<-3 0:2@3 standby 0:0/1
-         = m2 3 0:2 standby 0:0/1
-         > streams g m1 epoch=3
-         = m1 3
-         > streams g m2 epoch=-1
-         current g m2 tombstone
-         target g m2 tombstone
-         member g m2 tombstone
-         epoch g 4 ready
-         = m2 -1
-         > streams g m1 epoch=3
-         target g m1 0:0/1/2
-         target-epoch g 4
-         current g m1 stable 4<-3 0:0@2/1@2/2@4
-         = m1 4 0:0/1/2
-         > config g streams.num.standby.replicas=0
-         > streams g m1 epoch=4
-         epoch g 5 ready
-         target-epoch g 5
-         current g m1 stable 5<-4 0:0@2/1@2/2@4
-         = m1 5",
+        &format!(
+            "> topics c=3
+             > streams g m1 reads=bar*c
+             member g m1 p-m1
+             topology g 0 0
+             epoch g 2 ready
+             target g m1 0:0/1/2
+             target-epoch g 2
+             current g m1 stable 2<-0 0:0@2/1@2/2@2
+             = m1 2 0:0/1/2
+             > streams g m2 reads=bar*c
+             member g m2 p-m2
+             epoch g 3 ready
+             target g m1 0:0/1 standby 0:2
+             target g m2 0:2 standby 0:0/1
+             target-epoch g 3
+             current g m2 unreleased 3<-0 standby 0:0/1
+             = m2 3 standby 0:0/1
+             > streams g m1 epoch=2
+             current g m1 unrevoked 2<-2 0:0@2/1@2 standby 0:2 revoking 0:2@2
+             = m1 2 0:0/1 standby 0:2
+             > streams g m1 epoch=2 owned=0:0/1 standby=0:2
+             current g m1 stable 3<-2 0:0@2/1@2 standby 0:2
+             = m1 3
+             > streams g m2 epoch=3
+             current g m2 stable 3<-3 0:2@3 standby 0:0/1
+             = m2 3 0:2 standby 0:0/1
+             > streams g m1 epoch=3
+             = m1 3
+             {SECOND_STREAMS_MEMBER_LEAVES}
+             > streams g m1 epoch=3
+             target g m1 0:0/1/2
+             target-epoch g 4
+             current g m1 stable 4<-3 0:0@2/1@2/2@4
+             = m1 4 0:0/1/2
+             > config g streams.num.standby.replicas=0
+             > streams g m1 epoch=4
+             epoch g 5 ready
+             target-epoch g 5
+             current g m1 stable 5<-4 0:0@2/1@2/2@4
+             = m1 5"
+        ),
     );
 }
 
@@ -203,12 +200,7 @@ fn a_member_can_request_the_shutdown_of_the_application() {
          = m1 2 0:0/1
          + SHUTDOWN_APPLICATION Streams group member m2 encountered a fatal error and requested a shutdown for the \
          entire application.
-         > streams g m2 epoch=-1
-         current g m2 tombstone
-         target g m2 tombstone
-         member g m2 tombstone
-         epoch g 4 ready
-         = m2 -1
+         {SECOND_STREAMS_MEMBER_LEAVES}
          > streams g m1 epoch=-1
          current g m1 tombstone
          target g m1 tombstone
@@ -230,47 +222,42 @@ fn a_member_can_request_the_shutdown_of_the_application() {
 fn members_that_time_out_are_removed() {
     check_with(
         "group.streams.max.size=2",
-        "> streams g m1 reads=bar timeout=10000
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
-         > streams g m2 reads=bar
-         member g m2 p-m2
-         epoch g 3 ready
-         target g m1 0:0/1
-         target g m2 0:2
-         target-epoch g 3
-         current g m2 unreleased 3<-0
-         = m2 3 nothing
-         > streams g m3 reads=bar
-         = GROUP_MAX_SIZE_REACHED The streams group has reached its maximum capacity of 2 members.
-         > streams g m1 epoch=2
-         current g m1 unrevoked 2<-2 0:0@2/1@2 revoking 0:2@2
-         = m1 2 0:0/1
-         > wait 9999
-         > wait 1
-         current g m1 tombstone
-         target g m1 tombstone
-         member g m1 tombstone
-         epoch g 4 ready
-         > wait 35000
-         current g m2 tombstone
-         target g m2 tombstone
-         member g m2 tombstone
-         epoch g 5 ready
-         target-epoch g 5
-         > streams g m2 epoch=3
-         = UNKNOWN_MEMBER_ID Member m2 is not a member of group g.",
+        &format!(
+            "> streams g m1 reads=bar timeout=10000
+             member g m1 p-m1
+             topology g 0 0
+             epoch g 2 ready
+             target g m1 0:0/1/2
+             target-epoch g 2
+             current g m1 stable 2<-0 0:0@2/1@2/2@2
+             = m1 2 0:0/1/2
+             {SECOND_STREAMS_MEMBER_JOINS_BAR}
+             > streams g m3 reads=bar
+             = GROUP_MAX_SIZE_REACHED The streams group has reached its maximum capacity of 2 members.
+             > streams g m1 epoch=2
+             current g m1 unrevoked 2<-2 0:0@2/1@2 revoking 0:2@2
+             = m1 2 0:0/1
+             > wait 9999
+             > wait 1
+             current g m1 tombstone
+             target g m1 tombstone
+             member g m1 tombstone
+             epoch g 4 ready
+             > wait 35000
+             current g m2 tombstone
+             target g m2 tombstone
+             member g m2 tombstone
+             epoch g 5 ready
+             target-epoch g 5
+             > streams g m2 epoch=3
+             = UNKNOWN_MEMBER_ID Member m2 is not a member of group g."
+        ),
     );
 }
 
 #[test]
 fn invalid_heartbeats_are_rejected() {
-    check(
+    check(&format!(
         "> streams g m1
          = INVALID_REQUEST Topology must be non-null when (re-)joining.
          > streams g m1 reads=bar owned=0:1
@@ -287,14 +274,7 @@ fn invalid_heartbeats_are_rejected() {
          = INVALID_REQUEST Topology can only be provided when (re-)joining.
          > streams g m1 reads=bar*c/3
          = STREAMS_INVALID_TOPOLOGY Changelog topic c must have an undefined partition count, but it is set to 3.
-         > streams g m1 reads=bar
-         member g m1 p-m1
-         topology g 0 0
-         epoch g 2 ready
-         target g m1 0:0/1/2
-         target-epoch g 2
-         current g m1 stable 2<-0 0:0@2/1@2/2@2
-         = m1 2 0:0/1/2
+         {STREAMS_MEMBER_JOINS_BAR}
          > streams g m1 epoch=3
          = FENCED_MEMBER_EPOCH The streams group member has a greater member epoch (3) than the one known by the group \
          coordinator (2). The member must abandon all its partitions and rejoin.
@@ -323,8 +303,8 @@ fn invalid_heartbeats_are_rejected() {
          > streams c m1 reads=bar
          = GROUP_ID_NOT_FOUND Group c is not a streams group.
          > streams g m1 epoch=2 offsets=0:1,0:1
-         = INVALID_REQUEST Task offsets contain a duplicate entry for subtopology 0 and partition 1.",
-    );
+         = INVALID_REQUEST Task offsets contain a duplicate entry for subtopology 0 and partition 1."
+    ));
 }
 
 #[test]
@@ -355,12 +335,7 @@ fn offset_commits_are_validated_against_the_member_epoch() {
          = STALE_MEMBER_EPOCH
          > delete g
          = NON_EMPTY_GROUP
-         > streams g m2 epoch=-1
-         current g m2 tombstone
-         target g m2 tombstone
-         member g m2 tombstone
-         epoch g 4 ready
-         = m2 -1
+         {SECOND_STREAMS_MEMBER_LEAVES}
          > streams g m1 epoch=-1
          current g m1 tombstone
          target g m1 tombstone

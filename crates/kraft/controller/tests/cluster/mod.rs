@@ -58,7 +58,12 @@ impl Cluster {
 
     /// Creates a 4.0 cluster, in which ELR is disabled, with the unfenced brokers 1 to `brokers`.
     pub(crate) fn with_brokers(brokers: i32, properties: &str) -> Self {
-        let mut cluster = Self::formatted(MetadataVersion::V4_0_IV3, properties);
+        Self::started(MetadataVersion::V4_0_IV3, brokers, properties)
+    }
+
+    /// Like [`Self::with_brokers`], for a cluster formatted at `version`.
+    pub(crate) fn started(version: MetadataVersion, brokers: i32, properties: &str) -> Self {
+        let mut cluster = Self::formatted(version, properties);
         for id in 1..=brokers {
             cluster.start_broker(id);
         }

@@ -55,9 +55,7 @@ fn leadership_returns_later_after_each_hang() {
 /// A Kafka controller can leave a replica under an offline alias in the ISR.
 #[test]
 fn a_hung_disk_keeps_its_leadership_if_the_other_in_sync_replica_is_offline() {
-    let mut cluster = Cluster::formatted(MetadataVersion::V4_3_IV0, "");
-    cluster.start_broker(1);
-    cluster.start_broker(2);
+    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "");
     cluster.create("t", 1, 2);
     let change = PartitionChangeRecord {
         topic_id: cluster.image().topics.id("t").unwrap(),
