@@ -13,7 +13,9 @@ fn twice<T: Send>(simulate: impl Fn() -> T + Send + Copy) -> [T; 2] {
 
 #[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {
-    for seed in 1..=4 {
+    let is_long = std::env::var_os("KLAMM_LONG_TESTS").is_some();
+    let seeds = if is_long { 4 } else { 1 };
+    for seed in 1..=seeds {
         let [first, second] = twice(|| scenario::run(seed, false).unwrap());
         assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
         assert_eq!(

@@ -37,6 +37,13 @@ pub fn wait_until(mut condition: impl FnMut() -> bool) {
     eventually("the condition is met", || condition().then_some(()));
 }
 
+/// Returns the latency limit of a test: `strict` if `KLAMM_STRICT_LATENCY` is set, and otherwise four times as much, because
+/// other programs may be using the CPU.
+pub fn latency_limit(strict: Duration) -> Duration {
+    let is_strict = std::env::var_os("KLAMM_STRICT_LATENCY").is_some();
+    if is_strict { strict } else { strict * 4 }
+}
+
 pub(crate) fn retry_with_backoff<T, E>(
     timeout: Duration,
     backoff: Duration,

@@ -47,6 +47,16 @@ fn events_until(file: &Path, awaited: &str) -> Vec<Value> {
     retry(WAIT_TIMEOUT, probe).expect(awaited)
 }
 
+/// Reads the whole audit topic repeatedly until `is_complete` accepts its events, and returns them.
+fn topic_until(cluster: &ProcessCluster, is_complete: impl Fn(&str) -> bool) -> String {
+    let read = ["--topic", "__klamm_audit", "--from-beginning", "--timeout-ms", "2000"];
+    let probe = || {
+        let text = String::from_utf8(cluster.tool("console-consumer", &alice(), &read, "").stdout).unwrap();
+        if is_complete(&text) { Ok(text) } else { Err(text) }
+    };
+    retry(WAIT_TIMEOUT, probe).expect("the awaited events")
+}
+
 #[test]
 fn events_survive_log_rotation_and_cannot_be_forged() {
     let dir = tempfile::tempdir().unwrap();
@@ -73,9 +83,9 @@ fn events_survive_log_rotation_and_cannot_be_forged() {
         stderr.contains("INVALID_TOPIC_EXCEPTION") || stderr.contains("internal topic"),
         "{stderr}"
     );
-    let read = ["--topic", "__klamm_audit", "--from-beginning", "--timeout-ms", "5000"];
-    let read = cluster.tool("console-consumer", &alice, &read, "");
-    let read = String::from_utf8_lossy(&read.stdout);
+    let read = topic_until(&cluster, |text| {
+        text.contains("\"first\"") && text.contains("\"second\"")
+    });
     let topic_events: Vec<Value> = read.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for name in ["first", "second"] {
         let is_creation = |event: &&Value| event["resources"][0]["name"] == name && event["activity_name"] == "Create";
@@ -108,9 +118,6 @@ fn a_topic_with_a_small_batch_limit_receives_all_events() {
     let deleted = ["--offset-json-file", file.to_str().unwrap()];
     let deleted = cluster.tool("delete-records", &alice, &deleted, "");
     assert!(deleted.status.success(), "{deleted:?}");
-    let read = ["--topic", "__klamm_audit", "--from-beginning", "--timeout-ms", "10000"];
-    let read = cluster.tool("console-consumer", &alice, &read, "");
-    let read = String::from_utf8_lossy(&read.stdout);
-    assert!(read.matches("\"DeleteRecords\"").count() >= 50, "{read}");
+    topic_until(&cluster, |text| text.matches("\"DeleteRecords\"").count() >= 50);
     cluster.nodes[0].stop();
 }

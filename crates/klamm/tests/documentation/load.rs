@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use klamm_testkit::{Signal, send_signal};
+use klamm_testkit::{Process, Signal, WAIT_TIMEOUT, latency_limit, send_signal};
 use serde_json::Value;
 
 use super::shell::Sandbox;
@@ -16,7 +16,7 @@ use crate::process::klamm;
 pub(crate) struct Load {
     /// The output of each producer. The last producer is running, and the others have exited.
     producers: Vec<JoinHandle<Vec<String>>>,
-    clients: (Child, Child),
+    clients: (Process, Process),
     consumed_sender: Sender<String>,
     consumed: Receiver<String>,
 }
@@ -55,11 +55,12 @@ impl Load {
             let gaps = acked.windows(2).map(|two| two[1].1 - two[0].1);
             let longest = gaps.max().unwrap_or_default();
             println!("producer {index}: {} records, longest gap {longest} ms", acked.len());
-            assert!(longest < GAP_MS_MAX, "producer {index} waited for {longest} ms");
+            let limit_ms = latency_limit(GAP_MAX).as_millis() as i64;
+            assert!(longest < limit_ms, "producer {index} waited for {longest} ms");
             missing.extend(acked.into_iter().map(|(value, _)| value));
         }
         while !missing.is_empty() {
-            let value = self.consumed.recv_timeout(TIMEOUT);
+            let value = self.consumed.recv_timeout(WAIT_TIMEOUT);
             missing.remove(&value.unwrap_or_else(|_| panic!("acknowledged, but not consumed: {missing:?}")));
         }
         stop_client(self.clients.1);
@@ -81,7 +82,7 @@ fn tool(sandbox: &Sandbox, name: &str, port: &str) -> Command {
 }
 
 /// Starts a producer. Returns it once it is running, with a handle to its complete output.
-fn produce(sandbox: &Sandbox, port: &str, client: Option<&str>, index: usize) -> (Child, JoinHandle<Vec<String>>) {
+fn produce(sandbox: &Sandbox, port: &str, client: Option<&str>, index: usize) -> (Process, JoinHandle<Vec<String>>) {
     let client = client.map(|file| std::fs::read_to_string(sandbox.path(file)).unwrap());
     // Enable retries as in a regular producer, because the producer tool disables them by default.
     let properties = client.unwrap_or_default() + "retries=2147483647\n";
@@ -95,7 +96,7 @@ fn produce(sandbox: &Sandbox, port: &str, client: Option<&str>, index: usize) ->
         &index.to_string(),
         "--command-config",
     ]);
-    let mut producer = command.arg(&file).spawn().unwrap();
+    let mut producer = Process::spawn(command.arg(&file)).unwrap();
     let mut lines = BufReader::new(producer.stdout.take().unwrap())
         .lines()
         .map_while(Result::ok);
@@ -104,19 +105,19 @@ fn produce(sandbox: &Sandbox, port: &str, client: Option<&str>, index: usize) ->
     (producer, output)
 }
 
-fn consume(sandbox: &Sandbox, port: &str, client: Option<&str>, consumed: Sender<String>) -> Child {
+fn consume(sandbox: &Sandbox, port: &str, client: Option<&str>, consumed: Sender<String>) -> Process {
     let mut command = tool(sandbox, "console-consumer", port);
     command.args(["--group", "billing", "--from-beginning"]);
     if let Some(client) = client {
         command.args(["--command-config", client]);
     }
-    let mut consumer = command.spawn().unwrap();
+    let mut consumer = Process::spawn(&mut command).unwrap();
     let output = BufReader::new(consumer.stdout.take().unwrap()).lines();
     std::thread::spawn(move || output.map_while(Result::ok).try_for_each(|line| consumed.send(line)));
     consumer
 }
 
-fn stop_client(mut client: Child) {
+fn stop_client(mut client: Process) {
     send_signal(&client, Signal::TERM).unwrap();
     client.wait().unwrap();
 }
@@ -139,6 +140,4 @@ fn acked(output: &[String]) -> Vec<(String, i64)> {
 
 /// The longest acceptable gap between two acknowledgements. A failover during a restart takes a tenth of a second and stays
 /// below this limit, whereas a session expiry or a request timeout exceeds it.
-const GAP_MS_MAX: i64 = 6000;
-/// How long to wait for records that the consumer has not read yet.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const GAP_MAX: Duration = Duration::from_secs(6);

@@ -9,12 +9,12 @@ use klamm_builders::batches;
 use klamm_protocol::frame;
 use klamm_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceRequest};
 use klamm_records::{BatchBuilder, Compression};
-use klamm_testkit::wait_until;
+use klamm_testkit::{latency_limit, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
 use super::node::{Node, sleep};
 
-/// The response time limit for a well-behaved client on a busy machine.
+/// The response time limit for a well-behaved client.
 const LATENCY_MAX: Duration = Duration::from_secs(2);
 
 /// A generator of pseudo-random bytes that produces the same sequence in every run.
@@ -84,7 +84,7 @@ fn a_node_keeps_serving_under_garbage_input() {
         // The node may close the connection during the write.
         let _ = stream.write_all(&garbage(&mut random, index));
         if index % 10 == 0 {
-            assert!(well_behaved.ping() < LATENCY_MAX);
+            assert!(well_behaved.ping() < latency_limit(LATENCY_MAX));
         }
     }
     let growth_kib = node.memory_kib("VmRSS") - before;
@@ -120,7 +120,7 @@ fn decompression_bombs_are_not_held_in_memory() {
             bomb.len()
         );
         assert_eq!(code, expected, "{codec:?}: {} bytes", bomb.len());
-        assert!(other_client.ping() < LATENCY_MAX);
+        assert!(other_client.ping() < latency_limit(LATENCY_MAX));
     }
     node.stop();
 }
@@ -174,9 +174,8 @@ fn stalled_connections_use_little_memory_and_are_closed() {
             _ => {}
         }
         connections.push(stream);
-        if index % 50 == 0 {
-            assert!(well_behaved.ping() < LATENCY_MAX);
-        }
+        // The request also keeps this client from reaching the idle timeout on a slow machine.
+        assert!(well_behaved.ping() < latency_limit(LATENCY_MAX));
     }
     // For each of the 50 clients that do not read, the node holds one small read and 128 KiB of responses, in buffers that
     // grew by doubling. The other connections use almost no memory.
@@ -191,7 +190,7 @@ fn stalled_connections_use_little_memory_and_are_closed() {
         .map(|(_, s)| s)
         .collect();
     wait_until(|| {
-        assert!(well_behaved.ping() < LATENCY_MAX);
+        assert!(well_behaved.ping() < latency_limit(LATENCY_MAX));
         idle.iter_mut().all(is_closed)
     });
     node.stop();

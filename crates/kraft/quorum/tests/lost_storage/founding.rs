@@ -8,11 +8,12 @@ use klamm_io::{Disk, Random};
 use klamm_quorum::Recovery;
 
 use super::cluster::{Cluster, directory_id};
+use crate::voters::seed_count;
 
 /// `KLAMM_FOUNDING_SEEDS` sets the number of seeds.
 #[test]
 fn random_starts_crashes_and_lost_volumes_never_found_a_second_quorum() {
-    let seeds = std::env::var("KLAMM_FOUNDING_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("KLAMM_FOUNDING_SEEDS").map_or(seed_count(), |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         sim::run(seed, |simulation| run_with_faults(seed, simulation));
     }

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use node::{Node, format_disk, host_name};
 
 const VOTERS: i32 = 3;
-const SEEDS: u64 = 12;
 const ROUNDS: u64 = 10;
 
 /// The names of the groups whose configuration change was acknowledged.
@@ -150,6 +149,12 @@ impl Cluster {
     }
 }
 
+/// Returns the number of seeds of a test that simulates several voters.
+pub(crate) fn seed_count() -> u64 {
+    let is_long = std::env::var_os("KLAMM_LONG_TESTS").is_some();
+    if is_long { 12 } else { 4 }
+}
+
 pub(crate) async fn change(controller: ControllerHandle, group: String, acknowledged: AcknowledgedGroups) {
     let key = "consumer.session.timeout.ms";
     let request = requests::set_config(ResourceType::Group.id(), &group, key, "50000");
@@ -165,7 +170,7 @@ pub(crate) async fn change(controller: ControllerHandle, group: String, acknowle
 
 #[test]
 fn voters_restart_without_losing_acknowledged_changes() {
-    for seed in 0..SEEDS {
+    for seed in 0..seed_count() {
         sim::run(seed, |simulation| async move {
             let mut cluster = Cluster::start(seed, simulation).await;
             cluster.wait_for_progress().await;

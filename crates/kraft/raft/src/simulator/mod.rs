@@ -57,7 +57,8 @@ fn env_number(name: &str, default: u64) -> u64 {
 
 #[test]
 fn no_seed_violates_an_invariant() {
-    let seeds = env_number("KLAMM_RAFT_SEEDS", 200);
+    let is_long = std::env::var_os("KLAMM_LONG_TESTS").is_some();
+    let seeds = env_number("KLAMM_RAFT_SEEDS", if is_long { 200 } else { 25 });
     let seconds = env_number("KLAMM_RAFT_SECONDS", 60);
     let first = env_number("KLAMM_RAFT_FIRST_SEED", 1);
     let is_repeated = env_number("KLAMM_RAFT_REPEAT", 0) > 0;
