@@ -4,7 +4,7 @@
 //! evicted from the page cache before each pass. The consumer also competes for CPU, so a control run reads from a
 //! second node on the same machine to isolate that effect.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};

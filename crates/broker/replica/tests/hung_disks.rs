@@ -174,7 +174,7 @@ impl ThreadedBroker {
     /// Creates a topic with one partition in the given log directory.
     async fn create_topic_in(&mut self, number: usize, name: &str, id: Uuid) {
         let mut records = fixture::topic_records(name, id, 1);
-        records.push(crate::fixture::directory_record(id, 0, number));
+        records.push(fixture::directory_record(id, 0, number));
         self.apply(&records);
         wait_until(|| self.manager.partition_by_id(id, PartitionId(0)).is_some()).await;
     }

@@ -127,7 +127,7 @@ fn a_reassignment_can_be_canceled() {
 /// leader and has more records than broker 2.
 #[test]
 fn a_replica_added_by_a_canceled_reassignment_is_not_elected() {
-    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 4, "min.insync.replicas=2\n");
+    let cluster = Cluster::started(MetadataVersion::V4_3_IV0, 4, "min.insync.replicas=2\n");
     let mut cluster = with_partition(cluster);
     reassign(&mut cluster, Some(&[3, 4]), true);
     assert_eq!(report_isr(&mut cluster, &[1, 2, 3]), ErrorCode::NONE);
@@ -206,7 +206,7 @@ fn an_invalid_reassignment_is_rejected() {
 
 #[test]
 fn a_removed_replica_is_no_longer_eligible() {
-    let mut cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "min.insync.replicas=2\n");
+    let cluster = Cluster::started(MetadataVersion::V4_3_IV0, 2, "min.insync.replicas=2\n");
     let mut cluster = with_partition(cluster);
     assert_eq!(reassign(&mut cluster, Some(&[1]), true), "NONE");
     assert_eq!(cluster.partitions("t"), ["1/1 leader 1 replicas 1 isr 1 elr  last "]);

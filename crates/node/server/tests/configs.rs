@@ -88,7 +88,6 @@ pub(crate) fn set(
     key: &str,
     value: Option<&str>,
 ) -> IncrementalAlterConfigsRequest {
-    use incremental_alter_configs_request::AlterableConfig;
     let config = requests::config_change(key, operation, value);
     requests::alter_configs(kind, name, vec![config])
 }

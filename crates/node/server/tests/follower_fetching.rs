@@ -70,7 +70,7 @@ pub(crate) async fn register_other_broker(node: &Node) -> OtherBroker {
 
 /// Creates a topic with one partition on both brokers, led by the first.
 pub(crate) async fn create_topic(node: &Node, name: &str, brokers: [i32; 2]) {
-    let topic = requests::assigned_topic(name, &[(0, brokers)]);
+    let topic = requests::assigned_topic(name, &[(0, &brokers[..])]);
     let request = requests::create_topic(topic, 1000);
     assert_eq!(node.send(&request).await.topics[0].error_code, 0);
     node.wait_until(|image| image.topics.id(name).is_some()).await;

@@ -137,8 +137,8 @@ fn the_group_configuration_overrides_the_session_timeout() {
 
 #[test]
 fn invalid_heartbeats_are_rejected() {
-    check(
-        &format!("> share g m1
+    check(&format!(
+        "> share g m1
          = INVALID_REQUEST SubscribedTopicNames must be set in first request.
          > share g m1 epoch=-2
          = INVALID_REQUEST MemberEpoch is invalid.
@@ -164,8 +164,8 @@ fn invalid_heartbeats_are_rejected() {
          current c m1 stable 2<-0
          = m1 2 nothing
          > share c m1 topics=foo
-         = GROUP_ID_NOT_FOUND Group c is not a share group."),
-    );
+         = GROUP_ID_NOT_FOUND Group c is not a share group."
+    ));
 }
 
 #[test]
