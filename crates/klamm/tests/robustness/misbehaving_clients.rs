@@ -3,17 +3,18 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use klamm_builders::batches;
 use klamm_protocol::frame;
 use klamm_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceRequest};
 use klamm_records::{BatchBuilder, Compression};
+use klamm_testkit::{latency_limit, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
-use super::node::{Node, TIMEOUT, sleep};
+use super::node::{Node, sleep};
 
-/// The response time limit for a well-behaved client on a busy machine.
+/// The response time limit for a well-behaved client.
 const LATENCY_MAX: Duration = Duration::from_secs(2);
 
 /// A generator of pseudo-random bytes that produces the same sequence in every run.
@@ -83,7 +84,7 @@ fn a_node_keeps_serving_under_garbage_input() {
         // The node may close the connection during the write.
         let _ = stream.write_all(&garbage(&mut random, index));
         if index % 10 == 0 {
-            assert!(well_behaved.ping() < LATENCY_MAX);
+            assert!(well_behaved.ping() < latency_limit(LATENCY_MAX));
         }
     }
     let growth_kib = node.memory_kib("VmRSS") - before;
@@ -119,7 +120,7 @@ fn decompression_bombs_are_not_held_in_memory() {
             bomb.len()
         );
         assert_eq!(code, expected, "{codec:?}: {} bytes", bomb.len());
-        assert!(other_client.ping() < LATENCY_MAX);
+        assert!(other_client.ping() < latency_limit(LATENCY_MAX));
     }
     node.stop();
 }
@@ -173,15 +174,13 @@ fn stalled_connections_use_little_memory_and_are_closed() {
             _ => {}
         }
         connections.push(stream);
-        if index % 50 == 0 {
-            assert!(well_behaved.ping() < LATENCY_MAX);
-        }
+        // The request also keeps this client from reaching the idle timeout on a slow machine.
+        assert!(well_behaved.ping() < latency_limit(LATENCY_MAX));
     }
     // For each of the 50 clients that do not read, the node holds one small read and 128 KiB of responses, in buffers that
     // grew by doubling. The other connections use almost no memory.
     let growth_kib = node.memory_kib("VmRSS") - before;
     assert!(growth_kib < 50 * 512 + 500 * 8, "{growth_kib} KiB of additional memory");
-    let start_time = Instant::now();
     // Skip the clients that do not read their responses, because reading from their connections would count as activity and
     // keep them from becoming idle.
     let mut idle: Vec<TcpStream> = connections
@@ -190,10 +189,9 @@ fn stalled_connections_use_little_memory_and_are_closed() {
         .filter(|(n, _)| n % 10 != 0)
         .map(|(_, s)| s)
         .collect();
-    while !idle.iter_mut().all(is_closed) {
-        assert!(start_time.elapsed() < TIMEOUT);
-        assert!(well_behaved.ping() < LATENCY_MAX);
-        sleep(Duration::from_millis(100));
-    }
+    wait_until(|| {
+        assert!(well_behaved.ping() < latency_limit(LATENCY_MAX));
+        idle.iter_mut().all(is_closed)
+    });
     node.stop();
 }

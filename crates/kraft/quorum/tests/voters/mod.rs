@@ -8,20 +8,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::requests;
 use klamm_controller::{ControllerCall, ControllerRequest, ControllerResponse, RequestContext};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Io, Random, time};
 use klamm_metadata::{ConfigResource, ResourceType};
-use klamm_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use klamm_quorum::ControllerHandle;
 use parking_lot::Mutex;
 
 use node::{Node, format_disk, host_name};
 
 const VOTERS: i32 = 3;
-const SEEDS: u64 = 12;
 const ROUNDS: u64 = 10;
 
 /// The names of the groups whose configuration change was acknowledged.
@@ -152,21 +149,15 @@ impl Cluster {
     }
 }
 
+/// Returns the number of seeds of a test that simulates several voters.
+pub(crate) fn seed_count() -> u64 {
+    let is_long = std::env::var_os("KLAMM_LONG_TESTS").is_some();
+    if is_long { 12 } else { 4 }
+}
+
 pub(crate) async fn change(controller: ControllerHandle, group: String, acknowledged: AcknowledgedGroups) {
-    let config = AlterableConfig {
-        name: "consumer.session.timeout.ms".to_owned(),
-        value: Some("50000".to_owned()),
-        ..Default::default()
-    };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: ResourceType::Group.id(),
-            resource_name: group.clone(),
-            configs: vec![config],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let key = "consumer.session.timeout.ms";
+    let request = requests::set_config(ResourceType::Group.id(), &group, key, "50000");
     let request = ControllerRequest {
         context: RequestContext::new(1),
         call: ControllerCall::from(request),
@@ -179,7 +170,7 @@ pub(crate) async fn change(controller: ControllerHandle, group: String, acknowle
 
 #[test]
 fn voters_restart_without_losing_acknowledged_changes() {
-    for seed in 0..SEEDS {
+    for seed in 0..seed_count() {
         sim::run(seed, |simulation| async move {
             let mut cluster = Cluster::start(seed, simulation).await;
             cluster.wait_for_progress().await;
