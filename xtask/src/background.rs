@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
@@ -42,10 +42,16 @@ impl Background {
         Ok(Self { child, line, log })
     }
 
+    /// Waits for the program and returns its exit status and output.
+    pub(crate) fn wait(&mut self) -> Result<(ExitStatus, String)> {
+        let status = self.child.wait()?;
+        Ok((status, String::from_utf8_lossy(&fs::read(&self.log)?).into_owned()))
+    }
+
     /// Waits for the program and prints its output; an exit code other than 0 is an error.
     pub(crate) fn finish(mut self) -> Result<()> {
-        let status = self.child.wait()?;
-        eprint!("{}", String::from_utf8_lossy(&fs::read(&self.log)?));
+        let (status, output) = self.wait()?;
+        eprint!("{output}");
         ensure!(status.success(), "`{}` failed ({status})", self.line);
         Ok(())
     }

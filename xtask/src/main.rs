@@ -27,6 +27,7 @@ mod sim;
 mod steps;
 mod system_test;
 mod test;
+mod test_binaries;
 mod tidy;
 mod workspace;
 

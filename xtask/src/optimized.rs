@@ -6,22 +6,25 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
+use crate::background::Background;
 use crate::{command, target, test};
 
 pub(crate) const NODE: &str = "klamm";
 pub(crate) const SIMULATOR: &str = "klamm-sim";
 
+const BUILD_SIMULATOR: [&str; 5] = ["build", "--config", ".cargo/optimized.toml", "--bin", SIMULATOR];
+
+/// Starts most of [`build`] at the lowest priority. It omits the node's binary, which would replace the unoptimized one
+/// while tests use it. The simulator needs the same libraries.
+pub(crate) fn start_build() -> Result<Background> {
+    let mut cargo = Background::command("cargo");
+    Background::start("optimized-build", cargo.args(BUILD_SIMULATOR).args(test::TEST_FEATURES))
+}
+
 pub(crate) fn build() -> Result<()> {
-    let build = [
-        "build",
-        "--config",
-        ".cargo/optimized.toml",
-        "--bin",
-        NODE,
-        "--bin",
-        SIMULATOR,
-    ];
-    command::execute(command::cargo().args(build).args(test::TEST_FEATURES))?;
+    let mut cargo = command::cargo();
+    cargo.args(BUILD_SIMULATOR).args(["--bin", NODE]);
+    command::execute(cargo.args(test::TEST_FEATURES))?;
     // Keep copies, because the next cargo command puts the unoptimized binaries back into `target/debug`.
     fs::create_dir_all(target().join("xtask"))?;
     for name in [NODE, SIMULATOR] {

@@ -120,6 +120,7 @@ impl Part {
             Self::Tests => test::run_steps(
                 steps,
                 &test::Options {
+                    build_optimized: false,
                     full: true,
                     simulate: true,
                 },

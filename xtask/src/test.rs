@@ -8,7 +8,7 @@ use anyhow::Result;
 
 use crate::background::Background;
 use crate::steps::Steps;
-use crate::{codegen, command, optimized, sim, tidy};
+use crate::{codegen, command, optimized, root, sim, test_binaries, tidy};
 
 /// The cargo arguments that make `cargo build` resolve the same features as `cargo test`. Cargo does so if a selected
 /// target can use dev-dependencies, and the example named here is the smallest target that can.
@@ -16,7 +16,7 @@ pub(crate) const TEST_FEATURES: [&str; 3] = ["--workspace", "--example", "checks
 
 /// The seed of the property tests, and the first seed of the cluster and Raft simulators. Every run except a release check
 /// uses this seed.
-const FIXED_SEED: u64 = 1;
+pub(crate) const FIXED_SEED: u64 = 1;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -26,6 +26,9 @@ pub(crate) struct Options {
     /// Also run the simulator's seeds, without clippy
     #[arg(long)]
     pub(crate) simulate: bool,
+    /// Build the optimized node for `system-test` while the tests run
+    #[arg(long)]
+    pub(crate) build_optimized: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -34,24 +37,38 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 /// Runs the steps from the cheapest to the most expensive, and stops at the first failure.
 pub(crate) fn run_steps(steps: &mut Steps, options: &Options, seed: u64) -> Result<()> {
-    let seed = seed.to_string();
     static_checks(steps)?;
     if options.full {
         clippy(steps)?;
     }
-    steps.require("build the tests", || {
-        command::run("cargo", &["test", "--workspace", "--no-run"])
-    })?;
-    let start = || steps.require("build and start the simulator", || start_simulator(&seed));
-    let simulator = (options.full || options.simulate).then(start).transpose()?;
+    let binaries = steps.require("build the tests", test_binaries::build)?;
+    // The doctests need cargo's lock, so they precede the optimized build.
+    steps.require("doctests", doctests)?;
+    let simulates = options.full || options.simulate;
+    let build = (simulates || options.build_optimized)
+        .then(optimized::start_build)
+        .transpose()?;
     steps.require("tests", || {
+        let seed = seed.to_string();
         let seeds = [("PROPTEST_RNG_SEED", seed.as_str()), ("KLAMM_RAFT_FIRST_SEED", &seed)];
-        command::run_with("cargo", &["test", "--workspace", "--no-fail-fast"], &seeds)
+        test_binaries::run(&binaries, &seeds)
     })?;
-    match simulator {
-        Some(simulator) => steps.require("wait for the simulator's 200 seeds", || simulator.finish()),
-        None => Ok(()),
+    if let Some(build) = build {
+        steps.require("finish the optimized build", || {
+            build.finish()?;
+            optimized::build()
+        })?;
     }
+    if simulates {
+        steps.require("the simulator's 200 seeds", || start_simulator(seed)?.finish())?;
+    }
+    Ok(())
+}
+
+fn doctests() -> Result<()> {
+    let mut cargo = command::cargo();
+    cargo.args(["test", "--quiet", "--workspace", "--doc"]);
+    command::execute(cargo.env("RUSTDOC", root().join("xtask/rustdoc-if-needed.sh")))
 }
 
 /// Runs the checks that compile nothing.
@@ -68,11 +85,10 @@ pub(crate) fn clippy(steps: &mut Steps) -> Result<()> {
     steps.require("clippy", || command::run("cargo", &clippy))
 }
 
-/// Starts the simulator in the background. The simulator runs in virtual time, so sharing the CPU with the tests cannot
+/// Starts the built simulator in the background. The simulator runs in virtual time, so sharing the CPU with the tests cannot
 /// change its result.
-fn start_simulator(first_seed: &str) -> Result<Background> {
-    optimized::build()?;
+pub(crate) fn start_simulator(first_seed: u64) -> Result<Background> {
     let mut simulator = Background::command(optimized::path(optimized::SIMULATOR));
-    simulator.args(["--seed", first_seed, "--seeds", "200"]);
+    simulator.args(["--seed", &first_seed.to_string(), "--seeds", "200"]);
     Background::start("simulator", simulator.envs([sim::KEEP_FREED_MEMORY]))
 }

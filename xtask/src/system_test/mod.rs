@@ -15,7 +15,7 @@ use clap::ValueEnum;
 pub(crate) use self::cases::Against;
 use self::cases::{Group, Selection};
 use crate::steps::Steps;
-use crate::{bench, command, compat, fuzz, lint, optimized, target};
+use crate::{bench, command, compat, fuzz, lint, optimized, target, test};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -25,6 +25,9 @@ pub(crate) struct Options {
     /// Run the group `safety` and one other group, which changes with each commit
     #[arg(long, conflicts_with = "only")]
     rotate: bool,
+    /// Also run 200 seeds of the cluster simulator, at the lowest priority
+    #[arg(long)]
+    simulate: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -36,13 +39,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     } else {
         options.only.clone()
     };
-    Steps::run(|steps| run_groups(steps, &groups))
+    Steps::run(|steps| run_groups(steps, &groups, options.simulate))
 }
 
 /// Runs the short form of the cases in `groups`, against Klamm only.
-fn run_groups(steps: &mut Steps, groups: &[Group]) -> Result<()> {
+fn run_groups(steps: &mut Steps, groups: &[Group], simulates: bool) -> Result<()> {
     let selection = Selection(groups);
     steps.require("build the node", optimized::build)?;
+    let simulator = simulates.then(|| test::start_simulator(test::FIXED_SEED)).transpose()?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || selection.install())?;
     run_common_checks(steps, &optimized::path(optimized::NODE));
@@ -51,6 +55,9 @@ fn run_groups(steps: &mut Steps, groups: &[Group]) -> Result<()> {
         check_other_builds(steps);
     } else {
         steps.skip("fuzz targets and gssapi");
+    }
+    if let Some(simulator) = simulator {
+        steps.attempt("wait for the simulator's 200 seeds", || simulator.finish());
     }
     Ok(())
 }
