@@ -2,25 +2,18 @@ package klamm;
 
 import java.util.Map;
 import kafka.log.LogManager;
-import kafka.server.QuotaFactory;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.metadata.bootstrap.*;
 import scala.jdk.javaapi.CollectionConverters;
 
 /** The parts of the broker interface that differ between Kafka releases. */
-public abstract class ReleaseBroker implements kafka.server.KafkaBroker {
-    private final ServerViews views;
-
+public abstract class ReleaseBroker extends ReleaseServer implements kafka.server.KafkaBroker {
     protected ReleaseBroker(ServerViews views) {
-        this.views = views;
+        super(views);
     }
 
     public LogManager logManager() {
         return logManager(views);
-    }
-
-    public QuotaFactory.QuotaManagers quotaManagers() {
-        throw JvmInternals.of("quotaManagers");
     }
 
     static LogManager logManager(ServerViews views) {

@@ -3,24 +3,17 @@ package klamm;
 import java.util.*;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
-import org.apache.kafka.server.quota.QuotaFactory;
 import org.apache.kafka.storage.internals.log.LogManager;
 import scala.jdk.javaapi.OptionConverters;
 
 /** The parts of the broker interface that differ between Kafka releases. */
-public abstract class ReleaseBroker implements kafka.server.KafkaBroker {
-    private final ServerViews views;
-
+public abstract class ReleaseBroker extends ReleaseServer implements kafka.server.KafkaBroker {
     protected ReleaseBroker(ServerViews views) {
-        this.views = views;
+        super(views);
     }
 
     public LogManager logManager() {
         return logManager(views);
-    }
-
-    public QuotaFactory.QuotaManagers quotaManagers() {
-        throw JvmInternals.of("quotaManagers");
     }
 
     static LogManager logManager(ServerViews views) {
@@ -29,6 +22,8 @@ public abstract class ReleaseBroker implements kafka.server.KafkaBroker {
                 Map.of(
                         "getLog",
                         a -> OptionConverters.toJava(views.log((TopicPartition) a[0], a.length > 1 && (boolean) a[1])),
+                        "cleaner",
+                        a -> Compaction.cleaner(views.logDirectories()),
                         "liveLogDirs",
                         a -> views.logDirectories(),
                         "directoryId",

@@ -2,16 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::results::{TestRun, Verdict};
 use crate::layout;
 
-const CATEGORIES: [&str; 2] = ["JVM internals: ", "Documented difference: "];
+pub(super) const CATEGORIES: [&str; 3] = ["Java plug-in", "JVM internals", "Documented difference"];
+const SECOND_ATTEMPT: &str = "Second attempt";
 
-/// Entries of the form `CLASS#METHOD` or `CLASS#METHOD[VARIANT]`, each with the text that its failure must contain.
-#[derive(Debug)]
-pub(super) struct ExpectedFailures(BTreeMap<String, String>);
+/// Entries of the form `CLASS#METHOD` or `CLASS#METHOD[VARIANT]`.
+#[derive(Debug, Default)]
+pub(super) struct ExpectedFailures {
+    failures: BTreeMap<String, Reason>,
+    /// The tests that must pass, but may need a second attempt.
+    retriable: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Reason {
+    category: String,
+    /// The failure must contain one of these texts.
+    causes: Vec<String>,
+}
 
 impl ExpectedFailures {
     pub(super) fn read() -> Result<Self> {
@@ -21,49 +33,62 @@ impl ExpectedFailures {
     }
 
     fn parse(text: &str) -> Result<Self> {
-        let mut tests = BTreeMap::new();
-        let mut cause = "";
-        let mut has_reason = false;
-        for line in text.lines().filter(|line| !line.starts_with('#')) {
-            if let Some(required) = line.strip_prefix("Cause: ") {
-                cause = required;
-            } else if line.starts_with(' ') {
-                ensure!(has_reason, "`{}` has no reason", line.trim());
-                tests.insert(line.trim().to_owned(), cause.to_owned());
-            } else {
-                cause = "";
-                has_reason = CATEGORIES.iter().any(|category| line.starts_with(category));
-                ensure!(
-                    has_reason || line.is_empty(),
-                    "`{line}` must start with `{}`",
-                    CATEGORIES.join("` or `")
-                );
+        let mut expected = Self::default();
+        let mut reason = Reason::default();
+        for line in text.lines().map(str::trim_end).filter(|line| !line.starts_with('#')) {
+            let test = line.trim_start();
+            match line.split_once(": ") {
+                Some(("Cause", cause)) => reason.causes.push(cause.to_owned()),
+                Some(("Covered by", _)) => {}
+                Some((category, _)) if category == SECOND_ATTEMPT || CATEGORIES.contains(&category) => {
+                    reason = Reason {
+                        category: category.to_owned(),
+                        causes: Vec::new(),
+                    };
+                }
+                _ if line.is_empty() => reason = Reason::default(),
+                _ if !line.starts_with(' ') => {
+                    bail!("`{line}` must start with {SECOND_ATTEMPT} or one of {CATEGORIES:?}")
+                }
+                _ if reason.category == SECOND_ATTEMPT => {
+                    expected.retriable.insert(test.to_owned());
+                }
+                _ => {
+                    ensure!(!reason.category.is_empty(), "`{test}` has no reason");
+                    ensure!(!reason.causes.is_empty(), "`{test}` has no cause");
+                    let previous = expected.failures.insert(test.to_owned(), reason.clone());
+                    ensure!(previous.is_none(), "`{test}` is listed twice");
+                }
             }
         }
-        Ok(Self(tests))
+        Ok(expected)
     }
 
-    /// Returns whether the run is listed and failed with the listed cause. A panic of a node is never expected.
-    pub(super) fn contains(&self, run: &TestRun) -> bool {
-        !run.has_panicked_node()
-            && self
-                .entry_of(run)
-                .is_some_and(|entry| run.cause.contains(self.0[entry].as_str()))
+    /// Returns the category of a run that is listed and failed with a listed cause. A panic of a node is never expected.
+    pub(super) fn category_of(&self, run: &TestRun) -> Option<&str> {
+        let reason = &self.failures[self.entry_of(run)?];
+        let has_cause = reason.causes.iter().any(|cause| run.cause.contains(cause.as_str()));
+        (run.verdict == Verdict::Failed && has_cause && !run.has_panicked_node()).then_some(reason.category.as_str())
+    }
+
+    /// Returns whether the run failed and gets a second attempt.
+    pub(super) fn is_retriable(&self, run: &TestRun) -> bool {
+        let is_listed = self.retriable.contains(&run.name()) || self.retriable.contains(&run.qualified_method());
+        is_listed && run.verdict == Verdict::Failed && !run.has_crashed_node()
     }
 
     fn entry_of(&self, run: &TestRun) -> Option<&String> {
-        let method = format!("{}#{}", run.class, run.method());
         let found = self
-            .0
+            .failures
             .get_key_value(&run.name())
-            .or_else(|| self.0.get_key_value(&method));
+            .or_else(|| self.failures.get_key_value(&run.qualified_method()));
         found.map(|(entry, _)| entry)
     }
 
     /// Returns the methods of `class` that fail in at least one variant.
     pub(super) fn methods_of(&self, class: &str) -> Vec<String> {
         let tests = self
-            .0
+            .failures
             .keys()
             .filter_map(|entry| entry.strip_prefix(class)?.strip_prefix('#'));
         tests
@@ -77,7 +102,7 @@ impl ExpectedFailures {
         let with_verdict = |verdict| runs.iter().filter(move |run| run.verdict == verdict);
         let entries =
             |verdict| -> BTreeSet<&String> { with_verdict(verdict).filter_map(|run| self.entry_of(run)).collect() };
-        let unexpected = with_verdict(Verdict::Failed).filter(|run| !self.contains(run));
+        let unexpected = with_verdict(Verdict::Failed).filter(|run| self.category_of(run).is_none());
         let mut problems: Vec<String> = unexpected
             .map(|run| format!("{} failed: {}", run.name(), run.cause))
             .collect();
@@ -95,9 +120,36 @@ mod tests {
     use super::*;
     use crate::external_tools::kafka_suite::RELEASES;
 
+    fn failure(test: &str, cause: &str) -> TestRun {
+        results::parse(&format!("a.B\t{test}\tfailed\t{cause}\t1.0")).unwrap()
+    }
+
+    #[test]
+    fn only_a_named_test_without_a_crash_gets_a_second_attempt() {
+        let expected = ExpectedFailures::parse("Second attempt: a short timeout\n  a.B#named\n").unwrap();
+        assert!(expected.is_retriable(&failure("named[2]", "timeout")));
+        assert!(!expected.is_retriable(&failure("named[2]", "node 1 panicked")));
+        assert!(!expected.is_retriable(&failure("other", "timeout")));
+        assert!(expected.check(&[failure("named[2]", "timeout")]).is_err());
+    }
+
+    #[test]
+    fn every_covering_test_exists() {
+        let text = include_str!("../../kafka-suite/expected-failures.txt");
+        for name in text.lines().filter_map(|line| line.strip_prefix("Covered by: ")) {
+            let mut grep = std::process::Command::new("grep");
+            grep.args(["-rqF", "--include=*.rs", &format!("fn {name}()"), "crates"]);
+            assert!(
+                grep.current_dir(layout::project()).status().unwrap().success(),
+                "{name}"
+            );
+        }
+    }
+
     #[test]
     fn unlisted_failures_and_obsolete_entries_are_errors() {
-        let expected = ExpectedFailures::parse("JVM internals: metrics\n  a.B#all\n  a.B#one[2]\n").unwrap();
+        let expected =
+            ExpectedFailures::parse("JVM internals: metrics\nCause: why\n  a.B#all\n  a.B#one[2]\n").unwrap();
         let check = |runs: &[(&str, &str)]| {
             let parse =
                 |(test, verdict): &(&str, &str)| results::parse(&format!("a.B\t{test}\t{verdict}\twhy\t1.0")).unwrap();
@@ -111,15 +163,15 @@ mod tests {
         assert_eq!(check(&[("one[1]", "failed")]).unwrap_err(), "a.B#one[1] failed: why");
         assert!(check(&[("all[1]", "passed")]).unwrap_err().contains("a.B#all passed"));
         assert!(ExpectedFailures::parse("flaky\n  a.B#c\n").is_err());
+        assert!(ExpectedFailures::parse("JVM internals: no cause\n  a.B#c\n").is_err());
     }
 
     #[test]
     fn a_listed_test_must_fail_with_its_cause_and_without_a_panic() {
-        let text = "JVM internals: a\nCause: RaftLog.\n  a.B#log\nJVM internals: b\n  a.B#any\n";
+        let text =
+            "JVM internals: a\nCause: RaftLog.\n  a.B#log\nJVM internals: b\nCause: Other\nCause: Timeout\n  a.B#any\n";
         let expected = ExpectedFailures::parse(text).unwrap();
-        let is_expected = |test: &str, cause: &str| {
-            expected.contains(&results::parse(&format!("a.B\t{test}\tfailed\t{cause}\t1.0")).unwrap())
-        };
+        let is_expected = |test: &str, cause: &str| expected.category_of(&failure(test, cause)).is_some();
         assert!(is_expected("log[1]", "JVM internals: RaftLog.read"));
         assert!(!is_expected("log[1]", "TimeoutException"));
         assert!(is_expected("any", "TimeoutException"));
@@ -132,7 +184,8 @@ mod tests {
             .iter()
             .flat_map(|release| class_list::read(release).unwrap())
             .collect();
-        for entry in ExpectedFailures::read().unwrap().0.into_keys() {
+        let expected = ExpectedFailures::read().unwrap();
+        for entry in expected.failures.into_keys().chain(expected.retriable) {
             assert!(classes.iter().any(|class| class.matches(&entry)), "{entry}");
         }
     }

@@ -9,7 +9,6 @@ use anyhow::{Result, ensure};
 use klamm_testkit::Process;
 
 use super::class_list::TestClass;
-use super::results::{self, TestRun};
 use crate::external_tools::kafka_suite;
 use crate::layout;
 
@@ -39,7 +38,7 @@ pub(super) struct Jvm {
 }
 
 impl Jvm {
-    /// Starts the tests. `directory` receives the results, and the traces and node logs of failed tests.
+    /// Starts the tests. `directory` receives the traces and node logs of failed tests, and its parent the results.
     pub(super) fn start(release: &str, classes: &[&TestClass], lanes: usize, directory: &Path) -> Result<Self> {
         for name in ["failed", "nodes", "tmp"] {
             fs::create_dir_all(directory.join(name))?;
@@ -70,7 +69,7 @@ impl Jvm {
         })
     }
 
-    pub(super) fn finish(mut self) -> Result<Vec<TestRun>> {
+    pub(super) fn finish(mut self) -> Result<()> {
         let status = self.process.wait_timeout(TIMEOUT)?;
         let log = self.directory.join("jvm.log");
         ensure!(
@@ -78,6 +77,6 @@ impl Jvm {
             "the test runner failed or timed out; see {}",
             log.display()
         );
-        results::read(&self.directory.join("results.tsv"))
+        Ok(())
     }
 }

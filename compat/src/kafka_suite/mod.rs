@@ -9,12 +9,13 @@ mod jvm;
 mod results;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::hash::{DefaultHasher, Hasher};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
 use self::class_list::{Mode, TestClass};
-use self::expected_failures::ExpectedFailures;
+use self::expected_failures::{CATEGORIES, ExpectedFailures};
 use self::jvm::Jvm;
 use self::results::{TestRun, Verdict};
 use crate::case::CaseContext;
@@ -26,6 +27,7 @@ use crate::layout;
 const PARALLELISM: usize = 6;
 /// The parallelism for rerunning failed tests. It is lower because many tests have timeouts of a few seconds.
 const RETRY_PARALLELISM: usize = 2;
+const RETRY_DIRECTORY: &str = "retry";
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let expected = ExpectedFailures::read()?;
@@ -33,22 +35,20 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     if selection.values().flatten().any(|class| class.mode == Mode::Kerberos) {
         Tool::Kerberos.install()?;
     }
-    let output = layout::cache("kafka-suite/results");
+    let output = output_directory()?;
     let mut runs = Vec::new();
     let mut retried = 0;
     for (release, classes) in &selection {
         let mut first = run(release, classes, PARALLELISM, &output.join(release))?;
-        let is_retriable =
-            |run: &TestRun| run.verdict == Verdict::Failed && !expected.contains(run) && !run.has_crashed_node();
-        let failed: Vec<&TestRun> = first.iter().filter(|run| is_retriable(run)).collect();
+        let failed: Vec<&TestRun> = first.iter().filter(|run| expected.is_retriable(run)).collect();
         let again: Vec<TestClass> = classes.iter().filter_map(|class| class.narrowed_to(&failed)).collect();
         let second = run(
             release,
             &again,
             RETRY_PARALLELISM,
-            &output.join(format!("{release}-retry")),
+            &output.join(release).join(RETRY_DIRECTORY),
         )?;
-        for run in first.iter_mut().filter(|run| is_retriable(run)) {
+        for run in first.iter_mut().filter(|run| expected.is_retriable(run)) {
             if second
                 .iter()
                 .any(|again| again.name() == run.name() && again.verdict == Verdict::Passed)
@@ -68,7 +68,23 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         count(Verdict::NotApplicable),
         output.display()
     );
+    for category in CATEGORIES {
+        let failed = runs.iter().filter(|run| expected.category_of(run) == Some(category));
+        println!("  {category}: {} expected failures", failed.count());
+    }
     expected.check(&runs)
+}
+
+/// Returns a directory that is named after the binary's hash, so that a run never resumes with another binary's results.
+fn output_directory() -> Result<PathBuf> {
+    let results = layout::cache("kafka-suite/results");
+    if std::env::var_os("KAFKA_SUITE_REFERENCE").is_some() {
+        return Ok(results.join("reference"));
+    }
+    let binary = layout::klamm();
+    let mut hasher = DefaultHasher::new();
+    hasher.write(&std::fs::read(&binary).with_context(|| format!("read {}", binary.display()))?);
+    Ok(results.join(format!("{:016x}", hasher.finish())))
 }
 
 /// Returns the classes to run, by release. `KAFKA_SUITE_FILTER` lists classes or `CLASS#METHOD`, separated by spaces.
@@ -100,21 +116,35 @@ fn select(is_short: bool, expected: &ExpectedFailures) -> Result<BTreeMap<&'stat
 }
 
 /// Runs the test classes in two JVMs. One JVM runs the classes that change JVM-wide settings, one class at a time. The
-/// other JVM runs all remaining classes concurrently.
+/// other JVM runs all remaining classes concurrently. `KAFKA_SUITE_RESUME` skips the classes that have stored results.
 fn run(release: &str, classes: &[TestClass], lanes: usize, output: &Path) -> Result<Vec<TestRun>> {
-    if output.exists() {
-        std::fs::remove_dir_all(output).with_context(|| format!("remove {}", output.display()))?;
+    let file_name = |class: &TestClass| format!("{}.tsv", class.name);
+    let stored = |class: &TestClass| results::read(&output.join(file_name(class)), &class.plan_line());
+    let resumes = std::env::var_os("KAFKA_SUITE_RESUME").is_some();
+    let pending: Vec<&TestClass> = classes
+        .iter()
+        .filter(|class| !resumes || stored(class).is_err())
+        .collect();
+    for &class in &pending {
+        for directory in [output.join(RETRY_DIRECTORY), output.to_owned()] {
+            let outdated = directory.join(file_name(class));
+            if outdated.exists() {
+                std::fs::remove_file(&outdated).with_context(|| format!("remove {}", outdated.display()))?;
+            }
+        }
     }
-    let (alone, shared): (Vec<&TestClass>, Vec<&TestClass>) = classes.iter().partition(|class| class.mode.runs_alone());
+    let (alone, shared): (Vec<&TestClass>, Vec<&TestClass>) =
+        pending.into_iter().partition(|class| class.mode.runs_alone());
     let mut jvms = Vec::new();
     for (name, classes, lanes) in [("alone", alone, 1), ("shared", shared, lanes)] {
         if !classes.is_empty() {
             jvms.push(Jvm::start(release, &classes, lanes, &output.join(name))?);
         }
     }
+    jvms.into_iter().try_for_each(Jvm::finish)?;
     let mut runs = Vec::new();
-    for jvm in jvms {
-        runs.extend(jvm.finish()?);
+    for class in classes {
+        runs.extend(stored(class)?);
     }
     Ok(runs)
 }

@@ -1,4 +1,4 @@
-//! Parses `results.tsv`, in which the test runner reports the result of each test.
+//! Parses `CLASS.tsv`, which the test runner stores when a class has finished: the class's line of the plan, then its runs.
 
 use std::path::Path;
 
@@ -39,14 +39,22 @@ impl TestRun {
         self.has_panicked_node() || self.cause.contains(" exited unexpectedly ")
     }
 
+    pub(super) fn qualified_method(&self) -> String {
+        format!("{}#{}", self.class, self.method())
+    }
+
     pub(super) fn name(&self) -> String {
         format!("{}#{}", self.class, self.test)
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<Vec<TestRun>> {
-    let bytes = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-    String::from_utf8_lossy(&bytes).lines().map(parse).collect()
+/// Returns the stored runs of a class. Fails unless the class has finished with the same selection of tests.
+pub(super) fn read(path: &Path, plan_line: &str) -> Result<Vec<TestRun>> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+    let Some(runs) = text.strip_prefix(plan_line) else {
+        bail!("{} has the results of other tests", path.display());
+    };
+    runs.lines().map(parse).collect()
 }
 
 pub(super) fn parse(line: &str) -> Result<TestRun> {

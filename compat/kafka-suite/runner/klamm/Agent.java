@@ -21,6 +21,7 @@ public final class Agent implements ClassFileTransformer {
     private static final String LANE = "klamm/Lane";
     private static final String EXIT = "org/apache/kafka/common/utils/Exit";
     private static final String VERSION = "org/apache/kafka/server/common/MetadataVersion";
+    private static final String YAMMER = "org/apache/kafka/server/metrics/KafkaYammerMetrics";
     private static final String INIT_PRODUCER_ID = "InitProducerIdRequest$Builder";
 
     /** The redirected methods, each with the class that declares it. */
@@ -49,8 +50,11 @@ public final class Agent implements ClassFileTransformer {
         boolean choosesVersion = (name.contains("Test") || name.endsWith("/ClusterConfig"))
                 && (text.contains("latestTesting") || text.contains("api/ClusterTest;"));
         boolean initsProducers = name.contains("Test") && text.contains(INIT_PRODUCER_ID);
+        boolean readsMetrics = System.getProperty("klamm") != null
+                && (name.endsWith("/UncleanLeaderElectionTest") || name.endsWith("/QuotaTestClients"));
         boolean isAffected = choosesVersion
                 || initsProducers
+                || readsMetrics
                 || name.endsWith("/ClusterTestExtensions")
                 || name.contains("/EmbeddedConnect")
                 || OWNERS.keySet().stream().anyMatch(text::contains);
@@ -61,7 +65,7 @@ public final class Agent implements ClassFileTransformer {
             public MethodVisitor visitMethod(
                     int access, String method, String type, String generic, String[] throwing) {
                 MethodVisitor next = super.visitMethod(access, method, type, generic, throwing);
-                return new Rewriter(next, choosesVersion, initsProducers);
+                return new Rewriter(next, choosesVersion, initsProducers, readsMetrics);
             }
         };
         new ClassReader(bytes).accept(visitor, 0);
@@ -71,11 +75,13 @@ public final class Agent implements ClassFileTransformer {
     private static final class Rewriter extends MethodVisitor {
         private final boolean choosesVersion;
         private final boolean initsProducers;
+        private final boolean readsMetrics;
 
-        Rewriter(MethodVisitor next, boolean choosesVersion, boolean initsProducers) {
+        Rewriter(MethodVisitor next, boolean choosesVersion, boolean initsProducers, boolean readsMetrics) {
             super(Opcodes.ASM9, next);
             this.choosesVersion = choosesVersion;
             this.initsProducers = initsProducers;
+            this.readsMetrics = readsMetrics;
         }
 
         /** Makes Connect workers skip the reflective scan for plug-ins, which takes longer than the tests. */
@@ -88,7 +94,9 @@ public final class Agent implements ClassFileTransformer {
         public void visitMethodInsn(int opcode, String owner, String method, String type, boolean isInterface) {
             if (initsProducers && owner.endsWith(INIT_PRODUCER_ID) && method.equals("build")) {
                 super.visitMethodInsn(opcode, owner, method, limitVersion(type), isInterface);
-            } else if (owner.replace("internals/Exit", "Exit").equals(OWNERS.get(method))) {
+            } else if (readsMetrics && owner.equals(YAMMER) && method.equals("defaultRegistry")) {
+                super.visitMethodInsn(opcode, "klamm/NodeMetrics", method, type, false);
+            } else if (declaringClass(owner).equals(OWNERS.get(method))) {
                 String staticType = opcode == Opcodes.INVOKESTATIC
                         ? type.replaceFirst("L.*Procedure;", "Ljava/lang/Object;")
                         : "(Ljava/lang/Object;" + type.substring(1);
@@ -102,6 +110,10 @@ public final class Agent implements ClassFileTransformer {
                 super.visitMethodInsn(
                         Opcodes.INVOKESTATIC, LANE, "released", "(L" + VERSION + ";)L" + VERSION + ";", false);
             }
+        }
+
+        private static String declaringClass(String owner) {
+            return owner.replace("internals/Exit", "Exit").replace("/SaslEndToEnd", "/EndToEnd");
         }
 
         /** Passes at most version 5 to the builder, because 6 is unreleased. Returns the type of the method to call. */

@@ -39,6 +39,8 @@ public final class Lane {
 
     public final List<Process> processes = new CopyOnWriteArrayList<>();
     public final List<Path> files = new CopyOnWriteArrayList<>();
+    public final Set<Integer> metricsPorts = ConcurrentHashMap.newKeySet();
+    public volatile String testClass = "";
     private volatile PrintStream out, err;
     private volatile Object exit, halt;
 

@@ -1,6 +1,7 @@
 package klamm;
 
 import java.io.*;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.*;
 import java.util.*;
 import java.util.concurrent.*;
@@ -11,41 +12,65 @@ import org.junit.platform.launcher.*;
 import org.junit.platform.launcher.core.*;
 
 /**
- * Runs the tests that the file plan.txt lists, and writes one line per run to results.tsv. Each line of the plan has a
- * class, {@code method} or {@code class} as the unit that a lane runs, and optional method names: {@code +NAME} selects
- * one and {@code -NAME} excludes one.
+ * Runs the tests that the file plan.txt lists. Each line of the plan has a class, {@code method} or {@code class} as
+ * the unit that a lane runs, and optional method names: {@code +NAME} selects one and {@code -NAME} excludes one. When
+ * a class has finished, ../CLASS.tsv receives its line of the plan, followed by one line per run.
  */
 public final class Main {
     private static final PrintStream SCREEN = System.out;
-    private static PrintStream results;
+    private static final Map<String, StringBuffer> RESULTS = new ConcurrentHashMap<>();
 
     /** Tests that one lane runs one after another. */
     private record Unit(String className, List<TestIdentifier> methods) {}
 
     public static void main(String[] args) throws Exception {
-        results = new PrintStream(new FileOutputStream("results.tsv"), true);
         Thread.currentThread().setUncaughtExceptionHandler((thread, e) -> {
             e.printStackTrace(SCREEN);
             Runtime.getRuntime().halt(2);
         });
         Lane.install();
         ExecutorService lanes = Executors.newFixedThreadPool(Integer.getInteger("lanes"));
+        List<CompletableFuture<Void>> classes = new ArrayList<>();
         for (String line : Files.readAllLines(Path.of("plan.txt"))) {
             List<String> words = List.of(line.split(" "));
             String name = words.get(0);
+            RESULTS.put(name, new StringBuffer(line + "\n"));
             boolean selectsAll = words.stream().noneMatch(word -> word.startsWith("+"));
             List<TestIdentifier> methods = discover(name).stream()
                     .filter(id -> !words.contains("-" + method(id)) && (selectsAll || words.contains("+" + method(id))))
                     .toList();
+            List<Unit> units = new ArrayList<>();
             if (methods.isEmpty())
                 new Report(name, new Lane())
                         .line("(class)", TestExecutionResult.failed(new IllegalStateException("no test was found")));
-            else if (words.get(1).equals("class")) lanes.submit(() -> run(new Unit(name, methods)));
-            else methods.forEach(id -> lanes.submit(() -> run(new Unit(name, List.of(id)))));
+            else if (words.get(1).equals("class")) units.add(new Unit(name, methods));
+            else methods.forEach(id -> units.add(new Unit(name, List.of(id))));
+            CompletableFuture<?>[] running = units.stream()
+                    .map(unit -> CompletableFuture.runAsync(() -> run(unit), lanes))
+                    .toArray(CompletableFuture<?>[]::new);
+            classes.add(CompletableFuture.allOf(running).thenRun(() -> store(name)));
         }
-        lanes.shutdown();
-        lanes.awaitTermination(1, TimeUnit.DAYS);
+        CompletableFuture.allOf(classes.toArray(CompletableFuture<?>[]::new)).join();
         Runtime.getRuntime().halt(0);
+    }
+
+    /** Stores the results atomically, because a resumed run takes the file as proof that the class has finished. */
+    private static void store(String className) {
+        Path file = Path.of(className + ".tsv");
+        try {
+            Files.write(file, RESULTS.get(className).toString().getBytes(StandardCharsets.UTF_8));
+            Files.move(file, Path.of("..").resolve(file), StandardCopyOption.ATOMIC_MOVE);
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
+    }
+
+    /** Returns the test's frames of the stack trace, which identify an assertion that has no message. */
+    private static String location(Throwable failure) {
+        return Arrays.stream(failure.getStackTrace())
+                .filter(frame -> frame.getClassName().matches(".*kafka\\..*Test\\$?"))
+                .map(frame -> " at " + frame.getMethodName() + ":" + frame.getLineNumber())
+                .reduce("", String::concat);
     }
 
     private static String method(TestIdentifier id) {
@@ -89,6 +114,7 @@ public final class Main {
 
     private static void run(Unit unit) {
         Lane lane = new Lane();
+        lane.testClass = unit.className;
         Lane.CURRENT.set(lane);
         Report report = new Report(unit.className, lane);
         try {
@@ -151,7 +177,8 @@ public final class Main {
                 parts.addAll(lane.notes);
                 result.getThrowable().ifPresent(e -> parts.add(e.toString()));
                 cause = String.join("; ", parts).replaceAll("\\s+", " ");
-                cause = cause.substring(0, Math.min(cause.length(), 500));
+                cause = cause.substring(0, Math.min(cause.length(), 2000))
+                        + result.getThrowable().map(Main::location).orElse("");
                 try (PrintStream trace = new PrintStream(
                         Path.of("failed", className + "." + test + ".txt").toFile())) {
                     trace.println(lane.files.subList(lane.files.size() > firstFile ? firstFile : 0, lane.files.size()));
@@ -160,13 +187,10 @@ public final class Main {
                     throw new UncheckedIOException(e);
                 }
             }
-            results.println(String.join(
-                    "\t",
-                    className,
-                    test,
-                    verdict,
-                    cause,
-                    String.format(Locale.ROOT, "%.1f", (System.nanoTime() - startedAt) / 1e9)));
+            String seconds = String.format(Locale.ROOT, "%.1f", (System.nanoTime() - startedAt) / 1e9);
+            String line = String.join("\t", className, test, verdict, cause, seconds);
+            SCREEN.println(line);
+            RESULTS.get(className).append(line + "\n");
             lane.notes.clear();
             lane.crashes.clear();
             firstFile = lane.files.size();

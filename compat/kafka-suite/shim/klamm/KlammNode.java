@@ -5,7 +5,7 @@ import java.net.InetSocketAddress;
 import java.nio.file.*;
 import java.util.*;
 import java.util.concurrent.*;
-import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Collectors;
 import kafka.server.KafkaConfig;
 import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
@@ -13,7 +13,9 @@ import org.apache.kafka.metadata.properties.*;
 
 /** A Klamm process that uses the directories formatted by Kafka's test harness. */
 public final class KlammNode {
-    private static final AtomicInteger STARTS = new AtomicInteger();
+    /** Numbers the node files. It starts at the time, so that a resumed run keeps the logs of earlier failures. */
+    private static final AtomicLong STARTS = new AtomicLong(System.currentTimeMillis());
+
     public final KafkaConfig config;
     public final NodePorts ports;
     public final ServerViews views;
@@ -42,6 +44,10 @@ public final class KlammNode {
 
     File metadataDirectory() {
         return new File(config.metadataLogDir(), "__cluster_metadata-0");
+    }
+
+    int metricsPort() {
+        return ports.of("klamm.metrics");
     }
 
     public boolean runs() {
@@ -97,6 +103,8 @@ public final class KlammNode {
                                 false);
             }
             NodeSettings settings = new NodeSettings(config, ports, voters.getNow(Map.of()), onlyController);
+            if (NodeMetrics.isEnabled(lane))
+                settings.properties.put("klamm.metrics.listeners", "127.0.0.1:" + metricsPort());
             String name = "nodes/" + STARTS.incrementAndGet() + "-node" + config.nodeId();
             Path file = Path.of(name + ".properties");
             log = Path.of(name + ".log");
@@ -116,12 +124,13 @@ public final class KlammNode {
             long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(90);
             while (!logText().contains("Kafka Server started")) {
                 if (process.waitFor(25, TimeUnit.MILLISECONDS) || System.nanoTime() > deadline) {
-                    String why = process.isAlive() ? "did not start in time" : "did not start: " + lastLine();
+                    String why = process.isAlive() ? "did not start in time" : "did not start: " + startupError();
                     lane.notes.add(why);
                     throw new IllegalStateException(why);
                 }
             }
             started = true;
+            if (NodeMetrics.isEnabled(lane)) lane.metricsPorts.add(metricsPort());
         } catch (Exception e) {
             stop(true);
             throw e instanceof RuntimeException unchecked ? unchecked : new IllegalStateException(e);
@@ -142,6 +151,7 @@ public final class KlammNode {
         Process stopping = process;
         try {
             if (stopping == null) return;
+            if (NodeMetrics.isEnabled(lane)) lane.metricsPorts.remove(metricsPort());
             if (started && !stopping.isAlive())
                 lane.crashes.add("node " + config.nodeId() + " exited unexpectedly with code " + stopping.exitValue()
                         + ": " + lastLine());
@@ -164,6 +174,15 @@ public final class KlammNode {
         try (InputStream in = new FileInputStream(log.toFile())) {
             return new String(in.readAllBytes());
         }
+    }
+
+    /** Prefers the rejection of a plug-in to later lines, because expected failures name it as their cause. */
+    private String startupError() throws IOException {
+        return logText()
+                .lines()
+                .filter(line -> line.contains("Klamm loads no Java classes"))
+                .findFirst()
+                .orElse(lastLine());
     }
 
     private String lastLine() throws IOException {

@@ -45,15 +45,17 @@ final class LogFiles {
         return position + at;
     }
 
-    static Optional<EpochEntry> firstEpoch(File directory) throws IOException {
+    /** Returns the first epoch as a restart would load it. The file keeps deleted offsets until the next flush. */
+    static Optional<EpochEntry> firstEpoch(File directory, long logStartOffset) throws IOException {
         File checkpoint = new File(directory, "leader-epoch-checkpoint");
         if (!checkpoint.exists()) return Optional.empty();
         // The first two lines hold the version and the number of entries.
         return Files.readAllLines(checkpoint.toPath()).stream()
                 .skip(2)
-                .findFirst()
                 .map(line -> line.split(" "))
-                .map(fields -> new EpochEntry(Integer.parseInt(fields[0]), Long.parseLong(fields[1])));
+                .map(fields -> new EpochEntry(Integer.parseInt(fields[0]), Long.parseLong(fields[1])))
+                .reduce((first, next) -> next.startOffset() <= logStartOffset ? next : first)
+                .map(first -> new EpochEntry(first.epoch(), Math.max(first.startOffset(), logStartOffset)));
     }
 
     static long endOffset(File directory) throws IOException {

@@ -33,6 +33,8 @@ import org.apache.kafka.server.log.remote.storage.RemoteLogManager;
 import org.apache.kafka.storage.internals.epoch.LeaderEpochFileCache;
 import org.apache.kafka.storage.internals.log.LogConfig;
 import org.apache.kafka.storage.internals.log.LogSegment;
+import org.apache.kafka.storage.internals.log.ProducerStateEntry;
+import org.apache.kafka.storage.internals.log.ProducerStateManager;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
 import scala.Option;
 
@@ -41,6 +43,7 @@ import scala.Option;
  * listeners.
  */
 public final class ServerViews {
+    public final QuotaView quotas;
     private final KlammNode node;
     private final KafkaConfig config;
     private TieredStorageView tieredStorage;
@@ -48,6 +51,7 @@ public final class ServerViews {
     ServerViews(KlammNode node) {
         this.node = node;
         config = node.config;
+        quotas = new QuotaView(node);
     }
 
     public int port(ListenerName listener) {
@@ -197,6 +201,8 @@ public final class ServerViews {
                 Map.of(
                         "authorizerPlugin",
                         a -> authorizer(),
+                        "quotas",
+                        a -> new ReleaseServer(this).quotaManagers(),
                         "brokerId",
                         a -> config.nodeId(),
                         "clusterId",
@@ -377,10 +383,31 @@ public final class ServerViews {
         methods.put("highWatermark", a -> fetch(name, dir.call()).highWatermark());
         methods.put("logStartOffset", a -> fetch(name, dir.call()).logStartOffset());
         methods.put("config", a -> topicConfig(name.topic()));
+        JvmInternals.Method firstEpoch =
+                a -> LogFiles.firstEpoch(dir.call(), fetch(name, dir.call()).logStartOffset());
+        methods.put("leaderEpochCache", a -> fake(LeaderEpochFileCache.class, Map.of("earliestEntry", firstEpoch)));
         methods.put(
-                "leaderEpochCache",
-                a -> fake(LeaderEpochFileCache.class, Map.of("earliestEntry", b -> LogFiles.firstEpoch(dir.call()))));
+                "producerStateManager",
+                a -> fake(ProducerStateManager.class, Map.of("activeProducers", b -> activeProducers(name))));
+        if (name.topic().equals("__consumer_offsets"))
+            methods.put("roll", a -> segment(Compaction.rollOffsetsTopic(ownPort(), name, dir.call())));
         return Option.apply(fake(UnifiedLog.class, methods));
+    }
+
+    private Map<Long, ProducerStateEntry> activeProducers(TopicPartition name) throws Exception {
+        var request = new DescribeProducersRequest.Builder(new DescribeProducersRequestData());
+        request.addTopic(name.topic()).partitionIndexes().add(name.partition());
+        DescribeProducersResponse response = Requests.send(ownPort(), request.build());
+        var partition = response.data().topics().iterator().next().partitions().get(0);
+        Errors.forCode(partition.errorCode()).maybeThrow();
+        Map<Long, ProducerStateEntry> producers = new HashMap<>();
+        for (var producer : partition.activeProducers()) {
+            Map<String, JvmInternals.Method> methods = new HashMap<>();
+            methods.put("producerId", a -> producer.producerId());
+            methods.put("producerEpoch", a -> (short) producer.producerEpoch());
+            producers.put(producer.producerId(), fake(ProducerStateEntry.class, methods));
+        }
+        return producers;
     }
 
     private static LogSegment segment(File file) {

@@ -119,7 +119,7 @@ public class BrokerServer extends ReleaseBroker {
     }
 
     public Metrics metrics() {
-        throw JvmInternals.of("metrics");
+        return node.views.quotas.metrics();
     }
 
     public KafkaRequestHandlerPool dataPlaneRequestHandlerPool() {

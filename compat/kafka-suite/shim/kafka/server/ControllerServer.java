@@ -12,11 +12,12 @@ import org.apache.kafka.server.common.ApiMessageAndVersion;
 import scala.Option;
 
 /** Replaces Kafka's class of the same name. A test that calls a missing method fails with NoSuchMethodError. */
-public class ControllerServer {
+public class ControllerServer extends klamm.ReleaseServer {
     private final SharedServer shared;
     private final CompletableFuture<Integer> firstPort = new CompletableFuture<>();
 
     public ControllerServer(SharedServer shared, KafkaConfigSchema schema, BootstrapMetadata bootstrap) {
+        super(shared.node.views);
         this.shared = shared;
         shared.node.bootstrap = bootstrap;
     }
