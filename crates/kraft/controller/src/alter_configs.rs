@@ -197,7 +197,7 @@ impl Controller {
         if resource.kind == ResourceType::Topic && !is_new {
             let policy = &self.config.topic_policy;
             let schema = &self.config.schema;
-            let effective = || schema.effective_topic_values(&self.image().configs, &requested);
+            let effective = || schema.effective_topic_values(self.image(), &requested);
             policy.check_config_change(&resource.name, &existing, &requested, effective)?;
         }
         if self.image().features.elr_enabled() && changes_min_isr(&records) {

@@ -7,7 +7,7 @@ use klamm_config::{
     BrokerConfigs, ConfigEntry, ConfigError, ConfigType, DefaultValue, Definition, NodeConfig, Overrides, Scope,
     StateTopic, Value, describe_topic, validate_client_metrics, validate_group, validate_topic,
 };
-use klamm_metadata::{ConfigResource, ConfigsImage, ResourceType};
+use klamm_metadata::{ConfigResource, MetadataImage, ResourceType};
 use klamm_types::NodeId;
 
 /// The configuration definitions, with this node's static configuration as the source of topic and group defaults.
@@ -73,15 +73,16 @@ impl ConfigSchema {
     /// Returns the effective configuration of a topic with the overrides `topic_overrides`, sorted by name.
     pub(crate) fn effective_topic_configs(
         &self,
-        configs: &ConfigsImage,
+        image: &MetadataImage,
         node: NodeId,
         topic_overrides: &BTreeMap<String, String>,
     ) -> Vec<ConfigEntry> {
         let overrides = |resource: &ConfigResource| -> Overrides {
-            let values = configs.for_resource(resource);
+            let values = image.configs.for_resource(resource);
             values.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
         };
         let mut layers = BrokerConfigs::new((*self.node).clone());
+        layers.set_kafka_3_behavior(image.features.has_kafka_3_level());
         // Values that another node accepted but this node considers invalid are treated as unset.
         let default = ConfigResource::default_broker();
         let own = ConfigResource::broker(node);
@@ -90,8 +91,8 @@ impl ConfigSchema {
     }
 
     /// Like [`Self::effective_topic_configs`], but returns only the values by key.
-    pub(crate) fn effective_topic_values(&self, configs: &ConfigsImage, topic_overrides: &Overrides) -> Overrides {
-        let entries = self.effective_topic_configs(configs, self.node.node_id(), topic_overrides);
+    pub(crate) fn effective_topic_values(&self, image: &MetadataImage, topic_overrides: &Overrides) -> Overrides {
+        let entries = self.effective_topic_configs(image, self.node.node_id(), topic_overrides);
         entries
             .into_iter()
             .filter_map(|entry| Some((entry.name, entry.value?)))

@@ -124,7 +124,7 @@ impl<'a> TopicCreation<'a> {
         let controller = self.controller;
         let policy = &controller.config.topic_policy;
         let schema = &controller.config.schema;
-        let effective = || schema.effective_topic_values(&controller.image().configs, &requested_overrides(topic));
+        let effective = || schema.effective_topic_values(controller.image(), &requested_overrides(topic));
         policy.check_new_topic(&topic.name, assignments.len(), factor, effective)?;
         self.quota.take(assignments.len())?;
         let topic_id = self.random.uuid();
@@ -218,7 +218,7 @@ impl<'a> TopicCreation<'a> {
         }
         let overrides = requested_overrides(topic);
         let effective = self.controller.config.schema.effective_topic_configs(
-            &self.controller.image().configs,
+            self.controller.image(),
             self.controller.config.node_id,
             &overrides,
         );

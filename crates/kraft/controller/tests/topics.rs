@@ -188,6 +188,21 @@ fn config_records_precede_the_partition_records_of_a_new_topic() {
 }
 
 #[test]
+fn a_new_topic_reports_the_timestamp_limit_of_the_metadata_version() {
+    for (version, limit_ms) in [
+        (MetadataVersion::V3_9_IV0, i64::MAX),
+        (MetadataVersion::V4_0_IV3, 3_600_000),
+    ] {
+        let mut cluster = Cluster::formatted(version, "");
+        cluster.start_broker(1);
+        let response = cluster.create("t", 1, 1);
+        let mut configs = response.topics[0].configs.iter().flatten();
+        let limit = configs.find(|config| config.name == "message.timestamp.after.max.ms");
+        assert_eq!(limit.unwrap().value, Some(limit_ms.to_string()));
+    }
+}
+
+#[test]
 fn a_validate_only_request_returns_results_and_writes_no_records() {
     let mut cluster = Cluster::with_brokers(1, "num.partitions=4\n");
     let request = CreateTopicsRequest {

@@ -52,6 +52,12 @@ impl FeaturesImage {
         self.levels.get(name).copied().unwrap_or(0)
     }
 
+    /// Returns whether the finalized `metadata.version` is below 4.0, so that Kafka 3.x can be part of the cluster.
+    pub fn has_kafka_3_level(&self) -> bool {
+        self.metadata_version
+            .is_some_and(|version| version < MetadataVersion::V4_0_IV0)
+    }
+
     /// Returns whether eligible leader replicas (ELR) are enabled (KIP-966).
     pub fn elr_enabled(&self) -> bool {
         self.level(ELIGIBLE_LEADER_REPLICAS_VERSION) >= 1

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use klamm_config::{BrokerConfigs, NodeConfig, Overrides, keys, overridden_file_settings};
-use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataVersion, ResourceType};
+use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, ResourceType};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
@@ -38,7 +38,7 @@ impl DynamicConfigs {
     pub fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) -> Option<Arc<NodeConfig>> {
         let (this_broker, default) = (ConfigResource::broker(self.node_id), ConfigResource::default_broker());
         let mut changed = delta.changed_configs();
-        if has_kafka_3_level(delta.base()) != has_kafka_3_level(image) {
+        if delta.base().features.has_kafka_3_level() != image.features.has_kafka_3_level() {
             return Some(self.load(image));
         }
         if !changed.any(|resource| *resource == this_broker || *resource == default) {
@@ -54,7 +54,7 @@ impl DynamicConfigs {
     pub fn load(&self, image: &MetadataImage) -> Arc<NodeConfig> {
         let (this_broker, default) = (ConfigResource::broker(self.node_id), ConfigResource::default_broker());
         let mut layers = BrokerConfigs::clone(&self.layers.load());
-        layers.set_kafka_3_behavior(has_kafka_3_level(image));
+        layers.set_kafka_3_behavior(image.features.has_kafka_3_level());
         let warnings = layers.set_all_overrides(&overrides(image, &default), &overrides(image, &this_broker));
         let mut warnings: BTreeSet<String> = warnings.into_iter().collect();
         warnings.extend(overridden_file_settings(&layers));
@@ -83,11 +83,6 @@ impl DynamicConfigs {
     pub fn node(&self) -> Arc<NodeConfig> {
         self.effective.load_full()
     }
-}
-
-fn has_kafka_3_level(image: &MetadataImage) -> bool {
-    let version = image.features.metadata_version;
-    version.is_some_and(|version| version < MetadataVersion::V4_0_IV0)
 }
 
 /// Returns a warning for each config that has lost its resource type and has not been set again.
