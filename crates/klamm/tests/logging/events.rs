@@ -1,5 +1,8 @@
 //! Tests the lines about startup, metadata changes, rejected registrations and rejected batches.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
 use klamm_records::Compression;
 use klamm_testkit::{PipedNode, directory_id};
 use klamm_types::ErrorCode;
@@ -105,6 +108,25 @@ fn the_controller_logs_why_it_rejects_a_copied_directory_id() {
          directory {id}."
     );
     controller.read_until(&expected);
+}
+
+#[test]
+fn a_client_with_a_removed_api_version_is_named_and_rate_limited() {
+    let host = Host::new("");
+    let node = host.start();
+    for _ in 0..7 {
+        let mut stream = TcpStream::connect(("127.0.0.1", host.port)).unwrap();
+        // The frame has only a header: Fetch, version 2, a correlation ID and a client ID.
+        stream
+            .write_all(&[0, 0, 0, 11, 0, 1, 0, 2, 0, 0, 0, 7, 0, 1, b'a'])
+            .unwrap();
+        assert_eq!(stream.read_to_end(&mut Vec::new()).unwrap(), 0);
+    }
+    check_lines(
+        &node.stop_cleanly(),
+        &["client 'a' sent Fetch version 2", "peer=127.0.0.1:"],
+        3,
+    );
 }
 
 #[test]

@@ -526,6 +526,7 @@ fn log_close(reason: &CloseReason, client: &Client, failure_log: &FailureLog) {
     let peer = client.peer;
     match reason {
         CloseReason::Frame(frame) if frame.diagnose_protocol().is_some() => failure_log.log_close(peer, reason),
+        CloseReason::Request(RequestError::RemovedVersion { .. }) => failure_log.log_close(peer, reason),
         CloseReason::Authentication(error) => log_authentication_error(error, client, "re-", failure_log),
         CloseReason::Stopping
         | CloseReason::Expired
