@@ -87,6 +87,7 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
         tracing::debug!(error = %e, "cannot disable transparent huge pages");
     }
     let io = Io::real(ThreadCounts::disk(&config))?;
+    reject_unfinished_migration(&io, &config)?;
     log_warnings(config.warnings());
     log_thread_counts(&config, io.cpu_count);
     io.warn_if_cores_are_limited();
@@ -130,6 +131,19 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
         tracing::info!(target: "kafka.server.KafkaRaftServer", "[KafkaRaftServer nodeId={node_id}] Kafka Server stopped");
         Ok(())
     })?
+}
+
+/// Rejects a controller on which ZooKeeper-mode brokers may still depend, even if its properties no longer enable the migration.
+fn reject_unfinished_migration(io: &Io, config: &NodeConfig) -> anyhow::Result<()> {
+    let directory = config.metadata_log_dir();
+    if config.is_controller() && klamm_quorum::StoredSettings::has_unfinished_migration(&io.disk, Path::new(&directory))
+    {
+        bail!(
+            "The metadata log in {directory} shows that the migration from ZooKeeper is not finalized. Finalize it with \
+             Kafka 3.9: move every broker to KRaft, then restart the controllers without zookeeper.metadata.migration.enable."
+        );
+    }
+    Ok(())
 }
 
 fn log_thread_counts(config: &NodeConfig, cores: usize) {

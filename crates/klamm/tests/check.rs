@@ -484,7 +484,8 @@ fn redirected_output_is_complete_or_reported_as_failed() {
 
 #[test]
 fn an_unfinished_migration_or_an_old_level_in_the_log_is_an_obstacle() {
-    let node = TestNode::formatted();
+    let node = TestNode::new();
+    format_storage(&node.file(), &["--release-version", "3.9"]);
     let level = |level: i16| feature("metadata.version", level);
     let state = |zk_migration_state: i8| {
         MetadataRecord::ZkMigrationState(ZkMigrationStateRecord {
@@ -495,6 +496,10 @@ fn an_unfinished_migration_or_an_old_level_in_the_log_is_an_obstacle() {
     for unfinished in [1, 2] {
         node.write_records([level(21), state(unfinished)]);
         report(&mut node.check(), &["ZooKeeper is not finalized"]);
+        let runner = klamm_testkit::Runner::new(std::time::Duration::from_secs(60));
+        let output = runner.run(klamm().arg("server").arg(node.file())).unwrap();
+        assert_eq!(output.code, Some(1));
+        (output.stdout + &output.stderr).assert_contains("ZooKeeper is not finalized");
     }
     node.write_records([level(21), state(2), state(1), state(3)]);
     report(&mut node.check(), &[]);

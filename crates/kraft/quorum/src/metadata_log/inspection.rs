@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use klamm_io::Disk;
-use klamm_metadata::{METADATA_VERSION, MetadataImage, MetadataLoader, ReplayError};
+use klamm_metadata::{METADATA_VERSION, MetadataImage, MetadataLoader, MetadataVersion, ReplayError};
 use klamm_protocol::MetadataRecord;
 use klamm_types::Offset;
 
@@ -17,6 +17,7 @@ use super::commit_file::CommitFile;
 use super::recovery_point::RecoveryPoint;
 use super::stored_log::StoredLog;
 use super::{METADATA_LOG_DIR, latest_snapshot_end};
+use crate::bootstrap::BootstrapMetadata;
 use crate::error::{QuorumError, RecordsError};
 use crate::records::metadata_batch::MetadataBatch;
 use crate::snapshot::SnapshotFile;
@@ -37,6 +38,22 @@ pub struct StoredSettings {
 }
 
 impl StoredSettings {
+    /// Returns whether a controller's metadata log shows an unfinished migration from ZooKeeper. Only a controller that was
+    /// formatted at a 3.x level can have migrated, so the log of any other is not read. Read errors are left to the quorum's
+    /// own startup.
+    pub fn has_unfinished_migration(disk: &Arc<dyn Disk>, metadata_dir: &Path) -> bool {
+        let is_old_level = |record: &MetadataRecord| {
+            matches!(record, MetadataRecord::FeatureLevel(feature)
+                if feature.name == METADATA_VERSION && feature.feature_level < MetadataVersion::V4_0_IV0.level())
+        };
+        let bootstrap = BootstrapMetadata::read(&**disk, metadata_dir);
+        if !bootstrap.is_ok_and(|bootstrap| bootstrap.records.iter().any(is_old_level)) {
+            return false;
+        }
+        let settings = Self::read(disk, metadata_dir, false);
+        settings.is_migrating && settings.error.is_none()
+    }
+
     /// Reads the latest snapshot and the log after it. If `may_vote` is set, also applies a voter's startup check for lost
     /// records. A directory without a metadata log yields empty settings.
     pub fn read(disk: &Arc<dyn Disk>, metadata_dir: &Path, may_vote: bool) -> Self {
