@@ -7,6 +7,10 @@
   <packaging>pom</packaging>
   <properties>
     <kafka.version>4.3.1</kafka.version>
+    <!-- The SLF4J binding. The harness selects reload4j for Kafka 3.x. -->
+    <logger.group>org.apache.logging.log4j</logger.group>
+    <logger.artifact>log4j-slf4j-impl</logger.artifact>
+    <logger.version>2.25.4</logger.version>
   </properties>
   <dependencies>
     <dependency>
@@ -26,9 +30,9 @@
     </dependency>
     <!-- Without it the server logs nothing; the distribution ships it as well. -->
     <dependency>
-      <groupId>org.apache.logging.log4j</groupId>
-      <artifactId>log4j-slf4j-impl</artifactId>
-      <version>2.25.4</version>
+      <groupId>${logger.group}</groupId>
+      <artifactId>${logger.artifact}</artifactId>
+      <version>${logger.version}</version>
     </dependency>
   </dependencies>
 </project>

@@ -11,6 +11,7 @@ use crate::external_tools::Tool::{
     ApacheKafka, Chromium, ConfluentKafka, FranzGo, JavaClients, KafkaSuite, Kafkajs, Kcat, Kerberos, Prometheus,
     Sarama,
 };
+use crate::external_tools::apache_kafka::Release;
 use crate::hostile::{Row, half_open};
 use crate::node::{Implementation, Node};
 use crate::operations::{browser, prometheus, quickstart};
@@ -28,7 +29,15 @@ pub(crate) struct Case {
     pub(crate) name: &'static str,
     /// The required tools. Apache Kafka is added automatically when it is the implementation under test.
     pub(crate) required_tools: &'static [Tool],
+    /// The releases of Apache Kafka with which the case runs.
+    pub(crate) releases: &'static [Release],
     pub(crate) steps: Steps,
+}
+
+impl Case {
+    const fn with_releases(self, releases: &'static [Release]) -> Self {
+        Self { releases, ..self }
+    }
 }
 
 pub(crate) enum Steps {
@@ -38,14 +47,13 @@ pub(crate) enum Steps {
     Hostile(fn(&Node) -> Result<Vec<Row>>),
     /// A function that starts its own nodes, run once for each listed implementation.
     Standalone(&'static [Implementation], fn(&CaseContext<'_>) -> Result<()>),
-    /// Like `Standalone`, but for features that only the newest Apache Kafka and its clients support.
-    StandaloneSinceNewest(&'static [Implementation], fn(&CaseContext<'_>) -> Result<()>),
 }
 
 const fn scenario(name: &'static str, required_tools: &'static [Tool]) -> Case {
     Case {
         name,
         required_tools,
+        releases: CURRENT_RELEASES,
         steps: Steps::Scenario,
     }
 }
@@ -54,6 +62,7 @@ const fn hostile(name: &'static str, rows: fn(&Node) -> Result<Vec<Row>>) -> Cas
     Case {
         name,
         required_tools: &[],
+        releases: CURRENT_RELEASES,
         steps: Steps::Hostile(rows),
     }
 }
@@ -63,6 +72,7 @@ const fn both(name: &'static str, required_tools: &'static [Tool], check: fn(&Ca
     Case {
         name,
         required_tools,
+        releases: CURRENT_RELEASES,
         steps: Steps::Standalone(&[Implementation::Kafka, Implementation::Klamm], check),
     }
 }
@@ -72,9 +82,12 @@ const fn klamm(name: &'static str, required_tools: &'static [Tool], check: fn(&C
     Case {
         name,
         required_tools,
+        releases: CURRENT_RELEASES,
         steps: Steps::Standalone(&[Implementation::Klamm], check),
     }
 }
+
+const CURRENT_RELEASES: &[Release] = &[(4, 3), (4, 4)];
 
 pub(crate) const CASES: &[Case] = &[
     scenario("kcat", &[Kcat]),
@@ -152,20 +165,14 @@ pub(crate) const CASES: &[Case] = &[
     ),
     both("streams-groups", &[JavaClients], streams_groups::check),
     klamm("streams-groups-swapped", &[JavaClients], streams_groups::swapped),
-    Case {
-        name: "streams-descriptions",
-        required_tools: &[JavaClients],
-        steps: Steps::StandaloneSinceNewest(
-            &[Implementation::Kafka, Implementation::Klamm],
-            streams_groups::descriptions,
-        ),
-    },
+    both("streams-descriptions", &[JavaClients], streams_groups::descriptions).with_releases(&[(4, 4)]),
     klamm("streams-warmups", &[JavaClients], streams_groups::warmups),
-    Case {
-        name: "streams-swapped-in-warmup",
-        required_tools: &[ApacheKafka, JavaClients],
-        steps: Steps::StandaloneSinceNewest(&[Implementation::Klamm], streams_groups::swapped_in_warmup),
-    },
+    klamm(
+        "streams-swapped-in-warmup",
+        &[ApacheKafka, JavaClients],
+        streams_groups::swapped_in_warmup,
+    )
+    .with_releases(&[(4, 4)]),
     both("acls", &[ApacheKafka], acls::check),
     both("access", &[], access::check),
     both("tls", &[ApacheKafka, Kcat, ConfluentKafka, FranzGo, Sarama], tls::check),

@@ -38,6 +38,7 @@ mod wire;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Parser, ValueEnum};
 
 use crate::external_tools::apache_kafka;
@@ -60,8 +61,10 @@ pub(crate) struct Options {
     /// Which implementation to test
     #[arg(long, value_enum, default_value_t = Against::Both)]
     against: Against,
-    /// The Apache Kafka release to test with; the expectations were recorded from the first one listed
-    #[arg(long, value_name = "VERSION", value_parser = apache_kafka::VERSIONS, default_value = apache_kafka::VERSIONS[0])]
+    /// The Apache Kafka release to test with; the expectations were recorded from the first one listed, and releases
+    /// before 4.3 run only the migration cases
+    #[arg(long, value_name = "VERSION", default_value = apache_kafka::VERSIONS[0])]
+    #[arg(value_parser = PossibleValuesParser::new(apache_kafka::VERSIONS.into_iter().chain(apache_kafka::OLDER_VERSIONS)))]
     kafka: String,
     /// Record Apache Kafka's output as the scenarios' expectation, and update the console screenshots in the docs
     #[arg(long)]

@@ -23,10 +23,10 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
         cases.iter().for_each(|case| println!("{}", case.name));
         return Ok(0);
     }
-    if !apache_kafka::is_newest() {
-        for case in cases.extract_if(.., |case| matches!(case.steps, Steps::StandaloneSinceNewest(..))) {
-            println!("not run: {} needs --kafka {}", case.name, apache_kafka::NEWEST);
-        }
+    let omitted = cases.extract_if(.., |case| !case.releases.contains(&apache_kafka::release()));
+    let omitted: Vec<&str> = omitted.map(|case| case.name).collect();
+    if !omitted.is_empty() {
+        println!("not run with --kafka {}: {}", options.kafka, omitted.join(", "));
     }
     if cases.is_empty() {
         bail!(
@@ -116,7 +116,8 @@ impl Tally {
                 self.failed += 1;
                 println!("{}", indented(&format!("{e:#}")));
                 println!(
-                    "  to rerun: cargo xtask compat --against {implementation} {}",
+                    "  to rerun: cargo xtask compat --against {implementation} --kafka {} {}",
+                    apache_kafka::version(),
                     case.name
                 );
             }
@@ -133,9 +134,7 @@ impl Case {
 
     fn runs_against(&self, implementation: Implementation) -> bool {
         match self.steps {
-            Steps::Standalone(implementations, _) | Steps::StandaloneSinceNewest(implementations, _) => {
-                implementations.contains(&implementation)
-            }
+            Steps::Standalone(implementations, _) => implementations.contains(&implementation),
             Steps::Scenario | Steps::Hostile(_) => true,
         }
     }
@@ -171,7 +170,7 @@ impl ImplementationRun<'_> {
                 let record = self.options.record;
                 self.on_shared_node(|node| hostile::run(case.name, &rows(node)?, node, record))
             }
-            Steps::Standalone(_, check) | Steps::StandaloneSinceNewest(_, check) => {
+            Steps::Standalone(_, check) => {
                 // Stop the shared node first, because there may not be enough memory for an additional JVM.
                 self.stop_shared()?;
                 let directory = self.new_directory();
@@ -217,6 +216,7 @@ impl ImplementationRun<'_> {
             let stop = Case {
                 name: "stop",
                 required_tools: &[],
+                releases: &[],
                 steps: Steps::Scenario,
             };
             tally.count(&stop, self.implementation, || self.stop_shared());

@@ -9,11 +9,14 @@ use klamm_records::{Batches, DecompressionLimits};
 use klamm_testkit::Connection;
 use serde_json::{Value, json};
 
+use crate::external_tools::apache_kafka;
 use crate::node::Node;
 
 pub(crate) const PRODUCE_VERSION: i16 = 12;
 /// The last Produce version that allows transactional writes without involving the coordinator.
 const PRODUCE_VERSION_WITHOUT_COORDINATOR: i16 = 11;
+/// The last Produce version of Kafka 3.3.
+const PRODUCE_VERSION_KAFKA_3: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -77,7 +80,12 @@ pub(crate) fn alter_config(connection: &mut Connection, topic: &str, key: &str, 
 
 /// Produces a batch with acks=all, retrying while a new topic has no leader. Returns the base offset and the log append time.
 pub(crate) fn produce(connection: &mut Connection, topic: &str, partition: i32, batch: Vec<u8>) -> Result<(i64, i64)> {
-    send(connection, PRODUCE_VERSION, &request(topic, partition, batch, -1))
+    let version = if apache_kafka::is_kafka_3() {
+        PRODUCE_VERSION_KAFKA_3
+    } else {
+        PRODUCE_VERSION
+    };
+    send(connection, version, &request(topic, partition, batch, -1))
 }
 
 /// Like [`produce`], but with acks=1.

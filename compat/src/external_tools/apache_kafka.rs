@@ -67,9 +67,21 @@ const TOOLS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The releases that [`select_version`] accepts.
+/// The releases whose output the scenarios record.
 pub(crate) const VERSIONS: [&str; 2] = ["4.3.1", NEWEST];
 pub(crate) const NEWEST: &str = "4.4.0";
+/// The releases that run only the migration cases.
+pub(crate) const OLDER_VERSIONS: [&str; 8] = ["3.3.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1", "4.0.0", "4.1.1", "4.2.0"];
+
+/// The Maven properties that select the logging library of Kafka 3.x.
+const RELOAD4J: &[&str] = &[
+    "-Dlogger.group=org.slf4j",
+    "-Dlogger.artifact=slf4j-reload4j",
+    "-Dlogger.version=1.7.36",
+];
+
+/// A major and a minor version number.
+pub(crate) type Release = (u8, u8);
 
 static VERSION: OnceLock<String> = OnceLock::new();
 
@@ -78,18 +90,33 @@ pub(crate) fn select_version(version: &str) {
     VERSION.get_or_init(|| version.to_owned());
 }
 
-pub(super) fn version() -> &'static str {
+pub(crate) fn version() -> &'static str {
     VERSION.get().map_or(VERSIONS[0], String::as_str)
+}
+
+pub(crate) fn release() -> Release {
+    let mut numbers = version().split('.').filter_map(|number| number.parse::<u8>().ok());
+    (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default())
+}
+
+pub(crate) fn is_kafka_3() -> bool {
+    release() < (4, 0)
+}
+
+/// Returns whether the selected release supports `kraft.version` 1 (KIP-853).
+pub(crate) fn has_dynamic_quorum() -> bool {
+    release() >= (3, 9)
 }
 
 pub(crate) fn is_newest() -> bool {
     version() == NEWEST
 }
 
-/// Returns a tool's main class in the selected release. Kafka 4.4 moved `ConfigCommand` to another package.
+/// Returns a tool's main class in the selected release. The older releases run only `storage` and `dump-log`.
 fn class(name: &'static str) -> &'static str {
     match name {
-        "kafka.admin.ConfigCommand" if version() != VERSIONS[0] => "org.apache.kafka.tools.ConfigCommand",
+        "kafka.admin.ConfigCommand" if is_newest() => "org.apache.kafka.tools.ConfigCommand",
+        "org.apache.kafka.tools.DumpLogSegments" if release() < (4, 3) => "kafka.tools.DumpLogSegments",
         name => name,
     }
 }
@@ -115,16 +142,20 @@ pub(super) fn install() -> Result<()> {
             &version,
             "-DincludeScope=runtime",
         ];
-        Program::new("mvn", &goal).timeout(INSTALL_TIMEOUT).run_checked()?;
+        let logger = if is_kafka_3() { RELOAD4J } else { &[] };
+        Program::new("mvn", &goal)
+            .arguments(logger)
+            .timeout(INSTALL_TIMEOUT)
+            .run_checked()?;
         // The class data sharing archive becomes invalid when the jars change.
         if class_archive().exists() {
             fs::remove_file(class_archive())?;
         }
         Ok(())
     })?;
-    write_if_changed(&home.join("server.yaml"), &log4j("SYSTEM_OUT", "INFO"))?;
+    write_if_changed(&log4j_path("server"), &log4j("out", "INFO"))?;
     // Suppress the tools' logging, which contains timestamps and stack traces, because their output is compared.
-    write_if_changed(&home.join("tools.yaml"), &log4j("SYSTEM_ERR", "FATAL"))?;
+    write_if_changed(&log4j_path("tools"), &log4j("err", "FATAL"))?;
     archive_classes()?;
     for (name, class) in TOOLS {
         let options = quoted(tool_options());
@@ -175,7 +206,7 @@ pub(crate) fn tool(name: &str, arguments: &[&str]) -> Result<Program> {
 /// Returns the command that starts the server with a properties file.
 pub(crate) fn server(properties: &Path) -> Result<Command> {
     let mut command = Command::new("java");
-    command.args(SERVER_OPTIONS).args(class_path("server.yaml"));
+    command.args(SERVER_OPTIONS).args(class_path("server"));
     if !class_archive().exists() {
         command.arg(format!("-XX:ArchiveClassesAtExit={}", class_archive().display()));
     }
@@ -183,11 +214,21 @@ pub(crate) fn server(properties: &Path) -> Result<Command> {
     Ok(command)
 }
 
+/// Returns the command that starts the ZooKeeper server of Kafka 3.x with a properties file.
+pub(crate) fn zookeeper(properties: &Path) -> Command {
+    let mut command = Command::new("java");
+    command.args(TOOL_OPTIONS).args(class_path("server"));
+    command.arg("-Dzookeeper.admin.enableServer=false");
+    command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
+    command.arg(properties);
+    command
+}
+
 /// Runs `Facts.java`, which prints information from the jars to stdout.
 pub(crate) fn print_facts(kind: &str) -> Result<()> {
     install()?;
     let mut command = Command::new("java");
-    command.args(SERVER_OPTIONS).args(class_path("tools.yaml"));
+    command.args(SERVER_OPTIONS).args(class_path("tools"));
     let status = command.arg(layout::sources("kafka/Facts.java")).arg(kind).status();
     ensure!(status.context("start java")?.success(), "Facts.java failed");
     Ok(())
@@ -195,7 +236,7 @@ pub(crate) fn print_facts(kind: &str) -> Result<()> {
 
 fn tool_options() -> Vec<String> {
     let base_options = TOOL_OPTIONS.iter().map(|option| (*option).to_owned());
-    base_options.chain(class_path("tools.yaml")).collect()
+    base_options.chain(class_path("tools")).collect()
 }
 
 /// Returns the JVM options for a client program. `class_path` is placed after Kafka's jars, because the class data sharing
@@ -222,8 +263,13 @@ pub(super) fn class_path_of_jars() -> String {
 }
 
 fn class_path(logging: &str) -> Vec<String> {
+    let prefix = if is_kafka_3() {
+        "-Dlog4j.configuration=file:"
+    } else {
+        "-Dlog4j2.configurationFile="
+    };
     let mut options = vec![
-        format!("-Dlog4j2.configurationFile={}", home().join(logging).display()),
+        format!("{prefix}{}", log4j_path(logging).display()),
         "-cp".to_owned(),
         class_path_of_jars(),
         identities::java_option(),
@@ -249,7 +295,21 @@ pub(super) fn home() -> PathBuf {
     }
 }
 
-fn log4j(target: &str, level: &str) -> String {
+fn log4j_path(name: &str) -> PathBuf {
+    let extension = if is_kafka_3() { "properties" } else { "yaml" };
+    home().join(format!("{name}.{extension}"))
+}
+
+/// Returns a logging configuration for the selected release. `stream` is `out` or `err`.
+fn log4j(stream: &str, level: &str) -> String {
+    if is_kafka_3() {
+        return format!(
+            "log4j.rootLogger={level}, C\nlog4j.appender.C=org.apache.log4j.ConsoleAppender\n\
+             log4j.appender.C.Target=System.{stream}\nlog4j.appender.C.layout=org.apache.log4j.PatternLayout\n\
+             log4j.appender.C.layout.ConversionPattern=[%d] %p %m (%c)%n\n"
+        );
+    }
+    let target = format!("SYSTEM_{}", stream.to_uppercase());
     format!(
         "Configuration:\n  Appenders:\n    Console: {{name: C, target: {target}, PatternLayout: {{pattern: \"[%d] %p %m (%c)%n\"}}}}\n  \
          Loggers:\n    Root: {{level: {level}, AppenderRef: [{{ref: C}}]}}\n"

@@ -13,7 +13,7 @@ use super::machine::{DiskFreeze, Machine};
 use super::process::{self, START_TIMEOUT, STOP_TIMEOUT};
 use super::properties::COMMON_PROPERTIES;
 use super::security::{self, Security};
-use super::{Implementation, RELEASE};
+use super::{Implementation, format_release};
 use crate::wire::WIRE;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +74,14 @@ const DIRECTORIES: [&str; 3] = [
 ];
 
 impl Quorum {
+    /// Creates a static quorum of these controllers.
+    pub(crate) fn with_static_voters(controllers: &[&Member]) -> Self {
+        let voters = controllers
+            .iter()
+            .map(|member| format!("{}@{}", member.id, member.controller_address()));
+        Self::Static(voters.collect::<Vec<_>>().join(","))
+    }
+
     /// Creates a dynamic quorum of these controllers, with the first `initial` as its initial voters.
     pub(crate) fn dynamic(controllers: &[&Member], initial: usize) -> Self {
         let servers: Vec<String> = controllers.iter().map(|member| member.controller_address()).collect();
@@ -200,7 +208,8 @@ impl Member {
     pub(crate) fn format(&self, quorum: &Quorum, extra: &[(&str, &str)]) -> Result<()> {
         fs::create_dir_all(&self.directory)?;
         fs::write(self.properties_path(), self.properties(quorum, extra))?;
-        let mut arguments = vec!["--release-version", RELEASE];
+        let release = format_release();
+        let mut arguments = vec!["--release-version", release.as_str()];
         match quorum {
             Quorum::Static(_) => {}
             Quorum::Dynamic { controllers, .. } if self.is_initial_voter(controllers) => {
@@ -406,9 +415,8 @@ fn connect(security: Option<&Security>, host: Ipv4Addr, port: u16) -> Result<Con
 
 /// Returns whether the connected broker reports broker `id` as registered and unfenced.
 fn is_unfenced(mut broker: Connection, id: i32) -> Result<bool> {
-    let request =
-        json!({"includeClusterAuthorizedOperations": false, "endpointType": 1, "includeFencedBrokers": false});
-    let response = broker.call_json("DescribeCluster", 2, &request)?;
+    let request = json!({"includeClusterAuthorizedOperations": false});
+    let response = broker.call_json("DescribeCluster", 0, &request)?;
     let brokers = response["brokers"].as_array();
     Ok(brokers.is_some_and(|brokers| brokers.iter().any(|broker| broker["brokerId"] == id)))
 }

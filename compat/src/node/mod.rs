@@ -19,12 +19,11 @@ pub(crate) use machine::{DiskFreeze, Machine};
 pub(crate) use member::{DEFAULT_VALUE, Member, Quorum, Role};
 use process::{START_TIMEOUT, STOP_TIMEOUT};
 
+use crate::external_tools::apache_kafka;
 use crate::wire::WIRE;
 pub(crate) use properties::Properties;
 pub(crate) use security::Security;
 
-/// The release whose feature versions both implementations support.
-const RELEASE: &str = "4.3";
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,14 +72,15 @@ impl Node {
         };
         fs::create_dir_all(directory)?;
         fs::write(node.properties_path(), properties.text(&node))?;
+        let release = format_release();
         let mut arguments = Vec::new();
-        if !properties.has_static_voter {
+        if !properties.uses_static_voter() {
             arguments.push("--standalone");
         }
         if implementation == Implementation::Klamm {
             // Pin the release, because Klamm supports newer feature versions than the Apache Kafka release that it is
             // compared with.
-            arguments.extend(["--release-version", RELEASE]);
+            arguments.extend(["--release-version", release.as_str()]);
         }
         process::format(implementation, &node.properties_path(), &arguments)?;
         Ok(node)
@@ -188,12 +188,17 @@ impl Node {
     }
 }
 
+/// Returns the `--release-version` for formatting, whose feature levels both implementations support.
+fn format_release() -> String {
+    let (major, minor) = apache_kafka::release().min((4, 3));
+    format!("{major}.{minor}")
+}
+
 /// Returns whether DescribeCluster lists a broker, which means that it is registered and unfenced.
 fn is_broker_unfenced(broker_port: u16) -> Result<bool> {
     let mut connection = WIRE.connect(broker_port)?;
-    let request =
-        json!({"includeClusterAuthorizedOperations": false, "endpointType": 1, "includeFencedBrokers": false});
-    let response = connection.call_json("DescribeCluster", 2, &request)?;
+    let request = json!({"includeClusterAuthorizedOperations": false});
+    let response = connection.call_json("DescribeCluster", 0, &request)?;
     Ok(response["brokers"]
         .as_array()
         .is_some_and(|brokers| !brokers.is_empty()))

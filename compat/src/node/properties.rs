@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use klamm_testkit::properties_text;
 
 use super::Node;
+use crate::external_tools::apache_kafka;
 
 /// Properties that extend or override those common to all nodes.
 #[derive(Clone, Debug, Default)]
@@ -13,7 +14,7 @@ pub(crate) struct Properties {
     /// Listeners in addition to the default ones.
     pub(super) listeners: Vec<&'static str>,
     /// Whether the node is a static voter in `controller.quorum.voters` (`kraft.version` 0).
-    pub(super) has_static_voter: bool,
+    has_static_voter: bool,
 }
 
 impl Properties {
@@ -34,6 +35,10 @@ impl Properties {
         self
     }
 
+    pub(super) fn uses_static_voter(&self) -> bool {
+        self.has_static_voter || !apache_kafka::has_dynamic_quorum()
+    }
+
     /// Returns the content of the file. Listeners bind only to the loopback address.
     pub(crate) fn text(&self, node: &Node) -> String {
         let mut listeners = format!(
@@ -48,9 +53,12 @@ impl Properties {
         }
         let mut all = BTreeMap::from(COMMON_PROPERTIES.map(|(key, value)| (key.to_owned(), value.to_owned())));
         all.insert("listeners".to_owned(), listeners.clone());
-        all.insert("advertised.listeners".to_owned(), listeners);
+        // Earlier releases reject an advertised controller listener, and advertise the others by default.
+        if apache_kafka::has_dynamic_quorum() {
+            all.insert("advertised.listeners".to_owned(), listeners);
+        }
         all.insert("listener.security.protocol.map".to_owned(), protocols);
-        let (key, controllers) = if self.has_static_voter {
+        let (key, controllers) = if self.uses_static_voter() {
             ("controller.quorum.voters", format!("1@{}", node.bootstrap_controller()))
         } else {
             ("controller.quorum.bootstrap.servers", node.bootstrap_controller())

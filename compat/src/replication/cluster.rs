@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
+use crate::external_tools::apache_kafka;
 use crate::identities::CLIENT;
 use crate::node::{Implementation, Member, Quorum, Role, Security, free_ports};
 use crate::partition_log;
@@ -133,7 +134,11 @@ impl ReplicatedCluster {
     pub(super) fn start(nodes: Vec<Member>, extra: &[(&str, &str)]) -> Result<Self> {
         let properties = [&PROPERTIES, extra].concat();
         let controllers: Vec<&Member> = nodes.iter().filter(|node| node.role != Role::Broker).collect();
-        let quorum = Quorum::dynamic(&controllers, controllers.len());
+        let quorum = if apache_kafka::has_dynamic_quorum() {
+            Quorum::dynamic(&controllers, controllers.len())
+        } else {
+            Quorum::with_static_voters(&controllers)
+        };
         thread::scope(|scope| {
             let formats: Vec<_> = nodes
                 .iter()
@@ -347,7 +352,7 @@ impl ReplicatedCluster {
     /// Returns the metadata partition of a DescribeQuorum response.
     pub(super) fn quorum(&self) -> Result<Value> {
         let request = json!({"topics": [{"topicName": METADATA, "partitions": [{"partitionIndex": 0}]}]});
-        let response = self.running()?.connect()?.call_json("DescribeQuorum", 2, &request)?;
+        let response = self.running()?.connect()?.call_json("DescribeQuorum", 1, &request)?;
         Ok(response["topics"][0]["partitions"][0].clone())
     }
 
