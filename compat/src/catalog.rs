@@ -88,6 +88,21 @@ const fn klamm(name: &'static str, required_tools: &'static [Tool], check: fn(&C
 }
 
 const CURRENT_RELEASES: &[Release] = &[(4, 3), (4, 4)];
+const OLDER_RELEASES: &[Release] = &[(3, 3), (3, 6), (3, 7), (3, 8), (3, 9), (4, 0), (4, 1), (4, 2)];
+const ALL_RELEASES: &[Release] = &[
+    (3, 3),
+    (3, 6),
+    (3, 7),
+    (3, 8),
+    (3, 9),
+    (4, 0),
+    (4, 1),
+    (4, 2),
+    (4, 3),
+    (4, 4),
+];
+/// The current releases, and one older release of each major version.
+const SAMPLED_RELEASES: &[Release] = &[(3, 9), (4, 1), (4, 3), (4, 4)];
 
 pub(crate) const CASES: &[Case] = &[
     scenario("kcat", &[Kcat]),
@@ -194,7 +209,8 @@ pub(crate) const CASES: &[Case] = &[
     both("metadata-files", &[ApacheKafka], metadata_files::check),
     both("directory-swap", &[ApacheKafka], swap::clean),
     both("directory-swap-killed", &[ApacheKafka], swap::killed),
-    klamm("quorum-one-of-three", &[ApacheKafka], mixed_quorum::one_of_three),
+    klamm("older-release-swap", &[ApacheKafka], swap::older_release).with_releases(OLDER_RELEASES),
+    klamm("quorum-one-of-three", &[ApacheKafka], mixed_quorum::one_of_three).with_releases(SAMPLED_RELEASES),
     klamm("quorum-two-of-three", &[ApacheKafka], mixed_quorum::two_of_three),
     klamm("quorum-kafka-broker", &[ApacheKafka], mixed_quorum::kafka_broker),
     klamm("quorum-klamm-broker", &[ApacheKafka], mixed_quorum::klamm_broker),
@@ -239,16 +255,17 @@ pub(crate) const CASES: &[Case] = &[
         &[Tool::Nftables, Tool::Wirefilter],
         experiments::slow_network,
     ),
-    klamm("rolling-swap", &[ApacheKafka, FranzGo], replication::combined),
+    klamm("rolling-swap", &[ApacheKafka, FranzGo], replication::combined).with_releases(ALL_RELEASES),
     klamm(
         "rolling-tiered-swap",
         &[ApacheKafka, FranzGo, Tool::LocalTieredStorage],
         replication::tiered,
-    ),
+    )
+    .with_releases(SAMPLED_RELEASES),
     klamm("tiered-s3", &[Tool::SeaweedFs], object_stores::s3),
     klamm("runbooks", &[Tool::SeaweedFs, Kcat], replication::runbooks),
     klamm("tiered-azure", &[Tool::Azurite], object_stores::azure),
-    klamm("rolling-secured-swap", &[ApacheKafka, FranzGo], replication::secured),
+    klamm("rolling-secured-swap", &[ApacheKafka, FranzGo], replication::secured).with_releases(SAMPLED_RELEASES),
     klamm(
         "rolling-dedicated-swap",
         &[ApacheKafka, FranzGo],

@@ -12,6 +12,8 @@ pub(crate) const AUTHORIZER: (&str, &str) = (
     "authorizer.class.name",
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 );
+/// The properties with which a cluster without authentication stores ACLs.
+pub(crate) const ANONYMOUS_AUTHORIZATION: [(&str, &str); 2] = [AUTHORIZER, ("super.users", "User:ANONYMOUS")];
 pub(crate) const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 /// The subject of the certificate `client.pem`. The programs in `clients` also use it as their SASL user name.

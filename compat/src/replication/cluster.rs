@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::external_tools::apache_kafka;
-use crate::identities::CLIENT;
+use crate::identities::{ANONYMOUS_AUTHORIZATION, CLIENT};
 use crate::node::{Implementation, Member, Quorum, Role, Security, free_ports};
 use crate::partition_log;
 
@@ -119,7 +119,7 @@ impl ReplicatedCluster {
         Ok(cluster)
     }
 
-    /// Starts three controllers and three brokers.
+    /// Starts three controllers and three brokers, with an authorizer.
     pub(super) fn dedicated(directory: &Path, implementations: Implementation) -> Result<Self> {
         let ports = free_ports::<{ 2 * BROKERS }>()?;
         let nodes = (1..).zip(ports).map(|(id, port)| {
@@ -127,7 +127,7 @@ impl ReplicatedCluster {
             let role = if is_controller { Role::Controller } else { Role::Broker };
             Member::new(implementations, role, id, port, directory)
         });
-        Self::start(nodes.collect(), &[])
+        Self::start(nodes.collect(), &ANONYMOUS_AUTHORIZATION)
     }
 
     /// Formats and starts `nodes`, with `extra` in addition to the common properties.

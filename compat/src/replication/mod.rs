@@ -16,6 +16,7 @@ mod power_loss;
 mod resizing;
 mod rolling_replacement;
 mod runbooks;
+mod stored_state;
 mod tiered_replacement;
 
 pub(crate) use faults::{disk_faults, disk_hangs, mixed_disk_hangs, network_faults, network_faults_inside};

@@ -8,8 +8,10 @@ use anyhow::{Context, Result, ensure};
 use super::cluster::{self, ReplicatedCluster};
 use super::load::{Load, Workload};
 use super::rolling_replacement::replace;
+use super::stored_state::StoredState;
 use crate::case::CaseContext;
 use crate::external_tools::object_stores::local_tiered_storage;
+use crate::identities::ANONYMOUS_AUTHORIZATION;
 use crate::node::Implementation::{Kafka, Klamm};
 use crate::program::Program;
 use crate::storage::object_stores::{EARLIEST_LOCAL, list_offset, read_checksums};
@@ -21,13 +23,14 @@ const REPLICAS: [[i32; 3]; 6] = [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 2], [2,
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut cluster = start(context)?;
+    let mut state = StoredState::create(&mut cluster)?;
     let mut load = Load::start(&cluster, TOPIC, Workload::LowRate, context.directory)?;
     let count = if context.options.short { 1 } else { cluster.nodes.len() };
     let mut remote = read_remote(&mut cluster, 0)?;
     for to in [Klamm, Kafka] {
         for index in 0..count {
             let step = format!("node {} becomes {to}", cluster.nodes[index].id);
-            replace(&mut cluster, &mut load, index, to, &step).context(step)?;
+            replace(&mut cluster, &mut load, &mut state, index, to, &step).context(step)?;
         }
         let end = cluster.high_watermark(TOPIC, 0)?;
         let longer = read_remote(&mut cluster, end).with_context(|| format!("with {to} as the leader"))?;
@@ -64,6 +67,7 @@ fn start(context: &CaseContext<'_>) -> Result<ReplicatedCluster> {
         ("log.retention.check.interval.ms", "500"),
         ("log.initial.task.delay.ms", "500"),
     ];
+    let properties = [properties.as_slice(), ANONYMOUS_AUTHORIZATION.as_slice()].concat();
     let mut cluster = ReplicatedCluster::start(cluster::combined(context.directory, [Kafka; 3])?, &properties)?;
     cluster.create_topic(TOPIC, &REPLICAS)?;
     for (key, value) in [

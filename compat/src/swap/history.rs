@@ -78,7 +78,7 @@ impl History {
             temporary: VecDeque::new(),
             sequence: 0,
             last_idempotent: None,
-            committed: CommittedOffsets::default(),
+            committed: CommittedOffsets::new("swap-plain"),
         }
     }
 
@@ -134,8 +134,8 @@ impl History {
         let response = connection.call_json("Metadata", 12, &request)?;
         let topics = response["topics"].as_array().cloned().unwrap_or_default();
         let mut listed: Vec<&str> = topics.iter().filter_map(|topic| topic["name"].as_str()).collect();
-        // `klamm import` creates a topic that has no records.
-        listed.retain(|name| !["__consumer_offsets", "imported"].contains(name));
+        // `klamm import` and the settings each create a topic that has no records.
+        listed.retain(|name| !["__consumer_offsets", "imported", super::settings::TOPIC].contains(name));
         listed.sort_unstable();
         let mut expected: Vec<&str> = self.partitions.keys().map(|(topic, _)| topic.as_str()).collect();
         expected.dedup();
@@ -293,7 +293,7 @@ impl History {
 }
 
 /// Sends a request and fails if the response contains any error code.
-fn expect_success(connection: &mut Connection, api: &str, version: i16, request: &Value) -> Result<()> {
+pub(super) fn expect_success(connection: &mut Connection, api: &str, version: i16, request: &Value) -> Result<()> {
     let response = connection.call_json(api, version, request)?;
     ensure!(all_succeeded(&response), "{api}: {response}");
     Ok(())

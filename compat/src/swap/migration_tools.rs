@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
 
+use crate::external_tools::apache_kafka;
 use crate::layout;
 use crate::node::{Implementation, Node};
 use crate::program::Program;
@@ -17,16 +18,29 @@ pub(crate) fn expect_no_obstacles(properties_path: &Path, options: &[&str]) -> R
     let path = properties_path.display().to_string();
     let program = Program::new(layout::klamm(), &["check", &path, "--json"]).arguments(options);
     let report: Value = serde_json::from_str(&program.run_checked()?.stdout)?;
-    let skipped = if options.is_empty() {
-        json!(["running cluster"])
-    } else {
+    let skipped = if options.contains(&"--bootstrap-server") {
         json!([])
+    } else {
+        json!(["running cluster"])
     };
     ensure!(
         report["obstacles"] == json!([]) && report["skipped"] == skipped,
         "klamm check: {report:#}"
     );
     Ok(())
+}
+
+/// Follows the manual's steps for returning a stopped Klamm node to the selected release of Apache Kafka.
+pub(crate) fn prepare_rollback(properties_path: &Path, log_directory: &Path) -> Result<()> {
+    if apache_kafka::release() < (3, 7) {
+        for entry in fs::read_dir(log_directory)? {
+            let name = entry?.file_name();
+            if name.to_string_lossy().ends_with("-stray") {
+                fs::rename(log_directory.join(&name), log_directory.with_file_name(&name))?;
+            }
+        }
+    }
+    expect_no_obstacles(properties_path, &["--rollback-to", apache_kafka::version()])
 }
 
 /// Runs the commands that an operator runs before stopping a node. The node must be running.
@@ -44,6 +58,7 @@ pub(super) fn check_before_stop(node: &Node) -> Result<()> {
     let status: Value = serde_json::from_str(&run(node, "status", &arguments)?)?;
     let broker = &status["brokers"][0];
     let software = match node.implementation {
+        Implementation::Kafka if apache_kafka::is_kafka_3() => "Kafka 3.",
         Implementation::Kafka => "Kafka 4.",
         Implementation::Klamm => "Klamm ",
     };
@@ -58,13 +73,19 @@ pub(super) fn check_before_stop(node: &Node) -> Result<()> {
 
 /// Imports a backup, and checks that an export contains its entries. In later turns the import finds them unchanged.
 pub(super) fn import_and_export(node: &Node, is_first_turn: bool) -> Result<()> {
+    // Earlier releases cannot list these resources.
+    let mut configs = Vec::new();
+    if apache_kafka::release() >= (4, 1) {
+        configs.push(json!({"type": "group", "name": "imported", "configs": {"consumer.session.timeout.ms": "50000"}}));
+    }
+    if apache_kafka::release() >= (3, 7) {
+        configs.push(json!({"type": "client-metrics", "name": "imported", "configs": {"interval.ms": "60000"}}));
+    }
+    let expected_changes = if is_first_turn { 3 + configs.len() } else { 0 };
     let backup = json!({
         "version": 1,
         "topics": [{"name": "imported", "partitions": 2, "replication_factor": 1, "configs": {"retention.ms": "-1"}}],
-        "configs": [
-            {"type": "group", "name": "imported", "configs": {"consumer.session.timeout.ms": "50000"}},
-            {"type": "client-metrics", "name": "imported", "configs": {"interval.ms": "60000"}},
-        ],
+        "configs": configs,
         "quotas": [{"entity": {"client-id": null, "user": "imported"}, "limits": {"producer_byte_rate": 1024.0}}],
         "offsets": [{"group": "imported", "topic": "imported", "partitions": {"0": 0, "1": 0}, "metadata": {"1": "m"}}],
     });
@@ -72,7 +93,7 @@ pub(super) fn import_and_export(node: &Node, is_first_turn: bool) -> Result<()> 
     fs::write(&path, backup.to_string())?;
     let output = run(node, "import", &[&path.display().to_string()])?;
     let changes = output.lines().filter(|line| line.starts_with("applied")).count();
-    ensure!(changes == if is_first_turn { 5 } else { 0 }, "klamm import:\n{output}");
+    ensure!(changes == expected_changes, "klamm import:\n{output}");
     let mut exported = Value::Null;
     // The broker applies a change shortly after the controller has confirmed it.
     for _ in 0..EXPORTS_MAX {

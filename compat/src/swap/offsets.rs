@@ -8,21 +8,25 @@ use anyhow::{Result, bail, ensure};
 use klamm_testkit::Connection;
 use serde_json::{Value, json};
 
-const GROUP: &str = "swap-group";
-const TOPIC: &str = "swap-plain";
+pub(crate) const GROUP: &str = "swap-group";
 /// The error codes that are retried: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 const RETRIABLE_ERRORS: [i64; 3] = [14, 15, 16];
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The last committed offset and its metadata.
-#[derive(Debug, Default)]
-pub(super) struct CommittedOffsets {
+#[derive(Debug)]
+pub(crate) struct CommittedOffsets {
+    topic: &'static str,
     newest: Option<(i64, String)>,
 }
 
 impl CommittedOffsets {
+    pub(crate) fn new(topic: &'static str) -> Self {
+        Self { topic, newest: None }
+    }
+
     /// Commits the next offset.
-    pub(super) fn extend(&mut self, connection: &mut Connection) -> Result<()> {
+    pub(crate) fn extend(&mut self, connection: &mut Connection) -> Result<()> {
         let offset = self.newest.as_ref().map_or(1, |(offset, _)| offset + 1);
         let metadata = format!("commit {offset}");
         let partition = json!({
@@ -30,7 +34,7 @@ impl CommittedOffsets {
         });
         let request = json!({
             "groupId": GROUP, "generationIdOrMemberEpoch": -1, "memberId": "", "groupInstanceId": null,
-            "topics": [{"name": TOPIC, "partitions": [partition]}],
+            "topics": [{"name": self.topic, "partitions": [partition]}],
         });
         // The first FindCoordinator request triggers the creation of the offsets topic.
         let find = json!({"keyType": 0, "coordinatorKeys": [GROUP]});
@@ -41,11 +45,11 @@ impl CommittedOffsets {
         Ok(())
     }
 
-    pub(super) fn verify(&self, connection: &mut Connection) -> Result<()> {
+    pub(crate) fn verify(&self, connection: &mut Connection) -> Result<()> {
         let Some((offset, metadata)) = &self.newest else {
             return Ok(());
         };
-        let topics = json!([{"name": TOPIC, "partitionIndexes": [0]}]);
+        let topics = json!([{"name": self.topic, "partitionIndexes": [0]}]);
         let request = json!({"groups": [{"groupId": GROUP, "topics": topics}], "requireStable": false});
         let group =
             retry_until_available(|| Ok(connection.call_json("OffsetFetch", 8, &request)?["groups"][0].clone()))?;
