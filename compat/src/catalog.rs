@@ -271,6 +271,12 @@ pub(crate) const CASES: &[Case] = &[
         &[ApacheKafka, FranzGo],
         replication::dedicated,
     ),
+    klamm(
+        "rolling-zookeeper-swap",
+        &[ApacheKafka, FranzGo],
+        replication::zookeeper_migration,
+    )
+    .with_releases(&[(3, 9)]),
     klamm("resize-klamm", &[FranzGo], replication::resize),
     klamm("resize-mixed", &[ApacheKafka, FranzGo], replication::resize_mixed),
     klamm("kafka-suite", &[KafkaSuite], kafka_suite::check),

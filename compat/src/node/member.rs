@@ -206,8 +206,7 @@ impl Member {
 
     /// Writes the properties and formats the log directory with the implementation's own tool.
     pub(crate) fn format(&self, quorum: &Quorum, extra: &[(&str, &str)]) -> Result<()> {
-        fs::create_dir_all(&self.directory)?;
-        fs::write(self.properties_path(), self.properties(quorum, extra))?;
+        self.configure(quorum, extra)?;
         let release = format_release();
         let mut arguments = vec!["--release-version", release.as_str()];
         match quorum {
@@ -222,6 +221,12 @@ impl Member {
             arguments.extend(["--add-scram", credential]);
         }
         process::format(self.implementation, &self.properties_path(), &arguments)
+    }
+
+    /// Writes the properties for the next start.
+    pub(crate) fn configure(&self, quorum: &Quorum, extra: &[(&str, &str)]) -> Result<()> {
+        fs::create_dir_all(&self.directory)?;
+        Ok(fs::write(self.properties_path(), self.properties(quorum, extra))?)
     }
 
     fn is_initial_voter(&self, controllers: &str) -> bool {
@@ -347,6 +352,11 @@ impl Member {
 
     pub(crate) fn process(&self) -> Result<&Process> {
         Ok(&self.process.as_ref().context("the node is not running")?.process)
+    }
+
+    /// Returns the output of the running process and of the node's earlier processes.
+    pub(crate) fn read_log(&self) -> Result<String> {
+        Ok(self.process.as_ref().context("the node is not running")?.read_log())
     }
 
     pub(crate) fn is_running(&self) -> bool {

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BROKERS: usize = 3;
 const METADATA: &str = "__cluster_metadata";
 const ELECTION_NOT_NEEDED: i64 = 84;
-const PROPERTIES: [(&str, &str); 18] = [
+pub(super) const PROPERTIES: [(&str, &str); 18] = [
     ("min.insync.replicas", "2"),
     ("default.replication.factor", "3"),
     ("offsets.topic.replication.factor", "3"),

@@ -18,6 +18,7 @@ mod rolling_replacement;
 mod runbooks;
 mod stored_state;
 mod tiered_replacement;
+mod zookeeper_migration;
 
 pub(crate) use faults::{disk_faults, disk_hangs, mixed_disk_hangs, network_faults, network_faults_inside};
 pub(crate) use kills::{check as kills, copies, freezes, queue};
@@ -28,3 +29,4 @@ pub(crate) use resizing::{klamm_only as resize, mixed as resize_mixed};
 pub(crate) use rolling_replacement::{combined, dedicated, secured};
 pub(crate) use runbooks::check as runbooks;
 pub(crate) use tiered_replacement::check as tiered;
+pub(crate) use zookeeper_migration::check as zookeeper_migration;
