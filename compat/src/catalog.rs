@@ -277,6 +277,11 @@ pub(crate) const CASES: &[Case] = &[
         replication::zookeeper_migration,
     )
     .with_releases(&[(3, 9)]),
+    klamm(
+        "rolling-upgrade",
+        &[Tool::PreviousKlamm, FranzGo],
+        replication::rolling_upgrade,
+    ),
     klamm("resize-klamm", &[FranzGo], replication::resize),
     klamm("resize-mixed", &[ApacheKafka, FranzGo], replication::resize_mixed),
     klamm("kafka-suite", &[KafkaSuite], kafka_suite::check),

@@ -50,9 +50,10 @@ use crate::replication::experiments::{self, ExperimentOptions};
     name = "cargo xtask compat",
     about = "Tests with the real Apache Kafka and real clients",
     after_help = "Environment:\n  \
-        KLAMM_COMPAT_BINARY  Test this binary instead of target/release/klamm\n  \
-        KLAMM_CPU_COUNT      Run clusters with the default thread settings, and Klamm as on a host with this many cores\n  \
-        KLAMM_COMPAT_SLOT    1 to 8: use separate ports and scripts, so that several runs can overlap after --install"
+        KLAMM_COMPAT_BINARY    Test this binary instead of target/release/klamm\n  \
+        KLAMM_COMPAT_PREVIOUS  Use this binary as the previous release instead of building it\n  \
+        KLAMM_CPU_COUNT        Run clusters with the default thread settings, and Klamm as on a host with this many cores\n  \
+        KLAMM_COMPAT_SLOT      1 to 8: use separate ports and scripts, so that several runs can overlap after --install"
 )]
 pub(crate) struct Options {
     /// Run fewer rounds in cases that repeat

@@ -11,6 +11,7 @@ mod kcat;
 pub(crate) mod kerberos;
 pub(crate) mod klamm;
 pub(crate) mod object_stores;
+pub(crate) mod previous_klamm;
 mod prometheus;
 
 use std::fs;
@@ -57,6 +58,8 @@ pub(crate) enum Tool {
     Nftables,
     /// Debian's VDE switch and wirefilter, which delay packets on kernels without netem.
     Wirefilter,
+    /// The previous release of Klamm, built from the git history.
+    PreviousKlamm,
 }
 
 impl Tool {
@@ -77,6 +80,7 @@ impl Tool {
             Self::SeaweedFs => object_stores::install_seaweedfs(),
             Self::Azurite => object_stores::install_azurite(),
             Self::LocalTieredStorage => object_stores::install_local_tiered_storage(),
+            Self::PreviousKlamm => previous_klamm::install(),
             Self::Nftables => require("nft", "nftables"),
             Self::Wirefilter => {
                 require("vde_switch", "vde-switch").and_then(|()| require("wirefilter", "vde-wirefilter"))

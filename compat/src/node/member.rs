@@ -14,6 +14,7 @@ use super::process::{self, START_TIMEOUT, STOP_TIMEOUT};
 use super::properties::COMMON_PROPERTIES;
 use super::security::{self, Security};
 use super::{Implementation, format_release};
+use crate::layout;
 use crate::wire::WIRE;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub(crate) enum Role {
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) implementation: Implementation,
+    /// The binary with which a Klamm node is formatted and started.
+    pub(crate) klamm_binary: PathBuf,
     pub(crate) role: Role,
     pub(crate) id: i32,
     /// The port of the broker listener, or of the controller listener on a dedicated controller.
@@ -101,6 +104,7 @@ impl Member {
     pub(crate) fn new(implementation: Implementation, role: Role, id: i32, port: u16, directory: &Path) -> Self {
         Self {
             implementation,
+            klamm_binary: layout::klamm(),
             role,
             id,
             port,
@@ -220,7 +224,12 @@ impl Member {
         for credential in credentials.iter().flatten() {
             arguments.extend(["--add-scram", credential]);
         }
-        process::format(self.implementation, &self.properties_path(), &arguments)
+        process::format(
+            self.implementation,
+            &self.klamm_binary,
+            &self.properties_path(),
+            &arguments,
+        )
     }
 
     /// Writes the properties for the next start.
@@ -287,6 +296,7 @@ impl Member {
         launcher.extend(self.launcher.iter().cloned());
         self.process = Some(process::spawn(
             self.implementation,
+            &self.klamm_binary,
             &self.properties_path(),
             &self.output_path,
             &launcher,

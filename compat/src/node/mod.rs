@@ -20,6 +20,7 @@ pub(crate) use member::{DEFAULT_VALUE, Member, Quorum, Role};
 use process::{START_TIMEOUT, STOP_TIMEOUT};
 
 use crate::external_tools::apache_kafka;
+use crate::layout;
 use crate::wire::WIRE;
 pub(crate) use properties::Properties;
 pub(crate) use security::Security;
@@ -82,7 +83,7 @@ impl Node {
             // compared with.
             arguments.extend(["--release-version", release.as_str()]);
         }
-        process::format(implementation, &node.properties_path(), &arguments)?;
+        process::format(implementation, &layout::klamm(), &node.properties_path(), &arguments)?;
         Ok(node)
     }
 
@@ -115,7 +116,13 @@ impl Node {
 
     /// Starts the process and waits until the broker is registered and no longer fenced.
     pub(crate) fn start(&mut self) -> Result<()> {
-        let process = process::spawn(self.implementation, &self.properties_path(), &self.log_path(), &[])?;
+        let process = process::spawn(
+            self.implementation,
+            &layout::klamm(),
+            &self.properties_path(),
+            &self.log_path(),
+            &[],
+        )?;
         let process = self.process.insert(process);
         let port = self.broker_port;
         process.wait_until_ready(START_TIMEOUT, || is_broker_unfenced(port).unwrap_or(false))

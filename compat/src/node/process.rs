@@ -9,7 +9,6 @@ use klamm_testkit::NodeProcess;
 
 use super::{CLUSTER_ID, Implementation};
 use crate::external_tools::{apache_kafka, kerberos};
-use crate::layout;
 use crate::program::Program;
 
 /// The startup timeout, which allows for a JVM on a busy machine.
@@ -17,10 +16,15 @@ pub(super) const START_TIMEOUT: Duration = Duration::from_secs(180);
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Formats a node's log directories with the implementation's own tool.
-pub(super) fn format(implementation: Implementation, properties_path: &Path, options: &[&str]) -> Result<()> {
+pub(super) fn format(
+    implementation: Implementation,
+    klamm_binary: &Path,
+    properties_path: &Path,
+    options: &[&str],
+) -> Result<()> {
     let tool = match implementation {
         Implementation::Kafka => apache_kafka::tool("storage", &[])?,
-        Implementation::Klamm => Program::new(layout::klamm(), &["storage"]),
+        Implementation::Klamm => Program::new(klamm_binary, &["storage"]),
     };
     tool.format_storage(CLUSTER_ID, properties_path, options)
 }
@@ -28,6 +32,7 @@ pub(super) fn format(implementation: Implementation, properties_path: &Path, opt
 /// Starts a node without waiting for it. `launcher` is a command line prefix.
 pub(super) fn spawn(
     implementation: Implementation,
+    klamm_binary: &Path,
     properties_path: &Path,
     log_path: &Path,
     launcher: &[String],
@@ -35,7 +40,7 @@ pub(super) fn spawn(
     let mut command = match implementation {
         Implementation::Kafka => apache_kafka::server(properties_path)?,
         Implementation::Klamm => {
-            let mut command = Command::new(layout::klamm());
+            let mut command = Command::new(klamm_binary);
             command.arg("server").arg(properties_path);
             command
         }

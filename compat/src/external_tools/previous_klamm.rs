@@ -1,0 +1,64 @@
+//! Builds the previous release of Klamm from the git history.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::install_once;
+use crate::layout;
+use crate::program::Program;
+
+/// The commit of the previous release, 0.2.0. Update it after each release.
+const COMMIT: &str = "b2b41d51a82c98923a5745f950f91f88b370b1df";
+const BINARY_VARIABLE: &str = "KLAMM_COMPAT_PREVIOUS";
+const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The build is not optimized, because that would take far longer than the case that runs it.
+const PROFILE: [&str; 4] = [
+    "--config=profile.dev.debug=false",
+    "--config=profile.dev.debug-assertions=false",
+    "--config=profile.dev.incremental=false",
+    "--config=profile.dev.package.'*'.opt-level=0",
+];
+
+pub(crate) fn binary() -> PathBuf {
+    std::env::var_os(BINARY_VARIABLE).map_or_else(|| home().join("klamm"), PathBuf::from)
+}
+
+pub(super) fn install() -> Result<()> {
+    if std::env::var_os(BINARY_VARIABLE).is_some() {
+        ensure!(binary().is_file(), "{BINARY_VARIABLE} does not name a file");
+        return Ok(());
+    }
+    install_once(&home().join("installed"), COMMIT, || {
+        eprintln!("compat: building the previous release from commit {COMMIT}");
+        let sources = tempfile::tempdir_in(home())?;
+        extract_sources(sources.path())?;
+        // A shared target directory would mix up the crates of both releases, which have the same names.
+        let target = sources.path().join("target");
+        Program::new("cargo", &["build", "--quiet", "--locked", "--package", "klamm"])
+            .arguments(&PROFILE)
+            .directory(sources.path())
+            .variable("CARGO_TARGET_DIR", &target)
+            .timeout(BUILD_TIMEOUT)
+            .run_checked()?;
+        fs::rename(target.join("debug/klamm"), binary()).context("keep the binary")
+    })
+}
+
+fn extract_sources(directory: &Path) -> Result<()> {
+    let archive = directory.join("sources.tar").display().to_string();
+    Program::new("git", &["archive", "--output", &archive, COMMIT])
+        .directory(&layout::project())
+        .run_checked()
+        .context("cannot read the previous release; in a shallow clone, run `git fetch --unshallow`")?;
+    Program::new("tar", &["-xf", &archive])
+        .directory(directory)
+        .run_checked()?;
+    Ok(())
+}
+
+fn home() -> PathBuf {
+    layout::cache("previous-klamm")
+}
