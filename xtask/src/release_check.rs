@@ -22,6 +22,8 @@ const SOAK_CASES: [(&str, &str); 3] = [
     ("history-mixed", "1800"),
     ("false-alarms", "1200"),
 ];
+/// The releases of Apache Kafka that run only the migration cases. The harness selects the cases of each.
+const OLDER_KAFKA_VERSIONS: [&str; 8] = ["3.3.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1", "4.0.0", "4.1.1", "4.2.0"];
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -53,6 +55,10 @@ enum Part {
     Compat,
     /// Every compatibility case with Apache Kafka nodes, which tests the recorded expectations and Klamm's tools
     Reference,
+    /// The migration and the rollback with each Apache Kafka release before 4.3, and after a migration from ZooKeeper
+    Matrix,
+    /// Build the previous release from the git history, and upgrade and downgrade a cluster under load
+    Upgrade,
     /// The damage matrix and the rolling swap with the threads of a 16-core host
     Threads,
     /// Two hours of histories under random faults, and an hour of overload that must move no leader
@@ -132,6 +138,8 @@ impl Part {
             Self::System => system_test::run_for_release(steps),
             Self::Compat => system_test::run_all_cases(steps, Against::Klamm),
             Self::Reference => system_test::run_all_cases(steps, Against::Kafka),
+            Self::Matrix => run_with_older_kafka(steps),
+            Self::Upgrade => run_rolling_upgrade(steps),
             Self::Threads => run_with_many_threads(steps),
             Self::Soak => run_soak_cases(steps, seed),
             Self::Packages => build_and_test_packages(steps),
@@ -150,6 +158,24 @@ fn run_simulators(steps: &mut Steps, seed: u64) {
         command::execute(sim::command().args(["--seed", &first, "--seeds", SIMULATOR_SEEDS]))
     });
     steps.attempt("quorum simulator", || raft_sim::run(&["--first".to_owned(), first]));
+}
+
+fn run_with_older_kafka(steps: &mut Steps) -> Result<()> {
+    build_for_cases(steps)?;
+    for version in OLDER_KAFKA_VERSIONS {
+        steps.attempt(&format!("compat: migration from Apache Kafka {version}"), || {
+            command::execute(compat::harness().args(["--against", "klamm", "--kafka", version]))
+        });
+    }
+    Ok(())
+}
+
+fn run_rolling_upgrade(steps: &mut Steps) -> Result<()> {
+    build_for_cases(steps)?;
+    steps.attempt("compat: upgrade from the previous release", || {
+        command::execute(compat::harness().args(["--against", "klamm", "rolling-upgrade"]))
+    });
+    Ok(())
 }
 
 fn run_with_many_threads(steps: &mut Steps) -> Result<()> {
