@@ -16,6 +16,7 @@ use crate::{command, compat, optimized};
 pub(super) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
 const DEFAULT: &str = "4.3.1";
 const NEWEST: &str = "4.4.0";
+const KAFKA_3: &str = "3.9.1";
 
 /// A set of cases. Continuous integration always runs `Safety`, and the others in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -89,6 +90,7 @@ const SERIAL: &[Case] = &[
     ("tiered-s3", DEFAULT, Safety),
     ("runbooks", DEFAULT, Safety),
     ("rolling-swap", DEFAULT, Safety),
+    ("older-release-swap", KAFKA_3, Safety),
     ("rolling-secured-swap", DEFAULT, Security),
     ("quorum-one-of-three", NEWEST, Storage),
     (KAFKA_SUITE, DEFAULT, Suite),
@@ -117,6 +119,7 @@ const VERSION_INDEPENDENT: &[&str] = &[
     "tiered-s3",
     "tiered-azure",
     "resize-klamm",
+    "rolling-upgrade",
     "gray-failures",
     "false-alarms-cpu",
     "false-alarms-disk",
@@ -148,7 +151,7 @@ impl Selection<'_> {
     /// Installs the tools that the cases need. This is done in advance, because concurrently running cases must not install
     /// anything.
     pub(super) fn install(&self) -> Result<()> {
-        for version in [NEWEST, DEFAULT] {
+        for version in [KAFKA_3, NEWEST, DEFAULT] {
             let mut cases = [self.select(CONCURRENT), self.select(SERIAL)].concat();
             cases.retain(|(_, wanted, _)| *wanted == version);
             if !cases.is_empty() {
