@@ -11,6 +11,7 @@ use crate::external_tools::Tool::{
     ApacheKafka, Chromium, ConfluentKafka, FranzGo, JavaClients, KafkaSuite, Kafkajs, Kcat, Kerberos, Prometheus,
     Sarama,
 };
+use crate::external_tools::apache_kafka::Release;
 use crate::hostile::{Row, half_open};
 use crate::node::{Implementation, Node};
 use crate::operations::{browser, prometheus, quickstart};
@@ -28,7 +29,15 @@ pub(crate) struct Case {
     pub(crate) name: &'static str,
     /// The required tools. Apache Kafka is added automatically when it is the implementation under test.
     pub(crate) required_tools: &'static [Tool],
+    /// The releases of Apache Kafka with which the case runs.
+    pub(crate) releases: &'static [Release],
     pub(crate) steps: Steps,
+}
+
+impl Case {
+    const fn with_releases(self, releases: &'static [Release]) -> Self {
+        Self { releases, ..self }
+    }
 }
 
 pub(crate) enum Steps {
@@ -38,14 +47,13 @@ pub(crate) enum Steps {
     Hostile(fn(&Node) -> Result<Vec<Row>>),
     /// A function that starts its own nodes, run once for each listed implementation.
     Standalone(&'static [Implementation], fn(&CaseContext<'_>) -> Result<()>),
-    /// Like `Standalone`, but for features that only the newest Apache Kafka and its clients support.
-    StandaloneSinceNewest(&'static [Implementation], fn(&CaseContext<'_>) -> Result<()>),
 }
 
 const fn scenario(name: &'static str, required_tools: &'static [Tool]) -> Case {
     Case {
         name,
         required_tools,
+        releases: CURRENT_RELEASES,
         steps: Steps::Scenario,
     }
 }
@@ -54,6 +62,7 @@ const fn hostile(name: &'static str, rows: fn(&Node) -> Result<Vec<Row>>) -> Cas
     Case {
         name,
         required_tools: &[],
+        releases: CURRENT_RELEASES,
         steps: Steps::Hostile(rows),
     }
 }
@@ -63,6 +72,7 @@ const fn both(name: &'static str, required_tools: &'static [Tool], check: fn(&Ca
     Case {
         name,
         required_tools,
+        releases: CURRENT_RELEASES,
         steps: Steps::Standalone(&[Implementation::Kafka, Implementation::Klamm], check),
     }
 }
@@ -72,9 +82,27 @@ const fn klamm(name: &'static str, required_tools: &'static [Tool], check: fn(&C
     Case {
         name,
         required_tools,
+        releases: CURRENT_RELEASES,
         steps: Steps::Standalone(&[Implementation::Klamm], check),
     }
 }
+
+const CURRENT_RELEASES: &[Release] = &[(4, 3), (4, 4)];
+const OLDER_RELEASES: &[Release] = &[(3, 3), (3, 6), (3, 7), (3, 8), (3, 9), (4, 0), (4, 1), (4, 2)];
+const ALL_RELEASES: &[Release] = &[
+    (3, 3),
+    (3, 6),
+    (3, 7),
+    (3, 8),
+    (3, 9),
+    (4, 0),
+    (4, 1),
+    (4, 2),
+    (4, 3),
+    (4, 4),
+];
+/// The current releases, and one older release of each major version.
+const SAMPLED_RELEASES: &[Release] = &[(3, 9), (4, 1), (4, 3), (4, 4)];
 
 pub(crate) const CASES: &[Case] = &[
     scenario("kcat", &[Kcat]),
@@ -152,20 +180,14 @@ pub(crate) const CASES: &[Case] = &[
     ),
     both("streams-groups", &[JavaClients], streams_groups::check),
     klamm("streams-groups-swapped", &[JavaClients], streams_groups::swapped),
-    Case {
-        name: "streams-descriptions",
-        required_tools: &[JavaClients],
-        steps: Steps::StandaloneSinceNewest(
-            &[Implementation::Kafka, Implementation::Klamm],
-            streams_groups::descriptions,
-        ),
-    },
+    both("streams-descriptions", &[JavaClients], streams_groups::descriptions).with_releases(&[(4, 4)]),
     klamm("streams-warmups", &[JavaClients], streams_groups::warmups),
-    Case {
-        name: "streams-swapped-in-warmup",
-        required_tools: &[ApacheKafka, JavaClients],
-        steps: Steps::StandaloneSinceNewest(&[Implementation::Klamm], streams_groups::swapped_in_warmup),
-    },
+    klamm(
+        "streams-swapped-in-warmup",
+        &[ApacheKafka, JavaClients],
+        streams_groups::swapped_in_warmup,
+    )
+    .with_releases(&[(4, 4)]),
     both("acls", &[ApacheKafka], acls::check),
     both("access", &[], access::check),
     both("tls", &[ApacheKafka, Kcat, ConfluentKafka, FranzGo, Sarama], tls::check),
@@ -187,7 +209,8 @@ pub(crate) const CASES: &[Case] = &[
     both("metadata-files", &[ApacheKafka], metadata_files::check),
     both("directory-swap", &[ApacheKafka], swap::clean),
     both("directory-swap-killed", &[ApacheKafka], swap::killed),
-    klamm("quorum-one-of-three", &[ApacheKafka], mixed_quorum::one_of_three),
+    klamm("older-release-swap", &[ApacheKafka], swap::older_release).with_releases(OLDER_RELEASES),
+    klamm("quorum-one-of-three", &[ApacheKafka], mixed_quorum::one_of_three).with_releases(SAMPLED_RELEASES),
     klamm("quorum-two-of-three", &[ApacheKafka], mixed_quorum::two_of_three),
     klamm("quorum-kafka-broker", &[ApacheKafka], mixed_quorum::kafka_broker),
     klamm("quorum-klamm-broker", &[ApacheKafka], mixed_quorum::klamm_broker),
@@ -232,20 +255,32 @@ pub(crate) const CASES: &[Case] = &[
         &[Tool::Nftables, Tool::Wirefilter],
         experiments::slow_network,
     ),
-    klamm("rolling-swap", &[ApacheKafka, FranzGo], replication::combined),
+    klamm("rolling-swap", &[ApacheKafka, FranzGo], replication::combined).with_releases(ALL_RELEASES),
     klamm(
         "rolling-tiered-swap",
         &[ApacheKafka, FranzGo, Tool::LocalTieredStorage],
         replication::tiered,
-    ),
+    )
+    .with_releases(SAMPLED_RELEASES),
     klamm("tiered-s3", &[Tool::SeaweedFs], object_stores::s3),
     klamm("runbooks", &[Tool::SeaweedFs, Kcat], replication::runbooks),
     klamm("tiered-azure", &[Tool::Azurite], object_stores::azure),
-    klamm("rolling-secured-swap", &[ApacheKafka, FranzGo], replication::secured),
+    klamm("rolling-secured-swap", &[ApacheKafka, FranzGo], replication::secured).with_releases(SAMPLED_RELEASES),
     klamm(
         "rolling-dedicated-swap",
         &[ApacheKafka, FranzGo],
         replication::dedicated,
+    ),
+    klamm(
+        "rolling-zookeeper-swap",
+        &[ApacheKafka, FranzGo],
+        replication::zookeeper_migration,
+    )
+    .with_releases(&[(3, 9)]),
+    klamm(
+        "rolling-upgrade",
+        &[Tool::PreviousKlamm, FranzGo],
+        replication::rolling_upgrade,
     ),
     klamm("resize-klamm", &[FranzGo], replication::resize),
     klamm("resize-mixed", &[ApacheKafka, FranzGo], replication::resize_mixed),

@@ -38,6 +38,7 @@ mod wire;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Parser, ValueEnum};
 
 use crate::external_tools::apache_kafka;
@@ -49,9 +50,10 @@ use crate::replication::experiments::{self, ExperimentOptions};
     name = "cargo xtask compat",
     about = "Tests with the real Apache Kafka and real clients",
     after_help = "Environment:\n  \
-        KLAMM_COMPAT_BINARY  Test this binary instead of target/release/klamm\n  \
-        KLAMM_CPU_COUNT      Run clusters with the default thread settings, and Klamm as on a host with this many cores\n  \
-        KLAMM_COMPAT_SLOT    1 to 8: use separate ports and scripts, so that several runs can overlap after --install"
+        KLAMM_COMPAT_BINARY    Test this binary instead of target/release/klamm\n  \
+        KLAMM_COMPAT_PREVIOUS  Use this binary as the previous release instead of building it\n  \
+        KLAMM_CPU_COUNT        Run clusters with the default thread settings, and Klamm as on a host with this many cores\n  \
+        KLAMM_COMPAT_SLOT      1 to 8: use separate ports and scripts, so that several runs can overlap after --install"
 )]
 pub(crate) struct Options {
     /// Run fewer rounds in cases that repeat
@@ -60,8 +62,10 @@ pub(crate) struct Options {
     /// Which implementation to test
     #[arg(long, value_enum, default_value_t = Against::Both)]
     against: Against,
-    /// The Apache Kafka release to test with; the expectations were recorded from the first one listed
-    #[arg(long, value_name = "VERSION", value_parser = apache_kafka::VERSIONS, default_value = apache_kafka::VERSIONS[0])]
+    /// The Apache Kafka release to test with; the expectations were recorded from the first one listed, and releases
+    /// before 4.3 run only the migration cases
+    #[arg(long, value_name = "VERSION", default_value = apache_kafka::VERSIONS[0])]
+    #[arg(value_parser = PossibleValuesParser::new(apache_kafka::VERSIONS.into_iter().chain(apache_kafka::OLDER_VERSIONS)))]
     kafka: String,
     /// Record Apache Kafka's output as the scenarios' expectation, and update the console screenshots in the docs
     #[arg(long)]

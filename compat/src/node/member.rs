@@ -13,7 +13,8 @@ use super::machine::{DiskFreeze, Machine};
 use super::process::{self, START_TIMEOUT, STOP_TIMEOUT};
 use super::properties::COMMON_PROPERTIES;
 use super::security::{self, Security};
-use super::{Implementation, RELEASE};
+use super::{Implementation, format_release};
+use crate::layout;
 use crate::wire::WIRE;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub(crate) enum Role {
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) implementation: Implementation,
+    /// The binary with which a Klamm node is formatted and started.
+    pub(crate) klamm_binary: PathBuf,
     pub(crate) role: Role,
     pub(crate) id: i32,
     /// The port of the broker listener, or of the controller listener on a dedicated controller.
@@ -74,6 +77,14 @@ const DIRECTORIES: [&str; 3] = [
 ];
 
 impl Quorum {
+    /// Creates a static quorum of these controllers.
+    pub(crate) fn with_static_voters(controllers: &[&Member]) -> Self {
+        let voters = controllers
+            .iter()
+            .map(|member| format!("{}@{}", member.id, member.controller_address()));
+        Self::Static(voters.collect::<Vec<_>>().join(","))
+    }
+
     /// Creates a dynamic quorum of these controllers, with the first `initial` as its initial voters.
     pub(crate) fn dynamic(controllers: &[&Member], initial: usize) -> Self {
         let servers: Vec<String> = controllers.iter().map(|member| member.controller_address()).collect();
@@ -93,6 +104,7 @@ impl Member {
     pub(crate) fn new(implementation: Implementation, role: Role, id: i32, port: u16, directory: &Path) -> Self {
         Self {
             implementation,
+            klamm_binary: layout::klamm(),
             role,
             id,
             port,
@@ -198,9 +210,9 @@ impl Member {
 
     /// Writes the properties and formats the log directory with the implementation's own tool.
     pub(crate) fn format(&self, quorum: &Quorum, extra: &[(&str, &str)]) -> Result<()> {
-        fs::create_dir_all(&self.directory)?;
-        fs::write(self.properties_path(), self.properties(quorum, extra))?;
-        let mut arguments = vec!["--release-version", RELEASE];
+        self.configure(quorum, extra)?;
+        let release = format_release();
+        let mut arguments = vec!["--release-version", release.as_str()];
         match quorum {
             Quorum::Static(_) => {}
             Quorum::Dynamic { controllers, .. } if self.is_initial_voter(controllers) => {
@@ -212,7 +224,18 @@ impl Member {
         for credential in credentials.iter().flatten() {
             arguments.extend(["--add-scram", credential]);
         }
-        process::format(self.implementation, &self.properties_path(), &arguments)
+        process::format(
+            self.implementation,
+            &self.klamm_binary,
+            &self.properties_path(),
+            &arguments,
+        )
+    }
+
+    /// Writes the properties for the next start.
+    pub(crate) fn configure(&self, quorum: &Quorum, extra: &[(&str, &str)]) -> Result<()> {
+        fs::create_dir_all(&self.directory)?;
+        Ok(fs::write(self.properties_path(), self.properties(quorum, extra))?)
     }
 
     fn is_initial_voter(&self, controllers: &str) -> bool {
@@ -273,6 +296,7 @@ impl Member {
         launcher.extend(self.launcher.iter().cloned());
         self.process = Some(process::spawn(
             self.implementation,
+            &self.klamm_binary,
             &self.properties_path(),
             &self.output_path,
             &launcher,
@@ -338,6 +362,11 @@ impl Member {
 
     pub(crate) fn process(&self) -> Result<&Process> {
         Ok(&self.process.as_ref().context("the node is not running")?.process)
+    }
+
+    /// Returns the output of the running process and of the node's earlier processes.
+    pub(crate) fn read_log(&self) -> Result<String> {
+        Ok(self.process.as_ref().context("the node is not running")?.read_log())
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -406,9 +435,8 @@ fn connect(security: Option<&Security>, host: Ipv4Addr, port: u16) -> Result<Con
 
 /// Returns whether the connected broker reports broker `id` as registered and unfenced.
 fn is_unfenced(mut broker: Connection, id: i32) -> Result<bool> {
-    let request =
-        json!({"includeClusterAuthorizedOperations": false, "endpointType": 1, "includeFencedBrokers": false});
-    let response = broker.call_json("DescribeCluster", 2, &request)?;
+    let request = json!({"includeClusterAuthorizedOperations": false});
+    let response = broker.call_json("DescribeCluster", 0, &request)?;
     let brokers = response["brokers"].as_array();
     Ok(brokers.is_some_and(|brokers| brokers.iter().any(|broker| broker["brokerId"] == id)))
 }

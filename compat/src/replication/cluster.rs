@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::identities::CLIENT;
+use crate::external_tools::apache_kafka;
+use crate::identities::{ANONYMOUS_AUTHORIZATION, CLIENT};
 use crate::node::{Implementation, Member, Quorum, Role, Security, free_ports};
 use crate::partition_log;
 
@@ -17,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BROKERS: usize = 3;
 const METADATA: &str = "__cluster_metadata";
 const ELECTION_NOT_NEEDED: i64 = 84;
-const PROPERTIES: [(&str, &str); 18] = [
+pub(super) const PROPERTIES: [(&str, &str); 18] = [
     ("min.insync.replicas", "2"),
     ("default.replication.factor", "3"),
     ("offsets.topic.replication.factor", "3"),
@@ -118,7 +119,7 @@ impl ReplicatedCluster {
         Ok(cluster)
     }
 
-    /// Starts three controllers and three brokers.
+    /// Starts three controllers and three brokers, with an authorizer.
     pub(super) fn dedicated(directory: &Path, implementations: Implementation) -> Result<Self> {
         let ports = free_ports::<{ 2 * BROKERS }>()?;
         let nodes = (1..).zip(ports).map(|(id, port)| {
@@ -126,14 +127,18 @@ impl ReplicatedCluster {
             let role = if is_controller { Role::Controller } else { Role::Broker };
             Member::new(implementations, role, id, port, directory)
         });
-        Self::start(nodes.collect(), &[])
+        Self::start(nodes.collect(), &ANONYMOUS_AUTHORIZATION)
     }
 
     /// Formats and starts `nodes`, with `extra` in addition to the common properties.
     pub(super) fn start(nodes: Vec<Member>, extra: &[(&str, &str)]) -> Result<Self> {
         let properties = [&PROPERTIES, extra].concat();
         let controllers: Vec<&Member> = nodes.iter().filter(|node| node.role != Role::Broker).collect();
-        let quorum = Quorum::dynamic(&controllers, controllers.len());
+        let quorum = if apache_kafka::has_dynamic_quorum() {
+            Quorum::dynamic(&controllers, controllers.len())
+        } else {
+            Quorum::with_static_voters(&controllers)
+        };
         thread::scope(|scope| {
             let formats: Vec<_> = nodes
                 .iter()
@@ -347,7 +352,7 @@ impl ReplicatedCluster {
     /// Returns the metadata partition of a DescribeQuorum response.
     pub(super) fn quorum(&self) -> Result<Value> {
         let request = json!({"topics": [{"topicName": METADATA, "partitions": [{"partitionIndex": 0}]}]});
-        let response = self.running()?.connect()?.call_json("DescribeQuorum", 2, &request)?;
+        let response = self.running()?.connect()?.call_json("DescribeQuorum", 1, &request)?;
         Ok(response["topics"][0]["partitions"][0].clone())
     }
 
