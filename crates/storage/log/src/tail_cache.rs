@@ -10,14 +10,17 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use klamm_io::sharding::Striped;
 
 /// The memory limit that the tails of all logs share.
 #[derive(Debug)]
 pub struct TailCache {
     bytes_max: usize,
     bytes: AtomicUsize,
+    hits: Striped<AtomicU64>,
     /// The tails that store batches. This lock is never held together with a tail's lock.
     enabled: Mutex<Vec<Weak<SegmentTail>>>,
 }
@@ -45,6 +48,7 @@ impl TailCache {
         Self {
             bytes_max,
             bytes: AtomicUsize::new(0),
+            hits: Striped::default(),
             enabled: Mutex::default(),
         }
     }
@@ -56,6 +60,11 @@ impl TailCache {
 
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
+    }
+
+    /// Returns the number of reads that were served from memory.
+    pub fn hit_count(&self) -> u64 {
+        self.hits.iter().map(|hits| hits.load(Ordering::Relaxed)).sum()
     }
 
     /// Frees the buffers that no client has read since the last call, and shrinks the others. Takes no log's lock.
@@ -143,6 +152,7 @@ impl SegmentTail {
         let (front, back) = buffer.bytes.as_slices();
         out.extend_from_slice(&front[from.min(front.len())..to.min(front.len())]);
         out.extend_from_slice(&back[from.saturating_sub(front.len())..to.saturating_sub(front.len())]);
+        self.cache.hits.local().fetch_add(1, Ordering::Relaxed);
         true
     }
 
@@ -226,6 +236,8 @@ mod tests {
         assert!(!is_hit(&tail, 0..100));
         append(&tail, 100..200);
         assert!(is_hit(&tail, 100..200));
+        assert!(!is_hit(&tail, 0..200));
+        assert_eq!(cache.hit_count(), 1);
         cache.release_unused();
         assert_eq!(cache.size_bytes(), 128);
         cache.release_unused();

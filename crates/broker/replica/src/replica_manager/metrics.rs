@@ -49,6 +49,7 @@ impl Collect for ReplicaManager {
         for (metric, count) in [
             (&SCRUBBED, self.maintenance.scrubber.checked_bytes()),
             (&WRITTEN_BACK, self.maintenance.writeback.written_bytes()),
+            (&TAIL_CACHE_HITS, self.context.tail_cache().hit_count()),
             (&REPAIRED, self.maintenance.scrubber.repaired_count()),
             (&INVARIANT_VIOLATIONS, self.failures.invariant_violations()),
         ] {
@@ -313,6 +314,7 @@ metrics! {
         "Brokers that this leader keeps out of its ISRs because they repeatedly delay commits";
     TAIL_CACHE "klamm_log_tail_cache_bytes" None, "Memory that caches recent small batches";
     TAIL_CACHE_MAX "klamm_log_tail_cache_max_bytes" None, "Maximum memory for caching recent small batches";
+    TAIL_CACHE_HITS "klamm_log_tail_cache_hits_total" None, "Partition reads that the cache of recent small batches served";
     OPEN_FILES "klamm_log_open_files" None, "Number of open log files";
     OPEN_FILES_MAX "klamm_log_open_files_max" None, "Maximum number of log files that are kept open";
 }
