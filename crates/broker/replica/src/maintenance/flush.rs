@@ -226,7 +226,7 @@ impl Flusher {
         // The pool logs a failure to start a thread.
         let _ = threads.grow(share * directories.len());
         for directory in directories {
-            directory.disk_guard().sync_limit().set(share);
+            directory.disk_guard().sync_limit().raise_to(share);
         }
     }
 

@@ -470,6 +470,8 @@ impl ReplicaManager {
         progress.settings_version += 1;
         self.context.store_config(config);
         self.maintenance.cleaner.reconfigure();
+        // The new configuration may have enlarged the disk pool.
+        self.maintenance.flusher.limit_syncs(self.directories.all());
         self.configure_all(&self.table.all(), image);
     }
 
