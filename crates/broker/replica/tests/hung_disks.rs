@@ -355,7 +355,7 @@ fn requests_do_not_wait_for_the_lock_of_a_hung_partition() {
         let retrying = thread::spawn(move || append(&partition));
         wait_until(|| retrying.is_finished()).await;
         assert!(matches!(retrying.join().unwrap(), Err(PartitionError::Stalled)));
-        assert!(hung.is_disk_hung() && !hung.is_cold(Offset::ZERO) && hung.batch_check().is_err());
+        assert!(hung.is_disk_hung() && !hung.is_cold(Offset::ZERO, Isolation::Replica) && hung.batch_check().is_err());
         assert!(matches!(hung.commit_of(Offset::ZERO, LeaderEpoch(0)), Commit::Lost(_)));
         assert_eq!(hung.directory_id(), directory_id(1));
         assert!(matches!(hung.wait_for_size_and_lag(), Err(PartitionError::Stalled)));

@@ -193,7 +193,7 @@ impl LeaderPartition {
                     },
                 ),
             };
-            if self.log.is_cold(from) {
+            if self.log.is_cold(from, limits.isolation) {
                 return Ok(AcquireOutcome::Cold(from, limits));
             }
             let read = match BatchesRead::find(&self.log, from, limits) {
@@ -370,7 +370,7 @@ impl LeaderPartition {
             Stage::Closed(_) => return usize::MAX,
             Stage::Open(_) | Stage::Loading => return 0,
         };
-        if self.log.is_cold(from) {
+        if self.log.is_cold(from, isolation) {
             return usize::MAX;
         }
         self.log.visible_bytes(from, bytes, isolation)

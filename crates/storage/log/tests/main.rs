@@ -16,6 +16,7 @@ mod old_formats;
 mod page_cache;
 mod partition;
 mod producers;
+mod read_limits;
 mod removals;
 mod rolling;
 mod scrubbing;

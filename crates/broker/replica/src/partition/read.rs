@@ -99,8 +99,8 @@ impl Partition {
 
     /// Returns whether a read at `offset` searches segments whose indexes and batch headers may have to be
     /// loaded from disk or even rebuilt.
-    pub fn is_cold(&self, offset: Offset) -> bool {
-        self.inspect_unless_hung(|log| log.reader().is_cold(offset)) == Some(true)
+    pub fn is_cold(&self, offset: Offset, isolation: Isolation) -> bool {
+        self.inspect_unless_hung(|log| log.reader().is_read_cold(offset, isolation.upper_limit())) == Some(true)
     }
 
     /// Like [`Self::is_cold`], for a sequential reader: a sealed segment counts as cold only until its first search.
@@ -139,11 +139,7 @@ impl Partition {
 
     fn read_locked(&self, state: StateGuard<'_>, request: ReadRequest) -> Result<Read, PartitionError> {
         let log = state.log()?;
-        let upper = match request.isolation {
-            Isolation::ReadUncommitted => FetchIsolation::HighWatermark,
-            Isolation::ReadCommitted => FetchIsolation::LastStable,
-            Isolation::Replica => FetchIsolation::LogEnd,
-        };
+        let upper = request.isolation.upper_limit();
         if let Some(diverging) = diverging(log, &request)? {
             return Ok(Read {
                 diverging: Some(diverging),
@@ -279,6 +275,16 @@ pub(super) fn diverging(log: &PartitionLog, request: &ReadRequest) -> Result<Opt
     let known = log.end_offset_for_epoch(epoch).ok_or(unknown)?;
     let diverges = known.epoch < epoch || known.end_offset < request.offset;
     Ok(diverges.then_some(known))
+}
+
+impl Isolation {
+    fn upper_limit(self) -> FetchIsolation {
+        match self {
+            Self::ReadUncommitted => FetchIsolation::HighWatermark,
+            Self::ReadCommitted => FetchIsolation::LastStable,
+            Self::Replica => FetchIsolation::LogEnd,
+        }
+    }
 }
 
 impl Read {

@@ -101,16 +101,16 @@ impl ReadSearch {
     fn search(&self) -> Result<Option<ReadInfo>> {
         let end_segment = self.end.segment_index;
         for (index, segment) in self.segments.iter().enumerate().take(end_segment + 1).skip(self.first) {
-            let end = if index == end_segment {
-                self.end.position
-            } else {
-                segment.size()
-            };
             let next = self.segments.get(index + 1);
             let next = next.map_or(self.next_offset, |next| next.base_offset());
             // The segment may have no batch at or after the offset, because compaction can remove the end of a segment.
             let Some(found) = segment.locate(&self.dir, self.request.from)? else {
                 continue;
+            };
+            let end = if index == end_segment {
+                self.locate_end(segment)?
+            } else {
+                segment.size()
             };
             let (mut info, region_end) = region_from(&self.dir, segment, found, &self.request, end, next)?;
             if let Some(active) = &self.aborted {
@@ -120,6 +120,15 @@ impl ReadSearch {
             return Ok(Some(info));
         }
         Ok(None)
+    }
+
+    /// Returns the position of the read limit in the segment that contains it.
+    fn locate_end(&self, segment: &Segment) -> Result<u32> {
+        if let Some(position) = self.end.position {
+            return Ok(position);
+        }
+        let found = segment.locate(&self.dir, self.end.offset)?;
+        Ok(found.map_or(segment.size(), |found| found.position))
     }
 
     pub fn next_offset(&self) -> Offset {
@@ -186,9 +195,7 @@ impl LogReader<'_> {
         if from >= upper_offset {
             return Ok(ReadStart::Found(ReadInfo::default()));
         }
-        let end = self
-            .segments
-            .upper_position(self.dir, upper_offset, self.log_end_offset)?;
+        let end = self.segments.upper_position(upper_offset, self.log_end_offset);
         let is_committed = upper == FetchIsolation::LastStable;
         let request = ReadRequest {
             from,
@@ -228,8 +235,9 @@ impl LogReader<'_> {
                 aborted: aborted()?,
             }));
         };
-        let (mut info, region_end) =
-            region_from(self.dir, &self.segments.active, found, &request, end.position, log_end)?;
+        // All batches after a recent batch are recent too, so a limit without a position is past the last batch.
+        let end = end.position.unwrap_or(self.segments.active.size());
+        let (mut info, region_end) = region_from(self.dir, &self.segments.active, found, &request, end, log_end)?;
         if let Some(region) = info
             .region
             .as_mut()
@@ -243,6 +251,14 @@ impl LogReader<'_> {
             info.aborted = self.collect_aborted_txns(from, upper)?;
         }
         Ok(ReadStart::Found(info))
+    }
+
+    /// Returns whether a read may block on the disk while it locates its start or its upper limit.
+    pub fn is_read_cold(&self, from: Offset, upper: FetchIsolation) -> bool {
+        let upper = self.upper_offset(upper);
+        // A read locates its upper limit only in the segment that it returns.
+        let is_active = from >= self.segments.active_base_offset();
+        from < upper && (self.is_cold(from) || (is_active && self.is_cold_in_active_segment(upper)))
     }
 
     /// Returns whether locating this offset may block on the disk. The last sealed segment counts as cached

@@ -4,7 +4,7 @@
 //! The caller creates, renames and removes the segments' files.
 
 use std::ops::Range;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock};
 
 use klamm_types::Offset;
 
@@ -31,19 +31,16 @@ pub struct LogSegments {
     segment_swaps: u64,
     /// The transaction index checksums as stored on disk.
     transaction_checksums: LazyBox<TransactionChecksums>,
-    /// The most recently used upper read limit and its file position, cached to avoid repeating the index lookup.
-    upper_position: OnceLock<Box<CachedPosition>>,
 }
 
 /// The exclusive limit of a read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UpperPosition {
+    pub(super) offset: Offset,
     pub(super) segment_index: usize,
-    pub(super) position: u32,
+    /// The position of the batch that contains `offset`, or `None` if finding it needs a search of the segment.
+    pub(super) position: Option<u32>,
 }
-
-/// The position of the offset that last bounded a read.
-type CachedPosition = std::sync::Mutex<Option<(Offset, UpperPosition)>>;
 
 impl LogSegments {
     /// Creates the segments of a log that has no files yet, without allocating.
@@ -54,7 +51,6 @@ impl LogSegments {
             truncations: 0,
             segment_swaps: 0,
             transaction_checksums: LazyBox::default(),
-            upper_position: OnceLock::new(),
         }
     }
 
@@ -193,7 +189,6 @@ impl LogSegments {
     pub(super) fn push(&mut self, next: ActiveSegment) {
         let sealed = std::mem::replace(&mut *self.active, next).into_sealed();
         Arc::make_mut(&mut self.sealed).push(Arc::new(sealed));
-        self.invalidate_upper_position();
     }
 
     /// Replaces a range of sealed segments with one segment. The active segment is never replaced.
@@ -202,12 +197,10 @@ impl LogSegments {
             Arc::make_mut(&mut self.sealed).splice(range, [Arc::new(segment)]);
         }
         self.segment_swaps += 1;
-        self.invalidate_upper_position();
     }
 
     /// Removes the oldest `count` sealed segments and returns their base offsets.
     pub(super) fn remove_first(&mut self, count: usize) -> Vec<Offset> {
-        self.invalidate_upper_position();
         let removed = Arc::make_mut(&mut self.sealed).drain(..count);
         removed.map(|sealed| sealed.base_offset()).collect()
     }
@@ -216,7 +209,6 @@ impl LogSegments {
     pub(super) fn replace_from(&mut self, index: usize, active: ActiveSegment) {
         *self.active = active;
         Arc::make_mut(&mut self.sealed).truncate(index);
-        self.invalidate_upper_position();
     }
 
     /// Removes the segments from `index` on, and activates the preceding one. Valid only while the log is being opened.
@@ -246,50 +238,21 @@ impl LogSegments {
         }
     }
 
-    /// Returns the location of the batch that contains the read limit `upper`.
-    pub(super) fn upper_position(
-        &self,
-        dir: &PartitionDir,
-        upper: Offset,
-        log_end_offset: Offset,
-    ) -> Result<UpperPosition> {
-        let log_end = UpperPosition {
-            segment_index: self.sealed.len(),
-            position: self.active.size(),
+    /// Locates the read limit `upper` as far as possible without reading a file.
+    pub(super) fn upper_position(&self, upper: Offset, log_end_offset: Offset) -> UpperPosition {
+        let position = if upper >= log_end_offset {
+            Some(self.active.size())
+        } else {
+            self.active.locate_recent(upper).map(|found| found.position)
         };
-        if upper >= log_end_offset {
-            return Ok(log_end);
-        }
-        if let Some(found) = self.active.locate_recent(upper) {
-            return Ok(UpperPosition {
-                position: found.position,
-                ..log_end
-            });
-        }
-        let cached = self.upper_position.get_or_init(Box::default);
-        let mut cached = cached.lock().unwrap_or_else(|e| e.into_inner());
-        if let Some((_, position)) = cached.filter(|(offset, _)| *offset == upper) {
-            return Ok(position);
-        }
-        let index = self.first_index_from(upper);
-        let Some(segment) = self.get(index) else {
-            return Ok(log_end);
+        let segment_index = match position {
+            Some(_) => self.sealed.len(),
+            None => self.first_index_from(upper),
         };
-        let position = match segment.locate(dir, upper)? {
-            Some(found) => found.position,
-            None => segment.size(),
-        };
-        let position = UpperPosition {
-            segment_index: index,
+        UpperPosition {
+            offset: upper,
+            segment_index,
             position,
-        };
-        *cached = Some((upper, position));
-        Ok(position)
-    }
-
-    pub(super) fn invalidate_upper_position(&mut self) {
-        if let Some(Ok(cached)) = self.upper_position.get_mut().map(|cached| cached.get_mut()) {
-            *cached = None;
         }
     }
 

@@ -263,7 +263,6 @@ impl RemoteState {
         log.flush_state.sync_dir(&log.dir)?;
         log.flush_state.reset_recovery_point(offset);
         (log.log_end_offset, log.high_watermark, log.uploaded_end) = (offset, offset, offset);
-        log.segments.invalidate_upper_position();
         log.restore_producers(offset)
     }
 }

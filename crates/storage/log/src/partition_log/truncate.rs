@@ -60,7 +60,6 @@ impl PartitionLog {
             self.deletions
                 .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)?;
         }
-        self.segments.invalidate_upper_position();
         self.segments
             .active
             .truncate_to(&self.dir, offset, self.dir.env.clock.wall())?;
@@ -103,7 +102,6 @@ impl PartitionLog {
         // the old segments are deleted, because startup would otherwise load the old and new segments as one log.
         let next = ActiveSegment::create_temporary(&self.dir, offset, self.dir.segment_options(&self.config))?;
         let removed: Vec<Offset> = self.segments.iter().map(Segment::base_offset).collect();
-        self.segments.invalidate_upper_position();
         self.deletions
             .delete_segments(&self.dir, &removed, &mut self.snapshots, &self.config)?;
         let renamed = next.rename_to_final(&self.dir);

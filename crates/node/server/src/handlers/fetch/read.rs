@@ -198,7 +198,7 @@ impl Fetch<Unstarted> {
             if self.options.is_follower() {
                 partition.is_unsearched(read.offset)
             } else {
-                partition.is_cold(read.offset)
+                partition.is_cold(read.offset, read.isolation)
             }
         })
     }
