@@ -257,12 +257,36 @@ impl Fetch {
             let Some(ready) = subscriber.take_ready() else { return };
             session.broker.metrics.fetch_visits.add(ready.len() as u64);
             for partition in ready {
+                if let Some((cold, request)) = self.find_cold_read(&partition, &indexes) {
+                    // This read only fills the page cache. The one below reports any error.
+                    let load = move || drop(cold.read_unless_hung(request));
+                    Box::pin(session.broker.io.disk_threads.read_cold(load)).await;
+                }
                 self.read_ready(subscriber, partition, &mut indexes);
             }
             if is_expired || self.reading.is_enough() {
                 return;
             }
         }
+    }
+
+    /// Returns the read of a changed partition if it may block on disk. The end of a long transaction exposes old records
+    /// to a `read_committed` consumer, whereas other readers wait for new records.
+    fn find_cold_read(&self, ready: &ReadyPartition, indexes: &BTreeMap<Slot, usize>) -> Option<LocalRead> {
+        if self.options.isolation != Isolation::ReadCommitted {
+            return None;
+        }
+        let (partition, request) = match ready {
+            ReadyPartition::Active(slot) => {
+                let index = *indexes.get(slot)?;
+                (self.reading.partition(index), &self.visits[index].request)
+            }
+            ReadyPartition::WasIdle(_, request, partition) => (partition, request),
+        };
+        let read = self.options.read_request(request);
+        partition
+            .is_cold(read.offset, read.isolation)
+            .then(|| (partition.clone(), read))
     }
 
     /// Renews the subscription to a partition that has changed, and reads the partition. `indexes` maps session slots to
