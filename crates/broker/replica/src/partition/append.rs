@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use klamm_io::DiskThreads;
-use klamm_log::{AppendInfo, AppendOrigin, BatchValidator, LeaderAppend, LogError, PerBatch, VerificationGuard};
+use klamm_log::{
+    AppendInfo, AppendOrigin, BatchValidator, LeaderAppend, LogError, PartitionLog, PerBatch, VerificationGuard,
+};
 use klamm_records::validate::CheckedBatch;
-use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::{Partition, PartitionError, State, StateGuard, check_not_stalled};
 use crate::disk_guard::Writer;
@@ -174,7 +176,7 @@ impl Partition {
         batches: &mut [Submission<'_>],
         append: Append,
     ) -> Result<AppendResults, PartitionError> {
-        // Coordinators append on request threads, and cannot postpone a write that rolls the log.
+        // Coordinators and marker writers cannot postpone a write if `growth_may_sync` failed to predict its sync.
         let results = DiskThreads::allow_inline_sync(|| self.append_batches(batches, append, true))?;
         Ok(results.expect("an append that may sync is never postponed"))
     }
@@ -194,12 +196,32 @@ impl Partition {
     pub fn sync_and_append(&self, batch: Submission<'_>, append: Append) -> Result<AppendResult, PartitionError> {
         let _files = self.disk_work.hold_files();
         let headers = batch.checked.iter().flatten().map(|checked| *checked.header());
-        let plan = self.with_log(|log| log.append_may_sync(headers).then(|| log.start_roll_flush()));
+        self.sync_for_roll(|log| log.append_may_sync(headers))?;
+        self.append_one(batch, append)
+    }
+
+    /// Returns whether appending `count` batches of at most `bytes` together, with the timestamp `now`, may need a sync.
+    pub fn growth_may_sync(&self, count: usize, bytes: usize, now: Timestamp) -> bool {
+        self.inspect_unless_hung(|log| log.growth_may_sync(count, bytes, now)) == Some(true)
+    }
+
+    /// Runs the syncs that [`Self::growth_may_sync`] predicts, without the partition lock. Blocks, so it is only for disk
+    /// threads.
+    pub fn sync_for_growth(&self, count: usize, bytes: usize, now: Timestamp) {
+        let _files = self.disk_work.hold_files();
+        if let Err(error) = self.sync_for_roll(|log| log.growth_may_sync(count, bytes, now)) {
+            self.report(error);
+        }
+    }
+
+    /// Runs the syncs of the next segment roll if `is_needed`. The caller must hold the partition's files.
+    fn sync_for_roll(&self, is_needed: impl FnOnce(&PartitionLog) -> bool) -> Result<(), LogError> {
+        let plan = self.with_log(|log| is_needed(log).then(|| log.start_roll_flush()));
         if let Some(plan) = plan.flatten().transpose()? {
             let outcome = self.disk().latency().track_sync(|| plan.run());
             self.with_log(|log| log.finish_flush(&plan, outcome)).transpose()?;
         }
-        self.append_one(batch, append)
+        Ok(())
     }
 
     /// Locks the state if the role, the ISR and the disk allow an append.

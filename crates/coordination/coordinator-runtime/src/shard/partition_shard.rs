@@ -159,8 +159,11 @@ impl<M: ShardMachine> PartitionShard<M> {
         Some(self.not_before.map_or(deadline, |at| at.max(deadline)))
     }
 
+    /// Returns whether a call needs much CPU time, or may cause a segment roll that syncs.
     pub(super) fn is_expensive(&self, now: Now, call: &M::Call) -> bool {
-        self.machine.is_expensive(now.wall, call)
+        // A call may append two batches: the open one and its own.
+        let bytes = self.batch.size_bytes() + CALL_BYTES_ESTIMATE;
+        self.machine.is_expensive(now.wall, call) || self.partition.growth_may_sync(2, bytes, now.system)
     }
 
     /// Handles a call. Its records stay in the open batch until [`Self::append`].
@@ -588,3 +591,5 @@ const APPEND: Append = Append {
 };
 /// The backoff for the machine's timers after a failed append.
 const RETRY_MS: i64 = 100;
+/// The assumed size of a call's records, which are not known before the call runs.
+const CALL_BYTES_ESTIMATE: usize = 64 << 10;

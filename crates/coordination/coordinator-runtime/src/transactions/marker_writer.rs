@@ -77,11 +77,43 @@ impl MarkerWriter {
         let mut order: Vec<usize> = (0..markers.len()).collect();
         // The sort is stable, so the markers for one partition keep their order.
         order.sort_by(|a, b| key(&markers[*a]).cmp(&key(&markers[*b])));
+        let rolling = self.find_rolling(markers, &order);
+        if !rolling.is_empty() {
+            // After a timeout, the appends run the remaining syncs themselves.
+            let _ = time::timeout(ROLL_SYNC_TIMEOUT, self.sync_for_rolls(rolling)).await;
+        }
         for run in order.chunk_by(|a, b| key(&markers[*a]) == key(&markers[*b])) {
             let run_markers: Vec<&Marker> = run.iter().map(|index| &markers[*index]).collect();
             written.extend(run.iter().copied().zip(self.append(&run_markers)));
         }
         self.await_commit(written).await
+    }
+
+    /// Returns the partitions whose markers may cause a segment roll that syncs, each with its number of markers. `order`
+    /// has the indexes of the markers, sorted by partition.
+    fn find_rolling(&self, markers: &[Marker], order: &[usize]) -> Vec<(Arc<Partition>, usize)> {
+        let now = self.io.clock.wall();
+        let mut rolling = Vec::new();
+        for run in order.chunk_by(|a, b| markers[*a].partition == markers[*b].partition) {
+            let name = &markers[run[0]].partition;
+            if *name.topic != *GROUP_METADATA_TOPIC
+                && let Some(partition) = self.replicas.partition_by_name(&name.topic, name.partition)
+                && partition.growth_may_sync(run.len(), run.len() * MARKER_BYTES, now)
+            {
+                rolling.push((partition, run.len()));
+            }
+        }
+        rolling
+    }
+
+    /// Runs the syncs of the segment rolls on disk threads, so that the appends do not block the calling thread.
+    async fn sync_for_rolls(&self, rolling: Vec<(Arc<Partition>, usize)>) {
+        for (partition, count) in rolling {
+            let limit = partition.sync_limit();
+            let now = self.io.clock.wall();
+            let sync = move || partition.sync_for_growth(count, count * MARKER_BYTES, now);
+            limit.run(&self.io.disk_threads, sync).await;
+        }
     }
 
     /// Appends markers that all have the same partition and transaction version.
@@ -215,3 +247,9 @@ impl MarkerError {
 fn key(marker: &Marker) -> (&TopicPartition, i16) {
     (&marker.partition, marker.transaction_version)
 }
+
+/// The size of a batch with one marker.
+const MARKER_BYTES: usize = 78;
+/// The longest time for which markers wait for disk threads. It is far below the request timeout, because a marker that is
+/// appended after its own retry could end the producer's next transaction.
+const ROLL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);

@@ -243,13 +243,26 @@ impl PartitionLog {
                 && newest.0.saturating_sub(oldest.0)
                     <= config.roll_ms().saturating_sub(config.segment_jitter_ms).max(0)
                 && (oldest.0 >= 0 || !is_empty));
-        if !fit_one_segment || self.epochs.delays_next_append() {
+        !fit_one_segment || self.batches_may_sync(count, bytes, end, newest)
+    }
+
+    /// Like [`Self::append_may_sync`], for `count` batches that are not built yet. They have at most `bytes` together, and
+    /// the timestamp `now`.
+    pub fn growth_may_sync(&self, count: usize, bytes: usize, now: Timestamp) -> bool {
+        // The size is an upper bound on the number of records.
+        self.batches_may_sync(count, bytes, self.log_end_offset + bytes as i64, now)
+    }
+
+    /// Returns whether appending batches up to the offset `end` may sync, provided that they cause at most one roll.
+    fn batches_may_sync(&self, count: usize, bytes: usize, end: Offset, newest: Timestamp) -> bool {
+        if self.epochs.delays_next_append() {
             return true;
         }
+        let config = &self.config;
         let roll_may_sync = self.flush_state.roll_syncs_segment(self.log_end_offset, end, config)
             || !self.flush_state.is_dir_synced()
             || self.needs_topic_id_sync();
-        if is_empty || !roll_may_sync {
+        if self.segments.active.size() == 0 || !roll_may_sync {
             return false;
         }
         // An error counts as a roll, and the append then reports it.

@@ -3,6 +3,7 @@
 //! Long because each guarantee has a small scenario of its own.
 
 mod fixture;
+mod rolling;
 mod stress;
 mod sum_machine;
 mod transactions;
