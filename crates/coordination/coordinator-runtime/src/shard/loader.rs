@@ -30,7 +30,10 @@ struct Chunk<R> {
     next_offset: Offset,
     /// The high watermark when the chunk was read.
     high_watermark: Offset,
+    /// The size of the complete batches.
     size_bytes: usize,
+    /// Whether the read stopped at its size limit.
+    is_full: bool,
     blocks_rollback: bool,
 }
 
@@ -63,7 +66,7 @@ impl LoadError {
     }
 }
 
-/// A machine that has replayed a whole log.
+/// A machine that has replayed a log up to `end`.
 pub(super) struct LoadedMachine<M> {
     pub(super) machine: M,
     pub(super) end: Offset,
@@ -78,43 +81,50 @@ pub(super) struct LoadedMachine<M> {
 pub(super) async fn load<M: ShardMachine>(
     io: &Io,
     partition: Arc<Partition>,
-    mut machine: M,
-    chunk_bytes_max: u32,
+    machine: M,
+    step_bytes_max: u32,
 ) -> Result<LoadedMachine<M>, LoadError> {
-    let mut from = partition.log_start_offset().ok_or(PartitionError::Offline)?;
-    let (mut records_count, mut size_bytes, mut blocks_rollback) = (0, 0, false);
+    let start = partition.log_start_offset().ok_or(PartitionError::Offline)?;
+    let mut loaded = LoadedMachine {
+        machine,
+        end: start,
+        high_watermark: start,
+        records_count: 0,
+        size_bytes: 0,
+        blocks_rollback: false,
+    };
     loop {
+        let from = loaded.end;
         let replica = partition.clone();
-        let step = move || {
-            let chunk = read::<M>(&replica, from, chunk_bytes_max)?;
-            let read = (
-                chunk.next_offset,
-                chunk.high_watermark,
-                chunk.records.len(),
-                chunk.size_bytes,
-                chunk.blocks_rollback,
-            );
-            replay(&mut machine, chunk);
-            Ok::<_, LoadError>((machine, read))
-        };
-        let (replayed, (next_offset, high_watermark, count, bytes, blocks)) = io.disk_threads.run(step).await?;
-        machine = replayed;
-        records_count += count;
-        size_bytes += bytes;
-        blocks_rollback |= blocks;
-        if next_offset == from {
+        let step = move || load_step(&replica, loaded, step_bytes_max);
+        loaded = io.disk_threads.run(step).await?;
+        if loaded.end == from {
             // Use the log end offset, because compaction may have removed the last records of the log.
-            let end = partition.log_end_offset().ok_or(PartitionError::Offline)?;
-            return Ok(LoadedMachine {
-                machine,
-                end,
-                high_watermark,
-                records_count,
-                size_bytes,
-                blocks_rollback,
-            });
+            loaded.end = partition.log_end_offset().ok_or(PartitionError::Offline)?;
+            return Ok(loaded);
         }
-        from = next_offset;
+    }
+}
+
+/// Replays chunks until it has read `bytes_max` or reached the end of a segment.
+fn load_step<M: ShardMachine>(
+    partition: &Partition,
+    mut loaded: LoadedMachine<M>,
+    bytes_max: u32,
+) -> Result<LoadedMachine<M>, LoadError> {
+    let size_before = loaded.size_bytes;
+    loop {
+        let chunk = read::<M>(partition, loaded.end, bytes_max.min(CHUNK_BYTES_MAX))?;
+        let has_more = chunk.is_full && chunk.next_offset > loaded.end;
+        loaded.end = chunk.next_offset;
+        loaded.high_watermark = chunk.high_watermark;
+        loaded.records_count += chunk.records.len();
+        loaded.size_bytes += chunk.size_bytes;
+        loaded.blocks_rollback |= chunk.blocks_rollback;
+        replay(&mut loaded.machine, chunk);
+        if !has_more || loaded.size_bytes - size_before >= bytes_max as usize {
+            return Ok(loaded);
+        }
     }
 }
 
@@ -132,7 +142,8 @@ fn read<M: ShardMachine>(partition: &Partition, from: Offset, max_bytes: u32) ->
         records: Vec::new(),
         next_offset: from,
         high_watermark: read.high_watermark,
-        size_bytes: read.size_bytes(),
+        size_bytes: 0,
+        is_full: read.size_bytes() >= max_bytes as usize,
         blocks_rollback: false,
     };
     let Some(region) = read.region else {
@@ -152,6 +163,7 @@ fn read<M: ShardMachine>(partition: &Partition, from: Offset, max_bytes: u32) ->
             push_records::<M>(&batch, &mut chunk)?
         }
         chunk.next_offset = batch.next_offset();
+        chunk.size_bytes += batch.size_bytes();
     }
     Ok(chunk)
 }
@@ -203,3 +215,7 @@ fn push_markers<M: ShardMachine>(batch: &Batch<'_>, entries: &mut Vec<LogEntry<M
     }
     Ok(())
 }
+
+/// The size limit of a chunk, unless its first batch is larger. The decoded records and their undo entries need several
+/// times as much memory, on each disk thread that loads a partition.
+const CHUNK_BYTES_MAX: u32 = 256 << 10;

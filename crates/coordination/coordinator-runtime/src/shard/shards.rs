@@ -35,7 +35,7 @@ pub struct ShardsConfig {
     pub compression: Compression,
     /// How long a call waits for its records to be committed.
     pub commit_timeout: Duration,
-    /// The maximum number of bytes that a load reads from the log at a time.
+    /// The number of bytes after which a load releases its disk thread to other jobs.
     pub load_bytes_max: u32,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{SimDisk, SimHost, Simulation};
-use klamm_io::{Monotonic, time};
+use klamm_io::{Io, Monotonic, time};
 use klamm_lifecycle::BrokerSession;
 use klamm_log::{AppendOrigin, LogDir, VerificationGuard};
 use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage};
@@ -206,6 +206,10 @@ impl Fixture {
         Batches::new(&bytes)
             .map(|batch| batch.unwrap().records_count())
             .collect()
+    }
+
+    pub(super) fn io(&self) -> Io {
+        self.host.io()
     }
 
     pub(super) fn disk(&self) -> &SimDisk {

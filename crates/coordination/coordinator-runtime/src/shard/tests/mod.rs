@@ -21,8 +21,9 @@ use klamm_replica::PartitionError;
 use klamm_types::{PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use self::fixture::{Fixture, NODE, OTHER, election, topic};
-use self::sum_machine::{Call, Response};
+use self::sum_machine::{Call, Response, SumMachine};
 use super::ShardError;
+use super::loader::load;
 
 fn is_not_coordinator(result: Result<Response, ShardError>) -> bool {
     matches!(result, Err(ShardError::NotCoordinator | ShardError::MayBeReplaced))
@@ -38,6 +39,23 @@ fn a_new_shard_replays_the_acknowledged_records() {
         fixture.restart_shards().await;
         assert_eq!((fixture.sum("a").await, fixture.sum("b").await), (7, 1));
         assert_eq!(fixture.call(Call::Add("a", 1)).await.unwrap(), Response::Sum(8));
+    });
+}
+
+#[test]
+fn a_load_replays_each_batch_once_with_any_buffer_size() {
+    sim::run(1, |simulation| async move {
+        let fixture = Fixture::with_leader(&simulation).await;
+        for bytes in [100_000, 100_000, 100_000, 400_000, 10, 200_000, 100_000] {
+            fixture.call(Call::AddLarge("a", 1, bytes)).await.unwrap();
+        }
+        let io = fixture.io();
+        for bytes_max in [1, 150_000, 500_000, u32::MAX] {
+            let loading = load(&io, fixture.partition(), SumMachine::default(), bytes_max);
+            let loaded = loading.await.unwrap();
+            assert_eq!((loaded.records_count, loaded.end.0), (7, 7), "{bytes_max}");
+            assert_eq!(loaded.size_bytes / 10_000, 100, "{bytes_max}");
+        }
     });
 }
 
