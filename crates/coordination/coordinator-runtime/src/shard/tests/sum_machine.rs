@@ -262,8 +262,9 @@ impl ShardMachine for SumMachine {
     }
 
     fn encode_value(record: &Sum, e: &mut Encoder) -> Result<bool, EncodeError> {
-        let width = record.padding;
-        e.raw(format!("{:<width$}", record.sum).as_bytes());
+        let mut value = record.sum.to_string().into_bytes();
+        value.resize(value.len().max(record.padding), b' ');
+        e.raw(&value);
         Ok(true)
     }
 }
