@@ -16,15 +16,15 @@ trap 'rm -rf "$work"' EXIT
 root=$work/root
 
 # The programs and the libraries that they load. Their other dependencies are needed only by installation scripts, which do not run.
-packages=(base-files bash busybox ca-certificates coreutils netcat-openbsd procps
+packages=(base-files bash busybox ca-certificates coreutils libc-bin netcat-openbsd openssl procps tini
   gcc-12-base libbsd0 libc6 libcap2 libgcc-s1 libgcrypt20 libgpg-error0 liblz4-1 liblzma5 libmd0 libncursesw6 libproc2-0
-  libsystemd0 libtinfo6 libzstd1)
+  libssl3 libsystemd0 libtinfo6 libzstd1)
 applets='[ awk base64 basename cat chgrp chmod chown cmp cp cut date dd df diff dirname du echo egrep env expr false fgrep find
   grep gunzip gzip head hostname id less ln ls md5sum mkdir mkfifo mktemp more mv netstat nproc nslookup od paste printf pwd
   readlink realpath rm rmdir sed seq sha256sum sleep sort stat sync tail tar tee test touch tr true uname uniq vi wc wget
   which whoami xargs yes zcat'
 # These paths belong to the image's user and to group 0, so that an arbitrary user in that group can write them too.
-writable=(./etc/confluent ./etc/kafka ./home/appuser ./mnt/shared ./opt/kafka/config ./opt/kafka/logs ./var/lib/kafka)
+writable=(./etc/confluent ./etc/kafka ./home/appuser ./mnt/shared ./opt/kafka ./var/lib/kafka ./var/log/{confluent,kafka})
 
 install_debian_packages() {
   local name package members
@@ -35,9 +35,14 @@ install_debian_packages() {
     --include="${packages[*]} usr-is-merged" --extract-hook='cp "$1"/var/cache/apt/archives/*.deb "$PACKAGES"' bookworm "$work/download"
   for name in "${packages[@]}"; do
     package=$(echo "$work/packages/$name"_*.deb)
-    # BusyBox's `timeout` leaves an orphan, so every health check that uses it would add a zombie process to the container.
-    members=()
-    [ "$name" != coreutils ] || members=(./usr/bin/timeout ./usr/share/doc/coreutils/copyright)
+    case $name in
+      # BusyBox has no `printenv`. Its `timeout` leaves an orphan, which a custom entry point may never reap.
+      coreutils) members=(./usr/bin/{printenv,timeout} ./usr/share/doc/coreutils/copyright) ;;
+      libc-bin) members=(./usr/bin/getent ./usr/share/doc/libc-bin/copyright) ;;
+      openssl) members=(./etc/ssl ./usr/bin/openssl ./usr/lib/ssl ./usr/share/doc/openssl/copyright) ;;
+      tini) members=(./usr/bin/tini ./usr/share/doc/tini/copyright) ;;
+      *) members=() ;;
+    esac
     dpkg-deb --fsys-tarfile "$package" |
       tar --extract --keep-directory-symlink --no-same-owner --directory "$root" "${members[@]}"
     # Vulnerability scanners and the SBOM read the package database.
@@ -78,9 +83,18 @@ install_klamm() {
     ln -s "../../opt/kafka/bin/$name.sh" "$root/usr/bin/$name"
   done
   cp -r "$here/root/." "$root"
+  ln -s cub "$root/usr/bin/dub"
+  ln -s cub "$root/usr/bin/ub"
+  # Entry points for Kafka 3.x format these files without --standalone, so their quorum is static.
+  mkdir "$root/opt/kafka/config/kraft"
+  for name in broker controller server; do
+    sed -e '/^#/d' -e 's/^controller.quorum.bootstrap.servers=/controller.quorum.voters=1@/' \
+      "$root/opt/kafka/config/$name.properties" >"$root/opt/kafka/config/kraft/$name.properties"
+  done
+  ln -s ../../opt/kafka/config/kraft "$root/etc/kafka/kraft"
   (
     cd "$root"
-    mkdir -p "${writable[@]}" etc/kafka/secrets mnt/shared/config var/lib/kafka/data
+    mkdir -p "${writable[@]}" etc/kafka/secrets mnt/shared/config opt/kafka/logs var/lib/kafka/data
     chmod -R g+w "${writable[@]}"
   )
 }

@@ -9,5 +9,5 @@ ARG KLAMM_IMAGE=localhost/klamm:0.2.0
 FROM ${KLAMM_IMAGE} AS klamm
 
 FROM ${STRIMZI_IMAGE}
-COPY --from=klamm /opt/kafka/bin/klamm /usr/local/bin/klamm
+COPY --from=klamm --chown=0:0 --chmod=755 /opt/kafka/bin/klamm /usr/local/bin/klamm
 COPY --chmod=755 bin/ /opt/kafka/bin/

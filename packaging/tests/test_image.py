@@ -126,11 +126,18 @@ def test_the_usual_health_checks_and_tools_work(image: str) -> None:
         /opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server broker:29092
         kafka-cluster.sh cluster-id --bootstrap-server broker:29092
         cub kafka-ready -b broker:29092 1 10
+        ub kafka-ready 1 10 --bootstrap-servers=PLAINTEXT://broker:29092
+        ub wait broker 29092 10
+        dub ensure KAFKA_NODE_ID
+        getent hosts broker
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=broker -keyout key.pem -out certificate.pem
         klamm check /opt/kafka/config/server.properties
         grep -q 'BEGIN CERTIFICATE' /etc/ssl/certs/ca-certificates.crt"""
     )
     assert "found 1" in container.shell("cub kafka-ready -b broker:29092 2 1", check=False).stdout
     assert container.shell("cub zk-ready zookeeper:2181 1", check=False).returncode == 2
+    for failing in ["ub wait localhost 1 0", "ub ensure MISSING"]:
+        assert container.shell(failing, check=False).returncode == 1
     # Every program must find its libraries, and every link must name an applet that BusyBox has.
     broken = container.shell(
         """for program in /usr/bin/*; do
@@ -142,8 +149,29 @@ def test_the_usual_health_checks_and_tools_work(image: str) -> None:
         done"""
     )
     assert broken.stdout == ""
-    # The node is the container's first process and reaps no orphans, so a health check must not leave any.
-    assert container.shell("timeout 5 true; pgrep --parent 1 || true").stdout == ""
+    # A custom entry point may reap no orphans, so a health check must not leave any.
+    assert container.shell("timeout 5 true; ps --ppid 1 -o comm=").stdout == "klamm\n"
+
+
+@pytest.mark.parametrize("command", [DEFAULT_COMMAND, CONFLUENT_COMMAND])
+def test_orphaned_processes_are_reaped(image: str, command: str) -> None:
+    container = start(image, command=command)
+    container.wait_for_log()
+    assert container.shell("(sleep 0.1 &); sleep 1; ps --ppid 1 -o comm=").stdout == "klamm\n"
+
+
+@pytest.mark.parametrize("user", ["1000", "12345:0"])
+@pytest.mark.parametrize("directory", ["/opt/kafka", "/var/log/kafka"])
+def test_the_directories_of_the_other_images_are_writable(image: str, user: str, directory: str) -> None:
+    container = start(image, f"--user={user}", KAFKA_LOG_DIRS=f"{directory}/data")
+    container.wait_for_log()
+    container.shell(f"touch {directory}/testcontainers_start.sh")
+
+
+@pytest.mark.parametrize("file", ["/opt/kafka/config/kraft/server.properties", "/etc/kafka/kraft/server.properties"])
+def test_an_entry_point_for_kafka_3_formats_and_starts(image: str, file: str) -> None:
+    script = f"kafka-storage.sh format -t $(kafka-storage.sh random-uuid) -c {file}; exec kafka-server-start.sh {file}"
+    Container(image, "bash", "-ec", script).wait_for_log()
 
 
 def test_a_mounted_file_is_overridden_by_variables(image: str, tmp_path: Path) -> None:
@@ -211,7 +239,7 @@ def test_an_unwritable_volume_gives_one_message(image: str, tmp_path: Path, comm
 def test_threads_and_buffers_follow_the_cgroup_limits(image: str) -> None:
     container = start(image, "--cpus=1", "--memory=128m", KAFKA_KLAMM_METRICS_LISTENERS="127.0.0.1:9404")
     container.wait_for_log()
-    assert container.shell("cat /proc/1/task/*/comm").stdout.count("klamm-compute") == 1
+    assert container.shell("cat /proc/$(pgrep --parent 1)/task/*/comm").stdout.count("klamm-compute") == 1
     metrics = container.shell("wget -qO- http://127.0.0.1:9404/metrics").stdout
     assert f'kafka_network_socketserver_memorypoolavailable{{node="broker"}} {32 << 20}\n' in metrics
     # Twice the memory limit passes through the broker.
