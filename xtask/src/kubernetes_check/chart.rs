@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::certificates::Certificate;
 use super::control_plane::{ControlPlane, curl};
-use super::helm::{deploy, helm};
+use super::helm::{deploy, helm, sync_manifests};
 use super::kubelet::Kubelet;
 use super::pod::{HOST_IP, Stage, claim_directory, items, text};
 use super::traffic::Client;
@@ -155,6 +155,60 @@ pub(super) fn scaling(plane: &ControlPlane) -> Result<()> {
     let shrink = "--set brokers.replicas=3 --set scaling.previousBrokers=3";
     expect_failure(deploy(kubelet, shrink), "pre-upgrade hooks failed")?;
     expect_members(&client.status()?, &[0, 1, 2, 3], &[0, 1, 2])
+}
+
+/// The values that remain after a shrink must install a new cluster, and must still drain a broker that exists.
+pub(super) fn argo_cd(plane: &ControlPlane) -> Result<()> {
+    let kubelet = &mut Kubelet::new(plane, "argo-cd")?;
+    let sync = |kubelet: &mut Kubelet<'_>, count: usize| {
+        let arguments = format!(
+            "template klamm {} --namespace argo-cd --set scaling.previousBrokers=4,brokers.replicas={count}",
+            plane.programs.chart.display()
+        );
+        sync_manifests(kubelet, &command::capture(&mut helm(plane, &arguments))?)
+    };
+    for count in [3, 3, 4] {
+        sync(kubelet, count)?;
+    }
+    let client = Client::new(kubelet, "client", &bootstrap(kubelet, 3), "")?;
+    client.run("topics --create --topic single --replica-assignment 3")?;
+    client.produce_during(kubelet, "shrink", |kubelet| sync(kubelet, 3))?;
+    expect_members(&client.status()?, &[0, 1, 2], &[0, 1, 2])
+}
+
+/// A changed volume must be rejected with the name of its value. Replacing the StatefulSet must restart no pod.
+pub(super) fn volume_expansion(plane: &ControlPlane) -> Result<()> {
+    const APPS: &str = "/apis/apps/v1/namespaces/volumes";
+    let kubelet = &mut Kubelet::new(plane, "volumes")?;
+    let options = |value: &str| format!("--set brokers.replicas=1,brokers.persistence.{value}");
+    for value in ["size=20Gi", "size=20480Mi"] {
+        deploy(kubelet, &options(value))?;
+    }
+    for (value, expected) in [
+        ("size=40Gi", "delete statefulset klamm-broker --cascade=orphan"),
+        ("size=20G", "cannot shrink"),
+        ("storageClass=fast", "brokers.persistence.storageClass is"),
+        ("enabled=false", "brokers.persistence.enabled is true"),
+    ] {
+        expect_failure(deploy(kubelet, &options(value)), expected)?;
+    }
+    // This control plane has no garbage collector, which would remove the references for `--cascade=orphan`.
+    plane.delete(&format!("{APPS}/statefulsets/klamm-broker"))?;
+    for path in [kubelet.path("pods"), format!("{APPS}/controllerrevisions")] {
+        let list = plane.get(&path)?;
+        for object in items(&list["items"]) {
+            let name = text(&object["metadata"]["name"]);
+            plane.patch(
+                &format!("{path}/{name}"),
+                &json!({"metadata": {"ownerReferences": null}}),
+            )?;
+        }
+    }
+    deploy(kubelet, &options("size=40Gi"))?;
+    let is_restarted = kubelet.events.iter().any(|event| event.contains("broker"));
+    ensure!(!is_restarted, "pods were restarted: {:?}", kubelet.events);
+    let set = plane.get(&format!("{APPS}/statefulsets/klamm-broker"))?;
+    expect_text(&set["spec"]["volumeClaimTemplates"].to_string(), "40Gi")
 }
 
 pub(super) fn secured(plane: &ControlPlane) -> Result<()> {

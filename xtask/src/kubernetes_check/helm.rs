@@ -1,5 +1,6 @@
 //! Runs Helm with the chart, and waits for the rollouts that it starts.
 
+use std::fs;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -30,6 +31,29 @@ pub(super) fn apply(kubelet: &mut Kubelet<'_>, options: &str) -> Result<()> {
     let (namespace, chart) = (kubelet.namespace, kubelet.plane.programs.chart.display());
     let arguments = format!("upgrade --install klamm {chart} --namespace {namespace} --reset-values {options}");
     run(kubelet, &arguments)
+}
+
+/// Applies the output of `helm template` by Argo CD's rules: upgrade hooks also run for the first installation, and the
+/// later hooks wait until all objects are healthy.
+pub(super) fn sync_manifests(kubelet: &mut Kubelet<'_>, manifests: &str) -> Result<()> {
+    let manifests = manifests
+        .replace("hook: pre-upgrade", "hook: pre-install,pre-upgrade")
+        .replace("hook: post-upgrade", "hook: post-install,post-upgrade");
+    let chart = scratch("rendered");
+    fs::create_dir_all(chart.join("templates"))?;
+    fs::write(
+        chart.join("Chart.yaml"),
+        "apiVersion: v2\nname: klamm\nversion: 1.0.0\n",
+    )?;
+    fs::write(chart.join("manifests"), manifests)?;
+    fs::write(chart.join("templates/all.yaml"), r#"{{ .Files.Get "manifests" }}"#)?;
+    let arguments = format!(
+        "upgrade --install klamm {} --namespace {} --wait",
+        chart.display(),
+        kubelet.namespace
+    );
+    run(kubelet, &arguments)?;
+    wait_for_rollout(kubelet)
 }
 
 /// Runs Helm, and the pods of its hooks.

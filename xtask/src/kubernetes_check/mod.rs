@@ -71,6 +71,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chart with dedicated controllers, TLS and SASL", chart::secured),
     ("chart with one node behind a load balancer", chart::load_balancer),
     ("chart scaling up and down", chart::scaling),
+    ("chart under the rules of Argo CD", chart::argo_cd),
+    ("chart expanding its volumes", chart::volume_expansion),
     ("chart with a lost quorum", safety::lost_quorum),
     ("chart with an invalid property", safety::invalid_property),
     ("chart growing from one broker", safety::growth),

@@ -183,7 +183,12 @@ fn project_volumes(plane: &ControlPlane, pod: &Value, sandbox: &Sandbox) -> Resu
     for (path, volume) in mounts(pod) {
         let (mut files, mut mode) = (Vec::new(), &Value::Null);
         if let Some(name) = volume["configMap"]["name"].as_str() {
-            let map = plane.get(&format!("{namespace}/configmaps/{name}"))?;
+            let map = match plane.get(&format!("{namespace}/configmaps/{name}")) {
+                Err(error) if volume["configMap"]["optional"] == true && error.to_string().contains("NotFound") => {
+                    continue;
+                }
+                result => result?,
+            };
             let data = map["data"].as_object().into_iter().flatten();
             files.extend(data.map(|(key, value)| (key.clone(), text(value).to_owned())));
             sandbox.retain_files(path, |key| map["data"].get(key).is_some())?;

@@ -130,11 +130,15 @@ securityContext:
 {{ toYaml $secrets }}
 {{- end -}}
 
+{{/* With "isOptional" in the context, a pod starts even if the ConfigMap and the Secrets do not exist. */}}
 {{- define "klamm.commonVolumes" -}}
 - name: chart
   configMap:
     name: {{ include "klamm.fullname" . }}
     defaultMode: 0555
+    {{- if $.isOptional }}
+    optional: true
+    {{- end }}
 - name: tmp
   emptyDir:
     medium: Memory
@@ -144,6 +148,9 @@ securityContext:
   secret:
     secretName: {{ $secret | quote }}
     defaultMode: 0440
+    {{- if $.isOptional }}
+    optional: true
+    {{- end }}
 {{- end }}
 {{- end -}}
 
@@ -163,7 +170,7 @@ securityContext:
 {{/*
 A Job for the Helm hook "hook", in the order of "weight". It runs one of the chart's scripts with "arguments", or a "command" that
 needs no other object of the release. A Job cannot be updated, so "isVersioned" gives it a new name whenever the values change,
-for tools that apply hooks as ordinary objects.
+for tools that apply hooks as ordinary objects. With "mayPrecedeInstall", the script runs only if the release is installed.
 */}}
 {{- define "klamm.job" -}}
 {{- $version := list .root.Values .root.Chart.Version | toJson | sha256sum | trunc 8 | printf "-%s" -}}
@@ -204,13 +211,36 @@ spec:
       {{- if .command }}
           command: {{ toJson .command }}
       {{- else }}
+          {{- if .mayPrecedeInstall }}
+          command: [bash, -ec, {{ include "klamm.runIfInstalled" .root | toJson }}, /mnt/klamm/chart/{{ .script }}]
+          {{- else }}
           command: [bash, /mnt/klamm/chart/{{ .script }}]
+          {{- end }}
           env:
             {{- include "klamm.commonEnv" .root | nindent 12 }}
           volumeMounts:
             {{- include "klamm.commonMounts" .root | nindent 12 }}
+      {{- if not .mayPrecedeInstall }}
       serviceAccountName: {{ include "klamm.fullname" .root }}
-      volumes:
-        {{- include "klamm.commonVolumes" .root | nindent 8 }}
       {{- end }}
+      volumes:
+        {{- include "klamm.commonVolumes" (set (omit .root) "isOptional" .mayPrecedeInstall) | nindent 8 }}
+      {{- end }}
+{{- end -}}
+
+{{/* Runs the script $0, unless the release has neither its ConfigMap nor a pod. An unreachable cluster is not a new one. */}}
+{{- define "klamm.runIfInstalled" -}}
+[ ! -e "$0" ] || exec bash "$0" "$@"
+if getent hosts {{ include "klamm.domain" . }}; then
+  echo "The cluster has pods, but its ConfigMap is missing. Apply the previous values first." >&2
+  exit 1
+fi
+echo "The release is not installed yet, so this step is skipped."
+{{- end -}}
+
+{{/* The number of bytes in a Kubernetes quantity. The API server rewrites a quantity such as 1.5Gi as 1536Mi. */}}
+{{- define "klamm.bytes" -}}
+{{- $number := regexFind "^[0-9.]+" . -}}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
+{{ trimPrefix $number . | get $units | mulf $number | ceil | int64 }}
 {{- end -}}

@@ -37,8 +37,10 @@
 {{- if gt $before $after }}
 {{- $removed := untilStep $after $before 1 | toStrings }}
 {{- /* If the drain fails, Helm abandons the upgrade, so no broker that still has replicas is stopped. */}}
+{{- /* Argo CD cannot look up the release, and runs a pre-upgrade hook before the first installation too. */}}
+{{- $mayPrecedeInstall := include "klamm.installedBrokers" . | empty }}
 ---
-{{ include "klamm.job" (dict "root" . "name" "drain" "hook" "pre-upgrade" "script" "scale.sh" "arguments" (prepend $removed "drain")) }}
+{{ include "klamm.job" (dict "root" . "name" "drain" "hook" "pre-upgrade" "mayPrecedeInstall" $mayPrecedeInstall "script" "scale.sh" "arguments" (prepend $removed "drain")) }}
 ---
 {{ include "klamm.job" (dict "root" . "name" "unregister" "hook" "post-upgrade" "script" "scale.sh" "arguments" (prepend $removed "unregister")) }}
 {{- else if and .Values.scaling.rebalance (lt 0 $before) (lt $before $after) }}
