@@ -2,7 +2,8 @@
 //!
 //! As in Apache Kafka's image, the variables take precedence over the mounted file. The default file describes a single
 //! node. It supplies the missing keys unless the user sets one of [`CLUSTER_KEYS`], because its replication factors of 1 must
-//! not reach a larger cluster. As in Confluent's image, the data is stored in the image's volume by default.
+//! not reach a larger cluster. The exception is a single node that relies on the defaults of `confluent-local`.
+//! As in Confluent's image, the data is stored in the image's volume by default.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,7 +16,9 @@ use klamm_config::{
 use klamm_io::ProcessEnvironment;
 use klamm_types::Uuid;
 
-use super::variables::{correct_spelling, is_service_link, variable_name};
+use super::variables::{
+    add_confluent_local_defaults, correct_spelling, is_incomplete_local_node, is_service_link, variable_name,
+};
 
 #[derive(clap::Args, Debug, Default)]
 pub(crate) struct ConfigFiles {
@@ -71,7 +74,7 @@ impl ContainerConfig {
         };
         config.add_file(source, files.mounted.as_deref())?;
         config.properties.extend(&parsed.properties);
-        if config.find_cluster_key().is_some() {
+        if config.find_cluster_key().is_some() && !is_incomplete_local_node(&config.properties) {
             config.replaced_defaults.clone_from(&files.defaults);
         } else {
             config.has_default_quorum = true;
@@ -156,6 +159,7 @@ impl ContainerConfig {
     /// Adds the keys of the default file that are not set, and adapts them to the user's listeners.
     fn add_defaults(&mut self, source: &dyn ProviderSource, path: Option<&Path>) -> anyhow::Result<()> {
         self.remove_trailing_commas();
+        add_confluent_local_defaults(&mut self.properties);
         let (mut configured, origins) = (mem::take(&mut self.properties), mem::take(&mut self.origins));
         self.add_file(source, path)?;
         if let Some(listeners) = configured.get("listeners").map(str::to_owned) {
@@ -546,5 +550,27 @@ mod tests {
         let listeners = |list: &'static str| ("KAFKA_LISTENERS", list);
         check(listeners("PLAINTEXT://a:1"), "advertised.listeners", None, true);
         check(listeners("PLAINTEXT://a:1,CONTROLLER://:2"), voters, None, false);
+    }
+
+    #[test]
+    fn the_defaults_of_confluent_local_complete_only_a_single_node() {
+        let defaults = "node.id=1\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLLER";
+        let listeners = "PLAINTEXT://:29092,CONTROLLER://:29093,PLAINTEXT_HOST://0.0.0.0:9092";
+        for (mounted, is_valid) in [
+            ("", true),
+            ("node.id=1\nprocess.roles=controller, broker", true),
+            ("node.id=2\ncontroller.quorum.voters=2@kafka:29093", false),
+            ("controller.quorum.voters=1@kafka:29093", true),
+            ("controller.quorum.voters=1@a:29093,2@b:29093", false),
+            ("controller.quorum.bootstrap.servers=a:29093", false),
+            ("process.roles=broker", false),
+            ("node.id=1\ncontroller.listener.names=CONTROLLER", false),
+        ] {
+            let files = [("/defaults", defaults), ("/mounted", mounted)];
+            let config = read(&files, &[("KAFKA_LISTENERS", listeners)]).unwrap();
+            assert_eq!(config.has_default_quorum, is_valid, "{mounted}");
+            let error = config.validate(&config.properties).err();
+            assert_eq!(error.is_none(), is_valid, "{mounted}: {error:?}");
+        }
     }
 }

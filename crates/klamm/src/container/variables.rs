@@ -1,6 +1,7 @@
-//! Classifies the `KAFKA_*` variables of a container that set no configuration key.
+//! Classifies a container's `KAFKA_*` variables: those that set no configuration key, and those that rely on the defaults of
+//! the image `confluentinc/confluent-local`.
 
-use klamm_config::{Scope, is_node_key};
+use klamm_config::{Properties, Scope, is_node_key};
 
 /// Returns whether Kubernetes has defined the variable for a Service whose name starts with `kafka`.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
@@ -31,6 +32,64 @@ pub(super) fn variable_name(key: &str) -> String {
     format!("KAFKA_{}", name.to_uppercase())
 }
 
+/// Returns whether the properties describe the only node of `confluent-local` and omit `controller.listener.names`. No other
+/// image starts without that key, so completing such a node changes no working configuration.
+pub(super) fn is_incomplete_local_node(properties: &Properties) -> bool {
+    let is_unset_or =
+        |key: &str, is_expected: fn(&str) -> bool| properties.get(key).map(str::trim).is_none_or(is_expected);
+    let excluded = [
+        "controller.listener.names",
+        "controller.quorum.bootstrap.servers",
+        "zookeeper.connect",
+    ];
+    has_local_listener(properties)
+        && !excluded.into_iter().any(|key| properties.contains(key))
+        && is_unset_or("node.id", |id| id == "1")
+        && is_unset_or("broker.id", |id| id == "1")
+        && is_unset_or("process.roles", |roles| {
+            roles.contains("broker") && roles.contains("controller")
+        })
+        && is_unset_or("controller.quorum.voters", |voters| {
+            voters.starts_with("1@") && !voters.contains(',')
+        })
+}
+
+/// Adds the missing keys that the listeners of `confluent-local` need.
+pub(super) fn add_confluent_local_defaults(properties: &mut Properties) {
+    if !has_local_listener(properties) {
+        return;
+    }
+    let listeners = properties.get("listeners").unwrap_or_default();
+    let mut defaults = vec![("group.initial.rebalance.delay.ms", "0")];
+    if listeners.contains(LOCAL_HOST_LISTENER) {
+        let protocols = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT";
+        defaults.push(("listener.security.protocol.map", protocols));
+    }
+    if listeners.contains("PLAINTEXT_HOST://0.0.0.0:9092") {
+        let advertised = "PLAINTEXT://localhost:29092,PLAINTEXT_HOST://localhost:9092";
+        defaults.push(("advertised.listeners", advertised));
+    }
+    if has_local_controller(listeners) {
+        defaults.push(("controller.quorum.voters", "1@localhost:29093"));
+    }
+    for (key, value) in defaults {
+        if !properties.contains(key) {
+            properties.set(key, value);
+        }
+    }
+}
+
+fn has_local_listener(properties: &Properties) -> bool {
+    let listeners = properties.get("listeners").unwrap_or_default();
+    listeners.contains(LOCAL_HOST_LISTENER) || has_local_controller(listeners)
+}
+
+fn has_local_controller(listeners: &str) -> bool {
+    let mut listeners = listeners.split(',').map(str::trim);
+    listeners.any(|listener| listener.starts_with("CONTROLLER://") && listener.ends_with(":29093"))
+}
+
+const LOCAL_HOST_LISTENER: &str = "PLAINTEXT_HOST://";
 const EDITS_MAX: usize = 2;
 
 #[cfg(test)]
