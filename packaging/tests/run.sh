@@ -59,7 +59,7 @@ install_clients() {
 }
 
 build_dockerfile() {
-  [ -d "$KLAMM_PACKAGES/image" ] || return 0
+  [[ -d $KLAMM_PACKAGES/image && -f $KLAMM_PACKAGES/klamm-$KLAMM_VERSION-linux-$(uname -m).tar.gz ]] || return 0
   podman build --quiet --layers --network host --pull=never --build-arg BUILDER=localhost/clean-debian \
     --file "$KLAMM_PACKAGES/image/Dockerfile" --tag localhost/klamm-from-dockerfile "$KLAMM_PACKAGES"
   podman image prune --force --filter until=24h >/dev/null

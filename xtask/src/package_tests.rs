@@ -44,22 +44,15 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
     let mut tests = command::new(root().join("packaging/tests/run.sh"));
     steps.require("install the tools of the package tests", || {
         tests.env("PATH", std::env::join_paths(install_programs()?)?);
-        for architecture in Architecture::ALL {
-            let archive = format!(
-                "klamm-{}-linux-{}.tar.gz",
-                env!("CARGO_PKG_VERSION"),
-                architecture.name()
-            );
-            if packages.join(archive).exists() {
-                let toolchain = Toolchain::install(architecture)?;
-                if !architecture.is_native() {
-                    toolchain.emulator()?;
-                }
-                tests.env(
-                    format!("KLAMM_LIBRARY_PATH_{}", architecture.name()),
-                    toolchain.library_path()?,
-                );
+        for architecture in packaged_architectures() {
+            let toolchain = Toolchain::install(architecture)?;
+            if !architecture.is_native() {
+                toolchain.emulator()?;
             }
+            tests.env(
+                format!("KLAMM_LIBRARY_PATH_{}", architecture.name()),
+                toolchain.library_path()?,
+            );
         }
         Ok(())
     })?;
@@ -68,7 +61,24 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
         .env("KLAMM_VERSION", env!("CARGO_PKG_VERSION"));
     tests.env("KLAMM_TEST_HOME", target().join("tools/package-tests"));
     steps.attempt("package tests", || command::execute(tests.args(["-k", expression])));
+    for architecture in packaged_architectures().filter(|architecture| !architecture.is_native()) {
+        if expression.is_empty() || expression == architecture.name() {
+            let name = format!("record and log tests for {}", architecture.name());
+            steps.attempt(&name, || Toolchain::install(architecture)?.test_formats());
+        }
+    }
     Ok(())
+}
+
+fn packaged_architectures() -> impl Iterator<Item = Architecture> {
+    Architecture::ALL.into_iter().filter(|architecture| {
+        let archive = format!(
+            "klamm-{}-linux-{}.tar.gz",
+            env!("CARGO_PKG_VERSION"),
+            architecture.name()
+        );
+        dist::directory().join(archive).exists()
+    })
 }
 
 /// Installs the programs that the tests run, and returns the directories of the tests' `PATH`.

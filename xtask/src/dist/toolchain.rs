@@ -15,6 +15,8 @@ use crate::{command, programs, target};
 /// The minor version of the oldest supported glibc, which is that of RHEL 8 and Debian 10.
 pub(super) const GLIBC_MINOR: u32 = 28;
 const GCC_VERSION: &str = "14.3.0";
+/// A separate target directory, so that these builds and those with the machine's compiler keep their caches.
+const BUILD_DIRECTORY: &str = "dist-build";
 
 pub(crate) struct Toolchain {
     architecture: Architecture,
@@ -61,11 +63,43 @@ impl Toolchain {
 
     /// Builds the binary with the profile `dist`, and returns its path.
     pub(super) fn build(&self, commit: &str) -> Result<PathBuf> {
-        // Use a separate target directory, so that this build and the builds with the machine's compiler keep their caches.
-        let (directory, rust_target) = (target().join("dist-build"), self.architecture.rust_target());
+        let mut cargo = self.cargo("build");
+        cargo.args(["--profile", "dist", "--package", "klamm"]);
+        command::execute(cargo.env("KLAMM_COMMIT", commit))?;
+        let directory = target().join(BUILD_DIRECTORY).join(self.architecture.rust_target());
+        Ok(directory.join("dist/klamm"))
+    }
+
+    /// Runs the tests of the record and log formats under QEMU, because checksums and codecs have code per architecture.
+    pub(crate) fn test_formats(&self) -> Result<()> {
+        let emulator = self.emulator()?;
+        let words = std::iter::once(emulator.get_program()).chain(emulator.get_args());
+        let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
+        // A JSON array of strings is valid TOML, and keeps paths with spaces intact.
+        let runner = format!(
+            "target.{}.runner={}",
+            self.architecture.rust_target(),
+            serde_json::to_string(&words)?
+        );
+        let mut cargo = self.cargo("test");
+        cargo.args(["--config", &runner, "--tests", "--no-fail-fast"]);
+        cargo.args(["--package", "klamm-records", "--package", "klamm-log"]);
+        // This test executes its own binary, which the kernel cannot run, and would measure the emulator's memory.
+        command::execute(cargo.args(["--", "--skip", "bombs_are_rejected_without_buffering"]))
+    }
+
+    fn cargo(&self, subcommand: &str) -> Command {
+        let rust_target = self.architecture.rust_target();
         let mut cargo = command::cargo();
-        cargo.args(["build", "--locked", "--profile", "dist", "--package", "klamm"]);
-        cargo.args(["--target", &rust_target, "--target-dir"]).arg(&directory);
+        // Without rustup, the standard library of another architecture may be available only for an older compiler.
+        cargo.args([
+            subcommand,
+            "--locked",
+            "--ignore-rust-version",
+            "--target",
+            &rust_target,
+        ]);
+        cargo.arg("--target-dir").arg(target().join(BUILD_DIRECTORY));
         let suffix = rust_target.replace('-', "_");
         cargo.env(
             format!("CARGO_TARGET_{}_LINKER", suffix.to_uppercase()),
@@ -73,8 +107,7 @@ impl Toolchain {
         );
         cargo.env(format!("CC_{suffix}"), self.program("gcc"));
         cargo.env(format!("AR_{suffix}"), self.program("ar"));
-        command::execute(cargo.env("KLAMM_COMMIT", commit))?;
-        Ok(directory.join(rust_target).join("dist/klamm"))
+        cargo
     }
 
     /// Returns the search path of the libraries that the binary needs: the old glibc's directory, followed by that of libgcc.
