@@ -572,5 +572,8 @@ mod tests {
             let error = config.validate(&config.properties).err();
             assert_eq!(error.is_none(), is_valid, "{mounted}: {error:?}");
         }
+        let voter = ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@kafka:29093");
+        let config = read(&[], &[voter, ("KAFKA_LISTENERS", "PLAINTEXT_HOST://:9092")]).unwrap();
+        assert!(!config.has_default_quorum);
     }
 }

@@ -42,7 +42,11 @@ pub(super) fn is_incomplete_local_node(properties: &Properties) -> bool {
         "controller.quorum.bootstrap.servers",
         "zookeeper.connect",
     ];
+    // A configured voter would be unreachable on the default controller listener.
+    let listeners = properties.get("listeners").unwrap_or_default();
+    let has_voter_listener = listeners.contains("CONTROLLER://") || !properties.contains("controller.quorum.voters");
     has_local_listener(properties)
+        && has_voter_listener
         && !excluded.into_iter().any(|key| properties.contains(key))
         && is_unset_or("node.id", |id| id == "1")
         && is_unset_or("broker.id", |id| id == "1")
