@@ -1,6 +1,7 @@
-//! Tests Kafka's logger names with `--broker-logger` and in a Log4j file.
+//! Tests the logger names of Kafka and Klamm with `--broker-logger` and in a Log4j file.
 
 use klamm_records::Compression;
+use klamm_testkit::PipedNode;
 use klamm_types::ErrorCode;
 use serde_json::Value;
 
@@ -87,6 +88,23 @@ fn the_request_logger_reports_requests_while_it_is_enabled_and_omits_secrets_and
         "{log}"
     );
     assert!(find("INCREMENTAL_ALTER_CONFIGS")[0]["request"].is_null());
+}
+
+#[test]
+fn a_module_has_the_same_logger_name_in_settings_lines_and_requests() {
+    for (format, name) in [("text", "(klamm::server)"), ("json", r#""logger":"klamm::server""#)] {
+        let host = Host::new("");
+        let variables = [
+            ("KLAMM_LOG", "klamm=off,klamm::server=info"),
+            ("KLAMM_LOG_FORMAT", format),
+        ];
+        let node = PipedNode::start(host.server().envs(variables));
+        check_lines(&node.startup_log, &["sizing the thread pools", name], 1);
+        host.tool("configs --broker-logger 1 --alter --delete-config klamm::server");
+        let described = host.tool("configs --broker-logger 1 --describe");
+        check_lines(&described, &[" klamm::server=OFF "], 1);
+        check_lines(&described, &["klamm_launcher"], 0);
+    }
 }
 
 #[test]

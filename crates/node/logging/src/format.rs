@@ -12,6 +12,8 @@ use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
+use super::loggers::logger_name;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Text,
@@ -21,7 +23,7 @@ pub(super) enum Format {
 /// The content of one log line.
 pub(super) struct Entry {
     level: Level,
-    logger: &'static str,
+    target: &'static str,
     message: String,
     fields: Vec<(&'static str, FieldValue)>,
 }
@@ -44,10 +46,10 @@ impl Format {
 }
 
 impl Entry {
-    pub(super) fn new(level: Level, logger: &'static str, message: &str) -> Self {
+    pub(super) fn new(level: Level, target: &'static str, message: &str) -> Self {
         Self {
             level,
-            logger,
+            target,
             message: message.to_owned(),
             fields: Vec::new(),
         }
@@ -70,7 +72,7 @@ impl Entry {
                 FieldValue::Formatted(text) => push_escaped(&mut line, text),
             }
         }
-        let _ = writeln!(line, " ({})", self.logger);
+        let _ = writeln!(line, " ({})", logger_name(self.target));
         line
     }
 
@@ -78,7 +80,7 @@ impl Entry {
         let mut object = json!({
             "timestamp": time.strftime("%Y-%m-%dT%H:%M:%S.%3f%:z").to_string(),
             "level": self.level.as_str(),
-            "logger": self.logger,
+            "logger": logger_name(self.target),
             "message": self.message,
         });
         let fields = self.fields.iter().map(|(name, value)| match value {

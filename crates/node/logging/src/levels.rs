@@ -16,7 +16,7 @@ use tracing::subscriber::Interest;
 use tracing::{Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-use super::loggers::{self, ALIASES};
+use super::loggers::{self, ALIASES, logger_name};
 
 /// The explicitly configured levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,9 +104,10 @@ impl Levels {
 
     /// Returns the effective level of the root, the known and the configured loggers, and `targets`.
     fn all(&self, targets: &BTreeSet<&'static str>) -> BTreeMap<String, String> {
-        let mut names: Vec<&str> = loggers::known_loggers(targets.iter().copied()).into_iter().collect();
-        names.extend(self.loggers.keys().map(String::as_str));
-        let levels = names.into_iter().map(|logger| (logger, self.effective_level(logger)));
+        let known = loggers::known_loggers(targets.iter().copied());
+        let known: Vec<String> = known.into_iter().map(|name| logger_name(name).into_owned()).collect();
+        let names = known.iter().chain(self.loggers.keys()).map(String::as_str);
+        let levels = names.map(|logger| (logger, self.effective_level(logger)));
         levels
             .chain([(ROOT_LOGGER, self.root)])
             .map(|(logger, level)| (logger.to_owned(), level.to_string().to_uppercase()))
@@ -122,7 +123,7 @@ impl ProcessLevels {
     }
 
     fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= self.levels.lock().effective_level(metadata.target())
+        *metadata.level() <= self.levels.lock().effective_level(&logger_name(metadata.target()))
     }
 }
 
@@ -241,7 +242,6 @@ mod tests {
                 "warn",
             ),
             // An alias sets the level of its crates.
-            ("klamm::broker_watchdog=DEBUG", "klamm_node::broker_watchdog", "debug"),
             ("klamm_driver=DEBUG", "klamm_quorum::publisher", "debug"),
             (
                 "klamm_driver=DEBUG klamm_driver::shard=TRACE",
@@ -256,6 +256,20 @@ mod tests {
                 expected,
                 "{entries}: {logger}"
             );
+        }
+    }
+
+    #[test]
+    fn a_module_is_listed_only_under_its_logger_name() {
+        for (target, logger) in [
+            ("klamm_node::broker_watchdog", "klamm::broker_watchdog"),
+            ("klamm_launcher::container", "klamm::container"),
+            ("klamm_logging", "klamm::logging"),
+            ("klamm_logging::writers", "klamm::logging::writers"),
+        ] {
+            let all = levels("klamm_log=OFF").all(&BTreeSet::from([target]));
+            assert_eq!(all.get(logger).map(String::as_str), Some("INFO"), "{target}");
+            assert!(!all.contains_key(target), "{target}");
         }
     }
 

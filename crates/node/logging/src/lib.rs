@@ -127,7 +127,7 @@ pub fn mark_started() {
 /// Prints a line that Kafka's tools print before a node starts. In a JSON log, the line becomes a log entry.
 pub fn print_progress(line: &str) {
     if OUTPUT.get().is_some_and(|output| output.format == Format::Json) {
-        tracing::info!(target: TARGET, "{line}");
+        tracing::info!("{line}");
     } else {
         print(&format!("{line}\n"));
     }
@@ -200,17 +200,16 @@ fn start(settings: Settings, file: Option<LogFile>, stdout: StdoutUse) {
         klamm_metadata::KAFKA_VERSION
     );
     if let Some(notice) = build_notice() {
-        tracing::info!(target: TARGET, "{notice}");
+        tracing::info!("{notice}");
     }
     for path in &settings.log4j_files {
         tracing::info!(
-            target: TARGET,
             "using the log levels in {}; its appenders and layouts are ignored",
             path.display()
         );
     }
     for warning in &settings.warnings {
-        tracing::warn!(target: TARGET, "{warning}");
+        tracing::warn!("{warning}");
     }
 }
 
@@ -235,8 +234,6 @@ impl<S: Subscriber> Layer<S> for OutputLayer {
     }
 }
 
-/// The target of this crate's own lines. The module path would inherit the level of `klamm_log`, which is a prefix of it.
-const TARGET: &str = "klamm::logging";
 static OUTPUT: OnceLock<Output> = OnceLock::new();
 const DEV_ROTATION: Rotation = Rotation {
     bytes_max: 32 << 20,

@@ -1,6 +1,16 @@
 //! The names of the loggers, and the Kafka logger that corresponds to each Klamm module.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
+
+/// Returns the name of the logger for the target of a log line.
+pub(super) fn logger_name(target: &str) -> Cow<'_, str> {
+    let (crate_name, modules) = target.split_at(target.find(':').unwrap_or(target.len()));
+    match CRATE_LOGGERS.iter().find(|(name, _)| *name == crate_name) {
+        Some((_, logger)) => Cow::Owned(format!("{logger}{modules}")),
+        None => Cow::Borrowed(target),
+    }
+}
 
 /// Returns whether the level of the logger `ancestor` applies to `logger`.
 pub(super) fn includes(ancestor: &str, logger: &str) -> bool {
@@ -34,9 +44,16 @@ pub(super) fn known_loggers(targets: impl Iterator<Item = &'static str>) -> BTre
     known
 }
 
+/// The crates that log under another name. Operators use logger names in settings and log queries, so a module keeps its
+/// logger when it moves to another crate.
+const CRATE_LOGGERS: [(&str, &str); 3] = [
+    ("klamm_launcher", "klamm"),
+    ("klamm_logging", "klamm::logging"),
+    ("klamm_node", "klamm"),
+];
+
 /// Maps a logger name to the other crates that its log level also applies to.
-pub(super) const ALIASES: [(&str, &[&str]); 3] = [
-    ("klamm::", &["klamm_launcher::", "klamm_node::"]),
+pub(super) const ALIASES: [(&str, &[&str]); 2] = [
     (
         "klamm_driver",
         &[

@@ -95,7 +95,6 @@ fn report_drops(destination: &str, queue: &LineQueue, reported: &mut u64) {
     let lines = queue.dropped_lines() - *reported;
     if lines > 0 {
         tracing::warn!(
-            target: "klamm::logging::writers",
             destination,
             lines,
             "dropped log lines because the output was blocked or too slow"
