@@ -22,6 +22,8 @@ const SOAK_CASES: [(&str, &str); 3] = [
     ("history-mixed", "1800"),
     ("false-alarms", "1200"),
 ];
+/// The modules of the process tests that use `klamm_testkit::latency_limit`.
+const LATENCY_TESTS: [&str; 2] = ["robustness::misbehaving_clients", "documentation::securing"];
 /// The releases of Apache Kafka that run only the migration cases. The harness selects the cases of each.
 const OLDER_KAFKA_VERSIONS: [&str; 8] = ["3.3.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1", "4.0.0", "4.1.1", "4.2.0"];
 
@@ -45,7 +47,7 @@ pub(crate) struct Options {
 /// The parts of the check. Each builds what it needs, so they can run separately or on different machines.
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
-    /// `cargo xtask test --full` with a fresh seed
+    /// `cargo xtask test --full` with a fresh seed, and the latency tests with their strict limits, which need an idle machine
     Tests,
     /// The cluster simulator and the quorum simulator
     Simulators,
@@ -123,15 +125,7 @@ impl Part {
 
     fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
         match self {
-            Self::Tests => test::run_steps(
-                steps,
-                &test::Options {
-                    build_optimized: false,
-                    full: true,
-                    simulate: true,
-                },
-                seed,
-            ),
+            Self::Tests => run_tests(steps, seed),
             Self::Simulators => {
                 run_simulators(steps, seed);
                 Ok(())
@@ -151,6 +145,22 @@ impl Part {
             }
         }
     }
+}
+
+fn run_tests(steps: &mut Steps, seed: u64) -> Result<()> {
+    let options = test::Options {
+        build_optimized: false,
+        full: true,
+        simulate: true,
+    };
+    test::run_steps(steps, &options, seed)?;
+    // These tests run again one at a time, because the first run shares the cores with other tests and a build.
+    steps.attempt("tests with strict latency limits", || {
+        let mut cargo = command::cargo();
+        cargo.args(["test", "--workspace", "--test", "klamm", "--", "--test-threads=1"]);
+        command::execute(cargo.args(LATENCY_TESTS).env("KLAMM_STRICT_LATENCY", "1"))
+    });
+    Ok(())
 }
 
 fn run_simulators(steps: &mut Steps, seed: u64) {

@@ -20,7 +20,7 @@ pub(crate) const FIXED_SEED: u64 = 1;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Also run clippy and 200 seeds of the cluster simulator, which compile the tree twice more
+    /// Also run clippy and 200 seeds of the cluster simulator, which compile the tree twice more, and set KLAMM_LONG_TESTS
     #[arg(long)]
     pub(crate) full: bool,
     /// Also run the simulator's seeds, without clippy
@@ -50,8 +50,11 @@ pub(crate) fn run_steps(steps: &mut Steps, options: &Options, seed: u64) -> Resu
         .transpose()?;
     steps.require("tests", || {
         let seed = seed.to_string();
-        let seeds = [("PROPTEST_RNG_SEED", seed.as_str()), ("KLAMM_RAFT_FIRST_SEED", &seed)];
-        test_binaries::run(&binaries, &seeds)
+        let mut variables = vec![("PROPTEST_RNG_SEED", seed.as_str()), ("KLAMM_RAFT_FIRST_SEED", &seed)];
+        if options.full {
+            variables.push(("KLAMM_LONG_TESTS", "1"));
+        }
+        test_binaries::run(&binaries, &variables)
     })?;
     if let Some(build) = build {
         steps.require("finish the optimized build", || {
