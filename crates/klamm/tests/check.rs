@@ -497,6 +497,8 @@ fn an_unfinished_migration_or_an_old_level_in_the_log_is_an_obstacle() {
     }
     node.write_records([level(21), state(2), state(1), state(3)]);
     report(&mut node.check(), &[]);
+    node.write_records([level(21), state(1), level(25)]);
+    report(&mut node.check(), &[]);
     node.write_records([level(4), level(21)]);
     report(&mut node.check(), &["still contains metadata.version level 4"]);
 }

@@ -114,6 +114,8 @@ impl SettingsReader {
             MetadataRecord::FeatureLevel(feature) => {
                 if feature.name == METADATA_VERSION {
                     self.settings.replayed_versions.insert(feature.feature_level);
+                    // No ZooKeeper-mode broker supports a 4.x level, and Kafka 3.9 can no longer finalize the migration.
+                    self.settings.is_migrating &= feature.feature_level < MetadataVersion::V4_0_IV0.level();
                 }
                 self.settings.features.insert(feature.name, feature.feature_level);
                 Ok(())
