@@ -10,3 +10,10 @@ pub(crate) struct CaseContext<'a> {
     /// An empty directory for the case's nodes.
     pub(crate) directory: &'a std::path::Path,
 }
+
+impl CaseContext<'_> {
+    /// Returns `short` in a run with `--short`, and otherwise `full`.
+    pub(crate) fn short_or_full<T>(&self, short: T, full: T) -> T {
+        if self.options.short { short } else { full }
+    }
+}

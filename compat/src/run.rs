@@ -158,13 +158,7 @@ impl ImplementationRun<'_> {
             Steps::Scenario => {
                 let scenario = Scenario::read(case.name)?;
                 let record = self.options.record;
-                self.on_shared_node(|node| {
-                    if record {
-                        scenario.record(node)
-                    } else {
-                        scenario.check(node)
-                    }
-                })
+                self.on_shared_node(|node| scenario.run(node, record))
             }
             Steps::Hostile(rows) => {
                 let record = self.options.record;

@@ -77,32 +77,34 @@ impl Scenario {
         Ok(Self { path, parts })
     }
 
-    /// Runs every command and compares its output with the expectation.
-    pub(crate) fn check(&self, node: &Node) -> Result<()> {
-        self.check_with(node.implementation, |command| {
-            run_command(command, node, &external_tools::commands())
-        })
+    /// Runs every command with Apache Kafka's tools, and either records its output or compares it with the expectation.
+    pub(crate) fn run(self, node: &Node, is_recording: bool) -> Result<()> {
+        let run_step = |command: &str| run_command(command, node, &external_tools::commands());
+        self.run_with(node.implementation, is_recording, run_step)
     }
 
-    /// Like [`Self::check`], but with Klamm's tools instead of Apache Kafka's.
+    /// Like [`Self::run`], but `run_step` produces the output of each step.
+    pub(crate) fn run_with(
+        self,
+        implementation: Implementation,
+        is_recording: bool,
+        run_step: impl Fn(&str) -> Result<String>,
+    ) -> Result<()> {
+        if is_recording {
+            self.record_with(implementation, run_step)
+        } else {
+            self.check_with(implementation, run_step)
+        }
+    }
+
+    /// Runs every command with Klamm's tools, and compares its output with the expectation.
     pub(crate) fn check_with_klamm_tools(&self, node: &Node) -> Result<()> {
         let tools = external_tools::klamm::commands()?;
         self.check_with(node.implementation, |command| run_command(command, node, &tools))
     }
 
-    /// Runs every command and records its output in the file.
-    pub(crate) fn record(self, node: &Node) -> Result<()> {
-        self.record_with(node.implementation, |command| {
-            run_command(command, node, &external_tools::commands())
-        })
-    }
-
     /// Runs every step, even after a failure, and reports all differences.
-    pub(crate) fn check_with(
-        &self,
-        implementation: Implementation,
-        run_step: impl Fn(&str) -> Result<String>,
-    ) -> Result<()> {
+    fn check_with(&self, implementation: Implementation, run_step: impl Fn(&str) -> Result<String>) -> Result<()> {
         let mut differences = String::new();
         for step in self.parts.iter().filter_map(Part::step) {
             let expected = step.expected_for(implementation);
@@ -122,11 +124,7 @@ impl Scenario {
     }
 
     /// Runs every step and records the results in the file. Only Apache Kafka's results may be recorded.
-    pub(crate) fn record_with(
-        mut self,
-        implementation: Implementation,
-        run_step: impl Fn(&str) -> Result<String>,
-    ) -> Result<()> {
+    fn record_with(mut self, implementation: Implementation, run_step: impl Fn(&str) -> Result<String>) -> Result<()> {
         ensure!(
             implementation == Implementation::Kafka,
             "only Apache Kafka's output can be recorded"
@@ -230,13 +228,7 @@ impl Step {
 
 /// Records or checks the scenario of this name.
 pub(crate) fn run(name: &str, node: &Node, is_recording: bool) -> Result<()> {
-    let scenario = Scenario::read(name)?;
-    if is_recording {
-        scenario.record(node)
-    } else {
-        scenario.check(node)
-    }
-    .context(name.to_owned())
+    Scenario::read(name)?.run(node, is_recording).context(name.to_owned())
 }
 
 /// Runs a scenario with Apache Kafka's tools and then with Klamm's, each on a new node. `start` receives the node's name.

@@ -18,8 +18,7 @@ pub(crate) fn tools(context: &CaseContext<'_>) -> Result<()> {
 
 /// Consumes a topic in both acknowledgement modes.
 pub(crate) fn consumers(context: &CaseContext<'_>) -> Result<()> {
-    let mut node = Node::format(context.implementation, context.directory, &properties())?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties())?;
     scenario::run("share-consumers", &node, context.options.record)?;
     node.stop()
 }
@@ -49,11 +48,7 @@ pub(crate) fn swapped(context: &CaseContext<'_>) -> Result<()> {
         outputs.map(|(_, text)| text.clone()).context("no such turn")
     };
     let scenario = Scenario::read("share-turns")?;
-    if context.options.record {
-        scenario.record_with(context.implementation, run_step)?
-    } else {
-        scenario.check_with(context.implementation, run_step)?
-    }
+    scenario.run_with(context.implementation, context.options.record, run_step)?;
     dump_log::check(&node.log_directory(), dump_log::Indexes::All)
 }
 

@@ -53,8 +53,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let guarantees = ["exactly_once_v2", "at_least_once"];
     for guarantee in guarantees.into_iter().take(if context.options.short { 1 } else { 2 }) {
         let name = guarantee.replace('_', "-");
-        let mut word_count = WordCount::new(context, &name, guarantee);
-        word_count.run(&["create", &node.bootstrap(), &name])?;
+        let mut word_count = WordCount::create(context, &node, &name, guarantee)?;
         word_count.fail_over_instances(&node).context(guarantee)?;
     }
     node.stop()
@@ -63,8 +62,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
 /// Switches the broker from Apache Kafka to Klamm and back while the application runs.
 pub(crate) fn swapped(context: &CaseContext<'_>) -> Result<()> {
     let mut node = start(context, Implementation::Kafka, &[])?;
-    let mut word_count = WordCount::new(context, "swapped", "exactly_once_v2");
-    word_count.run(&["create", &node.bootstrap(), word_count.name])?;
+    let mut word_count = WordCount::create(context, &node, "swapped", "exactly_once_v2")?;
     let _instances = [word_count.start(&node, "first")?, word_count.start(&node, "second")?];
     word_count.send_and_verify(&node)?;
     for next in [context.implementation, Implementation::Kafka] {
@@ -81,8 +79,7 @@ pub(crate) fn descriptions(context: &CaseContext<'_>) -> Result<()> {
     let mut node = start(context, context.implementation, &[PLUGIN])?;
     let rows = hostile::topology_descriptions::rows(&node)?;
     hostile::run("hostile-topology-descriptions", &rows, &node, context.options.record)?;
-    let word_count = WordCount::new(context, "described", "at_least_once");
-    word_count.run(&["create", &node.bootstrap(), word_count.name])?;
+    let word_count = WordCount::create(context, &node, "described", "at_least_once")?;
     let _instance = word_count.start(&node, "first")?;
     wait_for(&node, word_count.name, |group| group.topology_description.is_some())?;
     scenario::run("streams-descriptions", &node, context.options.record)?;
@@ -95,8 +92,7 @@ pub(crate) fn descriptions(context: &CaseContext<'_>) -> Result<()> {
 pub(crate) fn warmups(context: &CaseContext<'_>) -> Result<()> {
     let mut node = start(context, context.implementation, &WARMUPS)?;
     for (name, has_state) in [("warmed", true), ("empty", false)] {
-        let mut word_count = WordCount::new(context, name, "exactly_once_v2");
-        word_count.run(&["create", &node.bootstrap(), word_count.name])?;
+        let mut word_count = WordCount::create(context, &node, name, "exactly_once_v2")?;
         let _first = word_count.start(&node, "first")?;
         // Kafka Streams reports no end offset for an empty changelog.
         if has_state {
@@ -114,8 +110,7 @@ pub(crate) fn warmups(context: &CaseContext<'_>) -> Result<()> {
 pub(crate) fn swapped_in_warmup(context: &CaseContext<'_>) -> Result<()> {
     // With the default task offset interval, the warm-up of an empty changelog lasts at least two minutes.
     let mut node = start(context, context.implementation, &WARMUPS[..1])?;
-    let mut word_count = WordCount::new(context, "warming", "exactly_once_v2");
-    word_count.run(&["create", &node.bootstrap(), word_count.name])?;
+    let mut word_count = WordCount::create(context, &node, "warming", "exactly_once_v2")?;
     let _instances = [word_count.start(&node, "first")?, word_count.spawn(&node, "second")?];
     wait_for(&node, word_count.name, is_warming)?;
     let log = std::fs::read_to_string(node.log_path())?;
@@ -186,25 +181,21 @@ fn wait_for(node: &Node, group: &str, mut is_reached: impl FnMut(&DescribedGroup
 }
 
 fn start(context: &CaseContext<'_>, implementation: Implementation, extra: &[(&str, &str)]) -> Result<Node> {
-    let properties = SETTINGS
-        .iter()
-        .chain(extra)
-        .fold(Properties::default(), |properties, (key, value)| {
-            properties.with(key, value)
-        });
-    let mut node = Node::format(implementation, context.directory, &properties)?;
-    node.start()?;
-    Ok(node)
+    let properties = Properties::default().with_all(&SETTINGS).with_all(extra);
+    Node::create_with(implementation, context.directory, &properties)
 }
 
 impl<'a> WordCount<'a> {
-    fn new(context: &CaseContext<'_>, name: &'a str, guarantee: &'a str) -> Self {
-        Self {
+    /// Creates the application's topics.
+    fn create(context: &CaseContext<'_>, node: &Node, name: &'a str, guarantee: &'a str) -> Result<Self> {
+        let word_count = Self {
             name,
             guarantee,
             directory: context.directory.join(name).display().to_string(),
             lines: 0,
-        }
+        };
+        word_count.run(&["create", &node.bootstrap(), name])?;
+        Ok(word_count)
     }
 
     fn fail_over_instances(&mut self, node: &Node) -> Result<()> {

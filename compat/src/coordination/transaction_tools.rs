@@ -25,8 +25,7 @@ fn start(context: &CaseContext<'_>, name: &str) -> Result<Node> {
     let properties = Properties::default()
         .with("transaction.partition.verification.enable", "false")
         .with("transaction.state.log.num.partitions", "1");
-    let mut node = Node::format(context.implementation, &context.directory.join(name), &properties)?;
-    node.start()?;
+    let node = Node::create_with(context.implementation, &context.directory.join(name), &properties)?;
     topic::create(&node, TOPIC, 1, &[])?;
     let mut batch = BatchBuilder::new(batches::transactional(900, 3, 0));
     batch.push(Timestamp(1_700_000_000_000), None, Some(b"never ended"));

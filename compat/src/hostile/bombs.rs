@@ -192,11 +192,7 @@ fn bomb(codec: CompressionType, mebibytes: usize, compress: impl Fn(&[u8]) -> Re
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut node = Node::create(context.implementation, context.directory)?;
     create_topic(&node, TOPIC, 1, &[])?;
-    let mebibytes = if context.options.short {
-        BOMB_MIB_SHORT
-    } else {
-        BOMB_MIB
-    };
+    let mebibytes = context.short_or_full(BOMB_MIB_SHORT, BOMB_MIB);
     let bomb = gzip_bomb(mebibytes)?;
     let before = node.memory_kib("VmRSS")?;
     check_latency_during(&node, |connection| {

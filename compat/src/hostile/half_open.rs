@@ -32,8 +32,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         .with("connections.max.idle.ms", &IDLE_TIMEOUT.as_millis().to_string())
         // On a busy machine, connections arrive too fast for the default backlog of 50.
         .with("socket.listen.backlog.size", "4096");
-    let mut node = Node::format(context.implementation, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties)?;
     let before = node.memory_kib("VmRSS")?;
     let mut client = node.connect()?;
     let mut half_open = Vec::new();
@@ -83,8 +82,7 @@ pub(crate) fn check_handshakes(context: &CaseContext<'_>) -> Result<()> {
             &directory.join("node.pem").display().to_string(),
         )
         .with("socket.listen.backlog.size", "4096");
-    let mut node = Node::format(context.implementation, &directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, &directory, &properties)?;
     let address = node.extra_listeners[0].1.clone();
     // One TLS record with the first 1,400 bytes of a 64 KiB ClientHello.
     let mut partial_hello = vec![22, 3, 1, 0x05, 0x78, 1, 0, 0xff, 0xff];

@@ -241,11 +241,7 @@ pub(crate) fn run(name: &str, rows: &[Row], node: &Node, record: bool) -> Result
         let row = rows.iter().find(|row| row.name == name).context("no such row")?;
         row.execute(node)
     };
-    if record {
-        scenario.record_with(node.implementation, run_step)
-    } else {
-        scenario.check_with(node.implementation, run_step)
-    }
+    scenario.run_with(node.implementation, record, run_step)
 }
 
 /// Normalizes a response: error codes become names, and the lists of API versions and features are removed because a

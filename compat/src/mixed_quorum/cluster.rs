@@ -93,13 +93,10 @@ impl MixedCluster {
     }
 
     fn quorum(&self, kind: VoterMode, initial: usize) -> Quorum {
+        let voters: Vec<&Member> = self.voters.iter().collect();
         match kind {
-            VoterMode::Static => {
-                let voters = self.voters.iter().take(initial);
-                let voters = voters.map(|member| format!("{}@{}", member.id, member.address()));
-                Quorum::Static(voters.collect::<Vec<_>>().join(","))
-            }
-            VoterMode::Dynamic => Quorum::dynamic(&self.voters.iter().collect::<Vec<_>>(), initial),
+            VoterMode::Static => Quorum::with_static_voters(&voters[..initial]),
+            VoterMode::Dynamic => Quorum::dynamic(&voters, initial),
         }
     }
 
@@ -219,12 +216,8 @@ impl MixedCluster {
     pub(super) fn stop_and_compare(mut self) -> Result<PartitionLog> {
         // Idle controllers keep appending, so compare only up to an offset that all nodes have.
         let end = self.wait_until_replicated()?;
-        self.brokers
-            .iter_mut()
-            .filter(|member| member.is_running())
-            .try_for_each(Member::stop)?;
-        self.voters
-            .iter_mut()
+        let members = self.brokers.iter_mut().chain(&mut self.voters);
+        members
             .filter(|member| member.is_running())
             .try_for_each(Member::stop)?;
         let logs = self.members().map(|member| {

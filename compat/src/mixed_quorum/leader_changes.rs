@@ -55,7 +55,7 @@ fn run_moves(
     moves: &[(StopMode, Implementation)],
     context: &CaseContext<'_>,
 ) -> Result<()> {
-    let count = if context.options.short { 2 } else { moves.len() };
+    let count = context.short_or_full(2, moves.len());
     cluster.change()?;
     for (stop_mode, to) in moves.iter().take(count) {
         move_to(cluster, *to, *stop_mode)

@@ -109,7 +109,15 @@ impl Node {
 
     /// Formats and starts a node with the default properties.
     pub(crate) fn create(implementation: Implementation, directory: &Path) -> Result<Self> {
-        let mut node = Self::format(implementation, directory, &Properties::default())?;
+        Self::create_with(implementation, directory, &Properties::default())
+    }
+
+    pub(crate) fn create_with(
+        implementation: Implementation,
+        directory: &Path,
+        properties: &Properties,
+    ) -> Result<Self> {
+        let mut node = Self::format(implementation, directory, properties)?;
         node.start()?;
         Ok(node)
     }

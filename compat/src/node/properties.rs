@@ -23,6 +23,12 @@ impl Properties {
         self
     }
 
+    pub(crate) fn with_all(self, entries: &[(&str, impl AsRef<str>)]) -> Self {
+        entries
+            .iter()
+            .fold(self, |all, (key, value)| all.with(key, value.as_ref()))
+    }
+
     /// Adds a client listener that is named after its security protocol. Scenarios read the listener's address from the
     /// environment variable with the same name.
     pub(crate) fn with_listener(mut self, protocol: &'static str) -> Self {

@@ -15,6 +15,7 @@ use klamm_types::Timestamp;
 
 use crate::case::CaseContext;
 use crate::external_tools::commands;
+use crate::identities::AUTHORIZER;
 use crate::node::{Implementation, Member, Quorum, Role, free_ports};
 use crate::program::Program;
 use crate::{layout, topic};
@@ -131,10 +132,7 @@ fn check_secured_node(context: &CaseContext<'_>) -> Result<()> {
     let role = Role::Combined { controller_port };
     let mut node = Member::new(Implementation::Klamm, role, 1, port, &context.directory.join("secured"));
     let properties = [
-        (
-            "authorizer.class.name",
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        ),
+        AUTHORIZER,
         ("super.users", "User:ANONYMOUS"),
         ("klamm.console.listeners", &format!(":{console}")),
         ("klamm.console.read.only.users", "bob"),

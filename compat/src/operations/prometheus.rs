@@ -12,6 +12,7 @@ use klamm_testkit::Process;
 
 use crate::case::CaseContext;
 use crate::external_tools::commands;
+use crate::identities::AUTHORIZER;
 use crate::layout;
 use crate::node::{Implementation, Member, Quorum, Role, free_ports};
 use crate::program::Program;
@@ -51,10 +52,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
             ("klamm.console.users", users),
             ("ssl.keystore.type", "PEM"),
             ("ssl.keystore.location", &key_store.to_string_lossy()),
-            (
-                "authorizer.class.name",
-                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            ),
+            AUTHORIZER,
             ("super.users", "User:ANONYMOUS"),
             ("offsets.topic.num.partitions", "2"),
             ("group.initial.rebalance.delay.ms", "0"),

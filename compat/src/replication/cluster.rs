@@ -97,10 +97,7 @@ impl ReplicatedCluster {
                 "principal": format!("User:{CLIENT}"), "host": "*", "operation": ALL, "permissionType": ALLOW
             })
         });
-        let response = self
-            .running()?
-            .connect()?
-            .call_json("CreateAcls", 3, &json!({ "creations": acls }))?;
+        let response = self.call("CreateAcls", 3, &json!({ "creations": acls }))?;
         let results = response["results"].as_array().context("results")?;
         ensure!(
             results.iter().all(|result| result["errorCode"] == 0),
@@ -121,13 +118,7 @@ impl ReplicatedCluster {
 
     /// Starts three controllers and three brokers, with an authorizer.
     pub(super) fn dedicated(directory: &Path, implementations: Implementation) -> Result<Self> {
-        let ports = free_ports::<{ 2 * BROKERS }>()?;
-        let nodes = (1..).zip(ports).map(|(id, port)| {
-            let is_controller = id as usize <= BROKERS;
-            let role = if is_controller { Role::Controller } else { Role::Broker };
-            Member::new(implementations, role, id, port, directory)
-        });
-        Self::start(nodes.collect(), &ANONYMOUS_AUTHORIZATION)
+        Self::start(dedicated(directory, implementations)?, &ANONYMOUS_AUTHORIZATION)
     }
 
     /// Formats and starts `nodes`, with `extra` in addition to the common properties.
@@ -172,6 +163,11 @@ impl ReplicatedCluster {
         Ok(())
     }
 
+    pub(super) fn node_mut(&mut self, id: i32) -> Result<&mut Member> {
+        let node = self.nodes.iter_mut().find(|node| node.id == id);
+        node.with_context(|| format!("there is no node {id}"))
+    }
+
     pub(super) fn brokers(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().filter(|node| node.role != Role::Controller)
     }
@@ -188,9 +184,14 @@ impl ReplicatedCluster {
             .collect();
         let topic = json!({"name": name, "numPartitions": -1, "replicationFactor": -1, "assignments": assignments, "configs": []});
         let request = json!({"topics": [topic], "timeoutMs": 20000, "validateOnly": false});
-        let response = self.running()?.connect()?.call_json("CreateTopics", 7, &request)?;
+        let response = self.call("CreateTopics", 7, &request)?;
         ensure!(response["topics"][0]["errorCode"] == 0, "create {name}: {response}");
         Ok(())
+    }
+
+    /// Sends a request to a running broker.
+    fn call(&self, api: &str, version: i16, request: &Value) -> Result<Value> {
+        self.running()?.connect()?.call_json(api, version, request)
     }
 
     fn running(&self) -> Result<&Member> {
@@ -245,7 +246,7 @@ impl ReplicatedCluster {
     /// Requests one preferred leader election for all partitions, and returns whether the controller accepted the request.
     pub(super) fn request_preferred_election(&self) -> Result<bool> {
         let request = json!({"electionType": 0, "topicPartitions": null, "timeoutMs": 10000});
-        let response = self.running()?.connect()?.call_json("ElectLeaders", 2, &request)?;
+        let response = self.call("ElectLeaders", 2, &request)?;
         Ok([0, ELECTION_NOT_NEEDED].contains(&response["errorCode"].as_i64().unwrap_or(-1)))
     }
 
@@ -342,7 +343,7 @@ impl ReplicatedCluster {
     /// Returns the ID of the group's coordinator.
     pub(super) fn group_coordinator(&self, group: &str) -> Result<i32> {
         let request = json!({"keyType": 0, "coordinatorKeys": [group]});
-        let response = self.running()?.connect()?.call_json("FindCoordinator", 4, &request)?;
+        let response = self.call("FindCoordinator", 4, &request)?;
         let found = response["coordinators"][0]["nodeId"].as_i64().filter(|id| *id > 0);
         Ok(found
             .with_context(|| format!("the coordinator of {group}: {response}"))?
@@ -352,7 +353,7 @@ impl ReplicatedCluster {
     /// Returns the metadata partition of a DescribeQuorum response.
     pub(super) fn quorum(&self) -> Result<Value> {
         let request = json!({"topics": [{"topicName": METADATA, "partitions": [{"partitionIndex": 0}]}]});
-        let response = self.running()?.connect()?.call_json("DescribeQuorum", 1, &request)?;
+        let response = self.call("DescribeQuorum", 1, &request)?;
         Ok(response["topics"][0]["partitions"][0].clone())
     }
 
@@ -377,6 +378,16 @@ impl ReplicatedCluster {
             thread::sleep(POLL_INTERVAL);
         }
     }
+}
+
+/// Creates three controllers and three brokers, all unformatted.
+pub(super) fn dedicated(directory: &Path, implementation: Implementation) -> Result<Vec<Member>> {
+    let nodes = (1..).zip(free_ports::<{ 2 * BROKERS }>()?).map(|(id, port)| {
+        let is_controller = id as usize <= BROKERS;
+        let role = if is_controller { Role::Controller } else { Role::Broker };
+        Member::new(implementation, role, id, port, directory)
+    });
+    Ok(nodes.collect())
 }
 
 /// Creates three unformatted nodes in combined mode.

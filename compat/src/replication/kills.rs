@@ -64,11 +64,7 @@ fn kill_under_load(context: &CaseContext<'_>, workload: Workload, kills: usize, 
     let mut load = Load::start(&cluster, TOPIC, workload, context.directory)?;
     let mut others = victims.iter().copied().cycle();
     // A short run kills each kind of victim once.
-    let kills = if context.options.short {
-        victims.len() + 1
-    } else {
-        kills
-    };
+    let kills = context.short_or_full(victims.len() + 1, kills);
     for number in 0..kills {
         let next = if number % 10 == 3 { None } else { others.next() };
         let victim = next.unwrap_or(Victim::All);
@@ -87,11 +83,7 @@ fn kill_under_load(context: &CaseContext<'_>, workload: Workload, kills: usize, 
 pub(crate) fn freezes(context: &CaseContext<'_>) -> Result<()> {
     let mut cluster = ReplicatedCluster::combined(context.directory, [Klamm; 3])?;
     let mut load = Load::start(&cluster, TOPIC, Workload::HighRate, context.directory)?;
-    let freeze_duration = if context.options.short {
-        SHORT_FREEZE_DURATION
-    } else {
-        FREEZE_DURATION
-    };
+    let freeze_duration = context.short_or_full(SHORT_FREEZE_DURATION, FREEZE_DURATION);
     for victim in [Victim::Leader, Victim::Follower, Victim::Controller] {
         load.begin_step(&format!("freeze {victim:?}"))?;
         let ids = victims(&cluster, victim)?;

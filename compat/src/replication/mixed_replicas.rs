@@ -20,7 +20,7 @@ const REPLICAS: [[usize; 3]; 3] = [[0, 2, 1], [2, 1, 0], [1, 0, 2]];
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut cluster = ReplicatedCluster::combined(context.directory, [Klamm, Klamm, Kafka])?;
-    let rounds = if context.options.short { 1 } else { 2 };
+    let rounds = context.short_or_full(1, 2);
     let ids = REPLICAS.map(|replicas| replicas.map(|index| cluster.nodes[index].id));
     cluster.create_topic(TOPIC, &ids)?;
     cluster.wait_for_full_isr()?;

@@ -26,7 +26,7 @@ const FLUSH_EVERY_RECORD: (&str, &str) = ("log.flush.interval.messages", "1");
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let mut cluster = ReplicatedCluster::on_machines(context.directory, FLUSH_EVERY_RECORD)?;
     let mut load = Load::start(&cluster, "load", Workload::LowRate, context.directory)?;
-    let losses = if context.options.short { SHORT_LOSSES } else { LOSSES };
+    let losses = context.short_or_full(SHORT_LOSSES, LOSSES);
     let mut lost_writes = 0;
     for (number, interval) in (1..=losses).zip(BETWEEN_LOSSES.into_iter().cycle()) {
         thread::sleep(interval);

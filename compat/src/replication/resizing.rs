@@ -26,11 +26,7 @@ pub(crate) fn mixed(context: &CaseContext<'_>) -> Result<()> {
 }
 
 fn check(initial: [Implementation; 3], added: [Implementation; 2], context: &CaseContext<'_>) -> Result<()> {
-    let (records, quiet_seconds) = if context.options.short {
-        (10_000, 3)
-    } else {
-        (200_000, 20)
-    };
+    let (records, quiet_seconds) = context.short_or_full((10_000, 3), (200_000, 20));
     let mut cluster = ReplicatedCluster::combined(context.directory, initial)?;
     run(&cluster, "topics --create --topic stored --partitions 200")?;
     run(

@@ -18,7 +18,5 @@ fn start(context: &CaseContext<'_>, name: &str) -> Result<Node> {
     let properties = Properties::default()
         .with(AUTHORIZER.0, AUTHORIZER.1)
         .with("super.users", "User:ANONYMOUS");
-    let mut node = Node::format(context.implementation, &context.directory.join(name), &properties)?;
-    node.start()?;
-    Ok(node)
+    Node::create_with(context.implementation, &context.directory.join(name), &properties)
 }

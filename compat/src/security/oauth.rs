@@ -48,7 +48,7 @@ pub(crate) fn credentials(id: &str, secret: &str) -> [(&'static str, String); 3]
 
 /// Starts a node with an additional SASL listener.
 fn start(context: &CaseContext<'_>, name: &str) -> Result<Node> {
-    let mut properties = Properties::default()
+    let properties = Properties::default()
         .with_listener("SASL_PLAINTEXT")
         .with(AUTHORIZER.0, AUTHORIZER.1)
         .with("super.users", "User:ANONYMOUS;User:admin")
@@ -60,10 +60,8 @@ fn start(context: &CaseContext<'_>, name: &str) -> Result<Node> {
         .with(
             "listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class",
             VALIDATOR_HANDLER,
-        );
-    for (key, value) in validation_properties() {
-        properties = properties.with(key, &value);
-    }
+        )
+        .with_all(&validation_properties());
     let directory = context.directory.join(name);
     let mut node = Node::format(context.implementation, &directory, &properties)?;
     for (file, id) in [("admin", "admin"), ("alice", "alice"), ("wrong", "eve")] {

@@ -32,10 +32,8 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
             oauth::VALIDATOR_HANDLER,
         )
         .with(AUTHORIZER.0, AUTHORIZER.1)
-        .with("super.users", &format!("User:ANONYMOUS;User:{CLIENT}"));
-    for (key, value) in oauth::validation_properties() {
-        properties = properties.with(key, &value);
-    }
+        .with("super.users", &format!("User:ANONYMOUS;User:{CLIENT}"))
+        .with_all(&oauth::validation_properties());
     for mechanism in MECHANISMS {
         let user_options = format!("username=\"{CLIENT}\" password=\"{password}\"");
         let (node_module, client_module) = match mechanism {
@@ -63,8 +61,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     }
     // The token endpoint for the non-Java clients.
     fs::write(directory.join("provider"), &credentials[0].1)?;
-    let mut node = Node::format(context.implementation, &directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, &directory, &properties)?;
     scenario::run(SCENARIO, &node, context.options.record)?;
     node.stop()
 }

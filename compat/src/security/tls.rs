@@ -27,8 +27,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         .with("ssl.principal.mapping.rules", "RULE:^CN=([a-z]+)$/$1/,DEFAULT")
         .with(AUTHORIZER.0, AUTHORIZER.1)
         .with("super.users", &format!("User:ANONYMOUS;User:{CLIENT}"));
-    let mut node = Node::format(context.implementation, &directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, &directory, &properties)?;
     scenario::run(SCENARIO, &node, context.options.record)?;
     node.stop()
 }

@@ -64,8 +64,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         .with("log.cleaner.backoff.ms", "100")
         // Prevent recovery point checkpoints, so that no segment counts as flushed.
         .with("log.flush.offset.checkpoint.interval.ms", "2147483647");
-    let mut node = Node::format(Implementation::Kafka, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(Implementation::Kafka, context.directory, &properties)?;
     for (name, layout, _) in topics() {
         create_and_fill(&node, &name, layout)?;
     }

@@ -31,8 +31,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         .with("log.cleaner.backoff.ms", "100")
         .with("transaction.partition.verification.enable", "false");
     let original = context.directory.join("kafka");
-    let mut first = Node::format(Implementation::Kafka, &original, &properties)?;
-    first.start()?;
+    let mut first = Node::create_with(Implementation::Kafka, &original, &properties)?;
     let configs = [
         ("segment.bytes", "1048576"),
         ("min.cleanable.dirty.ratio", "0"),

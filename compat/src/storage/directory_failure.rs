@@ -16,8 +16,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let properties = Properties::default()
         .with("log.dirs", &both)
         .with("replica.high.watermark.checkpoint.interval.ms", "500");
-    let mut node = Node::format(context.implementation, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties)?;
     scenario::run("directory-failure", &node, context.options.record)?;
     node.stop()?;
     node.start()?;

@@ -9,8 +9,7 @@ use crate::scenario;
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let properties = Properties::default().with_static_voter();
-    let mut node = Node::format(context.implementation, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties)?;
     scenario::run("kraft-version", &node, context.options.record)?;
     node.stop()?;
     node.start()?;

@@ -17,8 +17,7 @@ type Stop = fn(&mut Node) -> Result<()>;
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let properties = Properties::default().with("klamm.lazy.partition.threshold", "0");
-    let mut node = Node::format(Klamm, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(Klamm, context.directory, &properties)?;
     for (name, stop) in [("stopped", Node::stop as Stop), ("killed", Node::kill)] {
         topic::create(&node, name, PARTITIONS, &[])?;
         topic::produce(&mut node.connect()?, name, WRITTEN, record())?;

@@ -17,8 +17,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let properties = Properties::default().with("metadata.log.max.record.bytes.between.snapshots", SNAPSHOT_BYTES);
-    let mut node = Node::format(context.implementation, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties)?;
     scenario::run("metadata-files-written", &node, context.options.record)?;
     let changed = snapshots(&node)?;
     let deadline = Instant::now() + SNAPSHOT_TIMEOUT;

@@ -105,8 +105,7 @@ pub(crate) fn s3(context: &CaseContext<'_>) -> Result<()> {
     let store = S3Server::start(context.directory)?;
     let [others @ .., secret] = store.properties();
     let url = Properties::default().with("klamm.remote.storage.url", "s3://bucket/cluster");
-    let properties = others.into_iter().fold(url, |all, (key, value)| all.with(key, value));
-    check(context, properties, secret)
+    check(context, url.with_all(&others), secret)
 }
 
 pub(crate) fn azure(context: &CaseContext<'_>) -> Result<()> {
@@ -179,8 +178,7 @@ fn check(context: &CaseContext<'_>, properties: Properties, secret: (&str, &str)
     run_remote(&node, &["verify", "--deep"])?;
     node.kill()?;
 
-    let mut node = Node::format(Implementation::Klamm, &context.directory.join("new"), &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(Implementation::Klamm, &context.directory.join("new"), &properties)?;
     run_remote(&node, &["restore", "--execute"])?;
     let gc = format!("gc --topic-id {id} --original-destroyed --min-age-hours 0 --execute");
     run_remote(&node, &Vec::from_iter(gc.split(' ')))?;

@@ -9,8 +9,7 @@ use crate::scenario;
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let dirs = ["logs", "second"].map(|name| context.directory.join(name).display().to_string());
     let properties = Properties::default().with("log.dirs", &dirs.join(","));
-    let mut node = Node::format(context.implementation, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties)?;
     scenario::run("replica-moves", &node, context.options.record)?;
     node.stop()
 }

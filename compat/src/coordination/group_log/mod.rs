@@ -64,8 +64,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         .with("group.consumer.session.timeout.ms", &timeout)
         .with("group.consumer.min.heartbeat.interval.ms", "500")
         .with("group.consumer.heartbeat.interval.ms", "500");
-    let mut node = Node::format(context.implementation, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties)?;
     topic::create(&node, TOPIC, 2, &[])?;
     wait_for_coordinator(&mut node.connect()?, CLASSIC)?;
     let mut script = Script::new(&node)?;
@@ -90,11 +89,7 @@ fn compare(context: &CaseContext<'_>, logged: &[(String, String)]) -> Result<()>
         let found = logged.iter().find(|(name, _)| name == step);
         found.map(|(_, lines)| lines.clone()).context("no such step")
     };
-    if context.options.record {
-        scenario.record_with(context.implementation, run_step)
-    } else {
-        scenario.check_with(context.implementation, run_step)
-    }
+    scenario.run_with(context.implementation, context.options.record, run_step)
 }
 
 /// The steps run so far and the log lines of each.

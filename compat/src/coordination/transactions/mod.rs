@@ -32,8 +32,7 @@ pub(crate) fn foreign(context: &CaseContext<'_>) -> Result<()> {
 
 /// Runs a scenario on a new node, because it may change the cluster's `transaction.version`.
 fn on_own_node(context: &CaseContext<'_>, name: &str) -> Result<()> {
-    let mut node = Node::format(context.implementation, context.directory, &properties())?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &properties())?;
     scenario::run(name, &node, context.options.record)?;
     node.stop()
 }

@@ -19,8 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const READY_LINE: &str = "begun";
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
-    let mut node = Node::format(Implementation::Kafka, context.directory, &properties())?;
-    node.start()?;
+    let mut node = Node::create_with(Implementation::Kafka, context.directory, &properties())?;
     let stop_modes: &[StopMode] = if context.options.short {
         &[StopMode::Killed]
     } else {
@@ -74,9 +73,5 @@ fn switch_with_open_transactions(
         step => bail!("no step {step}"),
     };
     let scenario = Scenario::read("transaction-left-open")?;
-    if is_recording {
-        scenario.record_with(next, run)
-    } else {
-        scenario.check_with(next, run)
-    }
+    scenario.run_with(next, is_recording, run)
 }

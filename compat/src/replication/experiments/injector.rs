@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::delay::DelayedLink;
 use super::fault::{Fault, Target};
@@ -143,7 +143,7 @@ impl Injector {
     fn inject(&mut self, fault: Fault, victim: i32) -> Result<ActiveFault> {
         self.name_server.set_slow(fault == Fault::SlowLookups);
         let mut active = ActiveFault::default();
-        let node = self.node(victim)?;
+        let node = self.cluster.node_mut(victim)?;
         match fault {
             Fault::SlowLookups | Fault::Kill => node.kill()?,
             Fault::HungDataDisk => active.frozen_disks = node.freeze_disks(1)?,
@@ -173,7 +173,7 @@ impl Injector {
         }
         self.name_server.set_slow(false);
         self.set_firewall(&[])?;
-        let node = self.node(victim)?;
+        let node = self.cluster.node_mut(victim)?;
         if fault == Fault::PowerLoss {
             node.restore_power()?;
         }
@@ -191,11 +191,6 @@ impl Injector {
         let script =
             format!("add table ip faults; delete table ip faults; table ip faults {{ {chain}\n{rules}\n}}\n}}");
         (TEST..=NODES).try_for_each(|node| self.network.run_words(node, &["nft", &script]))
-    }
-
-    fn node(&mut self, id: i32) -> Result<&mut Member> {
-        let node = self.cluster.nodes.iter_mut().find(|node| node.id == id);
-        node.with_context(|| format!("there is no node {id}"))
     }
 }
 

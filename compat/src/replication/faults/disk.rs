@@ -11,9 +11,9 @@ use anyhow::{Context, Result};
 use super::{FaultTest, PROPERTIES};
 use crate::case::CaseContext;
 use crate::layout;
-use crate::node::{Implementation::Klamm, Member, Role, free_ports};
+use crate::node::{Implementation::Klamm, Member};
 use crate::program::Program;
-use crate::replication::cluster::{Partition, ReplicatedCluster};
+use crate::replication::cluster::{self, Partition, ReplicatedCluster};
 
 /// The node whose disks have faults.
 pub(super) const VICTIM: i32 = 3;
@@ -24,8 +24,8 @@ const SLOW_OPERATION_TIME: Duration = Duration::from_secs(2);
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let is_short = context.options.short;
     let injector = FaultInjector::build(context.directory)?;
-    let cluster = ReplicatedCluster::start(injector.nodes(context.directory, LOG_DIRECTORIES)?, &PROPERTIES)?;
-    let directories: Vec<PathBuf> = victim(&cluster)?.log_directories().collect();
+    let mut cluster = ReplicatedCluster::start(injector.nodes(context.directory, LOG_DIRECTORIES)?, &PROPERTIES)?;
+    let directories: Vec<PathBuf> = cluster.node_mut(VICTIM)?.log_directories().collect();
     let all = directories[0]
         .parent()
         .context("the log directory has no parent")?
@@ -43,11 +43,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     // A failed log directory stays offline until the node restarts, as in Apache Kafka.
     let heal_and_restart = |cluster: &mut ReplicatedCluster| {
         injector.set_fault("", Path::new(""))?;
-        let nodes = &mut cluster.nodes;
-        let victim = nodes
-            .iter_mut()
-            .find(|node| node.id == VICTIM)
-            .context("the faulty node is missing")?;
+        let victim = cluster.node_mut(VICTIM)?;
         victim.stop()?;
         victim.start()
     };
@@ -75,11 +71,6 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     test.finish()
 }
 
-fn victim(cluster: &ReplicatedCluster) -> Result<&Member> {
-    let victim = cluster.nodes.iter().find(|node| node.id == VICTIM);
-    victim.context("the faulty node is missing")
-}
-
 pub(super) struct FaultInjector {
     program: PathBuf,
     control: PathBuf,
@@ -100,12 +91,9 @@ impl FaultInjector {
 
     /// Returns three combined nodes, of which [`VICTIM`] runs under this injector.
     pub(super) fn nodes(&self, directory: &Path, log_directories: usize) -> Result<Vec<Member>> {
-        let ports = free_ports::<6>()?;
-        let nodes = (1..).zip(ports.chunks(2)).map(|(id, ports)| {
-            let controller_port = ports[1];
-            let role = Role::Combined { controller_port };
-            let node = Member::new(Klamm, role, id, ports[0], directory).with_log_directories(log_directories);
-            match id {
+        let nodes = cluster::combined(directory, [Klamm; 3])?.into_iter().map(|node| {
+            let node = node.with_log_directories(log_directories);
+            match node.id {
                 VICTIM => self.attach(node),
                 _ => node,
             }

@@ -28,11 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let injector = FaultInjector::build(context.directory)?;
     let mut cluster = ReplicatedCluster::start(injector.nodes(context.directory, 2)?, &[("log.retention.ms", "-1")])?;
-    let victim = cluster
-        .nodes
-        .iter_mut()
-        .find(|node| node.id == VICTIM)
-        .context("the faulty node is missing")?;
+    let victim = cluster.node_mut(VICTIM)?;
     let directories: Vec<PathBuf> = victim.log_directories().collect();
     let [metrics_port] = free_ports::<1>()?;
     victim.stop()?;

@@ -7,8 +7,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::operator::Operator;
-use crate::node::{Implementation, Member, Role, free_ports};
-use crate::replication::cluster::ReplicatedCluster;
+use crate::node::{Implementation, Member};
+use crate::replication::cluster::{self, ReplicatedCluster};
 use crate::storage::object_stores::{EARLIEST_LOCAL, S3Server, list_offset};
 
 pub(super) struct Site<'a> {
@@ -49,21 +49,15 @@ impl<'a> Site<'a> {
     /// Kills all nodes, and starts an empty cluster on the same prefix.
     pub(super) fn replace_cluster(&mut self, name: &str) -> Result<()> {
         self.cluster.nodes.iter_mut().try_for_each(Member::kill)?;
-        let (directory, url) = (
-            self.operator.directory.join(name),
-            format!("s3://bucket/{}", self.prefix),
-        );
-        let nodes = (1..).zip(free_ports::<6>()?).map(|(id, port)| {
-            let role = if id <= 3 { Role::Controller } else { Role::Broker };
-            Member::new(Implementation::Klamm, role, id, port, &directory)
-        });
+        let nodes = cluster::dedicated(&self.operator.directory.join(name), Implementation::Klamm)?;
+        let url = format!("s3://bucket/{}", self.prefix);
         let properties = [
             &PROPERTIES[..],
             &self.store.properties(),
             &[("klamm.remote.storage.url", url.as_str())],
         ]
         .concat();
-        self.cluster = ReplicatedCluster::start(nodes.collect(), &properties)?;
+        self.cluster = ReplicatedCluster::start(nodes, &properties)?;
         let broker = &self.cluster.nodes[FIRST_BROKER];
         let identity = fs::read_to_string(broker.log_directory().join("meta.properties"))?;
         let cluster_id = identity.lines().find_map(|line| line.strip_prefix("cluster.id="));

@@ -55,17 +55,12 @@ const SHARE_STATE_FIELDS: &[&str] = &["errorMessage", "partition"];
 type Outcomes = BTreeMap<i16, Vec<(&'static str, String)>>;
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
-    let (node, ids) = start(context)?;
-    let mut node = node;
+    let (mut node, ids) = start(context)?;
     let outcomes_by_api = send_all(&node, &ids)?;
     let apis: Vec<&str> = outcomes_by_api.keys().map(String::as_str).collect();
     let scenario = Scenario::read("access")?.with_steps(apis.into_iter());
     let run_step = |api: &str| outcomes_by_api.get(api).map(format_outcomes).context("no such API")?;
-    if context.options.record {
-        scenario.record_with(context.implementation, run_step)?
-    } else {
-        scenario.check_with(context.implementation, run_step)?
-    }
+    scenario.run_with(context.implementation, context.options.record, run_step)?;
     node.stop()
 }
 
@@ -79,8 +74,7 @@ fn start(context: &CaseContext<'_>) -> Result<(Node, AssignedIds)> {
         .with("transaction.state.log.num.partitions", "1")
         .with("group.initial.rebalance.delay.ms", "0");
     let with_super_user = properties.clone().with("super.users", "User:ANONYMOUS");
-    let mut node = Node::format(context.implementation, context.directory, &with_super_user)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &with_super_user)?;
     let topic_id = topic::create(&node, grants::TOPIC, 1, &[])?;
     let mut administrator = node.connect()?;
     for (key_type, key) in [(0, grants::GROUP), (1, grants::TRANSACTIONAL_ID)] {

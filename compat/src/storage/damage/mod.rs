@@ -76,11 +76,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
 }
 
 fn select(context: &CaseContext<'_>) -> Result<Vec<Combination>> {
-    let mut combinations = if context.options.short {
-        matrix::short()
-    } else {
-        matrix::all()
-    };
+    let mut combinations = context.short_or_full(matrix::short(), matrix::all());
     if let Ok(filter) = std::env::var("DAMAGE_FILTER") {
         combinations.retain(|combination| filter.split('|').any(|part| combination.to_string().contains(part)));
         ensure!(
