@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use klamm_records::Batches;
@@ -12,17 +12,9 @@ pub(crate) type PartitionLog = BTreeMap<i64, Vec<u8>>;
 
 /// Reads the batches below offset `end` from a partition's directory.
 pub(crate) fn read(directory: &Path, end: i64) -> Result<PartitionLog> {
-    let mut segments = Vec::new();
-    for entry in fs::read_dir(directory).with_context(|| format!("list {}", directory.display()))? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
-            segments.push(path);
-        }
-    }
-    segments.sort();
     let mut batches = BTreeMap::new();
     let mut next = None;
-    for segment in segments {
+    for segment in list_files(directory, &["log"])? {
         let bytes = fs::read(&segment)?;
         for batch in Batches::new(&bytes) {
             if next >= Some(end) {
@@ -48,6 +40,20 @@ pub(crate) fn read(directory: &Path, end: i64) -> Result<PartitionLog> {
     let found = next.unwrap_or_default();
     ensure!(found >= end, "{} ends at {found}, below {end}", directory.display());
     Ok(batches)
+}
+
+/// Returns the files with one of the extensions, sorted by name and thus by base offset.
+pub(crate) fn list_files(directory: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).with_context(|| format!("list {}", directory.display()))? {
+        files.push(entry?.path());
+    }
+    files.retain(|path| {
+        path.extension()
+            .is_some_and(|own| extensions.iter().any(|it| own == *it))
+    });
+    files.sort();
+    Ok(files)
 }
 
 /// Fails at the first batch that differs between the logs. Each log is paired with the name of its node.

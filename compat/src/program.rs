@@ -11,7 +11,7 @@ use klamm_testkit::{Output, Runner, format_storage};
 use crate::external_tools::kerberos;
 
 /// The timeout of one installation step; registries can be slow.
-pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A program to run in its own process group, so that it can be killed together with its children.
 #[derive(Debug)]
@@ -70,6 +70,11 @@ impl Program {
     /// Runs the program and fails unless it exits with code 0.
     pub(crate) fn run_checked(mut self) -> Result<Output> {
         self.runner.run_checked(&mut self.command)
+    }
+
+    /// Runs an installation step, which has a longer timeout and must succeed.
+    pub(crate) fn run_installer(self) -> Result<()> {
+        self.timeout(INSTALL_TIMEOUT).run_checked().map(drop)
     }
 
     /// Runs this program, which must be a `kafka-storage`, to format the log directories of a properties file.

@@ -13,6 +13,7 @@ use klamm_testkit::Connection;
 use crate::case::CaseContext;
 use crate::coordination::fixture_groups;
 use crate::node::Node;
+use crate::partition_log::list_files;
 use crate::scenario::{self, Scenario};
 use crate::topic;
 
@@ -54,12 +55,10 @@ fn logs(directories: &[PathBuf], topic: &str) -> Result<Vec<PathBuf>> {
         for partition in fs::read_dir(directory.join("logs"))? {
             let partition = partition?;
             if partition.file_name().to_string_lossy().starts_with(topic) {
-                let files = fs::read_dir(partition.path())?.map(|file| Ok(file?.path()));
-                logs.extend(files.collect::<Result<Vec<_>>>()?);
+                logs.extend(list_files(&partition.path(), &["log"])?);
             }
         }
     }
-    logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     logs.sort();
     Ok(logs)
 }

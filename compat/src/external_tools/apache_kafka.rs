@@ -7,9 +7,9 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{install_once, kerberos, require, write_command};
+use super::{copy_dependencies, install_once, kerberos, require, write_command};
 use crate::node::{Implementation, Node};
-use crate::program::{INSTALL_TIMEOUT, Program};
+use crate::program::Program;
 use crate::{identities, layout};
 
 /// The JVM options. Test servers and tools are too short-lived for the optimizing compiler to pay off.
@@ -129,24 +129,12 @@ pub(super) fn install() -> Result<()> {
     install_once(&home.join("installed"), &inputs, || {
         require("mvn", "maven")?;
         eprintln!("compat: fetching Apache Kafka from Maven Central");
-        let output = format!("-DoutputDirectory={}", home.join("libs").display());
         let version = format!("-Dkafka.version={}", version());
-        let pom = pom.display().to_string();
-        let goal = [
-            "-B",
-            "-q",
-            "-f",
-            &pom,
-            "dependency:copy-dependencies",
-            &output,
-            &version,
-            "-DincludeScope=runtime",
-        ];
         let logger = if is_kafka_3() { RELOAD4J } else { &[] };
-        Program::new("mvn", &goal)
+        copy_dependencies(&pom, &home.join("libs"))
+            .arguments(&[&version, "-DincludeScope=runtime"])
             .arguments(logger)
-            .timeout(INSTALL_TIMEOUT)
-            .run_checked()?;
+            .run_installer()?;
         // The class data sharing archive becomes invalid when the jars change.
         if class_archive().exists() {
             fs::remove_file(class_archive())?;

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::{install_once, require, write_command};
 use crate::layout;
-use crate::program::{INSTALL_TIMEOUT, Program};
+use crate::program::Program;
 
 /// The pip requirement. The wheel bundles its own librdkafka.
 const REQUIREMENT: &str = "confluent-kafka==2.16.2";
@@ -17,9 +17,7 @@ pub(super) fn install() -> Result<()> {
         require("python3", "python3-venv")?;
         eprintln!("compat: fetching {REQUIREMENT} from PyPI");
         let directory = environment.display().to_string();
-        Program::new("python3", &["-m", "venv", &directory])
-            .timeout(INSTALL_TIMEOUT)
-            .run_checked()?;
+        Program::new("python3", &["-m", "venv", &directory]).run_installer()?;
         let arguments = [
             "-m",
             "pip",
@@ -29,10 +27,7 @@ pub(super) fn install() -> Result<()> {
             "--only-binary=:all:",
             REQUIREMENT,
         ];
-        Program::new(&python, &arguments)
-            .timeout(INSTALL_TIMEOUT)
-            .run_checked()?;
-        Ok(())
+        Program::new(&python, &arguments).run_installer()
     })?;
     let scripts = layout::sources("clients/python");
     let line = format!("env PYTHONPATH={} {}", scripts.display(), python.display());

@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::{install_once, require, write_command};
 use crate::layout;
-use crate::program::{INSTALL_TIMEOUT, Program};
+use crate::program::Program;
 
 /// Builds the program in `clients/<library>`.
 pub(super) fn install(library: &str) -> Result<()> {
@@ -25,9 +25,7 @@ pub(super) fn install(library: &str) -> Result<()> {
         Program::new("go", &["build", "-o", &output, "."])
             .directory(&sources)
             .variable("GOFLAGS", "-mod=readonly")
-            .timeout(INSTALL_TIMEOUT)
-            .run_checked()?;
-        Ok(())
+            .run_installer()
     })?;
     write_command(library, &binary.display().to_string())
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use klamm_testkit::Process;
 
-use super::{apache_kafka, commands, install_once, require, write_command};
+use super::{apache_kafka, commands, copy_dependencies, install_once, require, write_command};
 use crate::layout;
-use crate::program::{INSTALL_TIMEOUT, Program};
+use crate::program::Program;
 
 const NAME: &str = "java-client";
 const SOURCES: [&str; 13] = [
@@ -40,18 +40,10 @@ pub(super) fn install() -> Result<()> {
         require("mvn", "maven")?;
         eprintln!("compat: fetching Kafka Streams from Maven Central");
         // Copy only the Kafka Streams jar; its dependencies for in-memory stores are already installed.
-        let goal = [
-            "-B",
-            "-q",
-            "-f",
-            &pom.display().to_string(),
-            "dependency:copy-dependencies",
-            "-DincludeArtifactIds=kafka-streams",
-            &format!("-DoutputDirectory={}", libraries.display()),
-            &format!("-Dkafka.version={}", apache_kafka::version()),
-        ];
-        Program::new("mvn", &goal).timeout(INSTALL_TIMEOUT).run_checked()?;
-        Ok(())
+        let version = format!("-Dkafka.version={}", apache_kafka::version());
+        copy_dependencies(&pom, &libraries)
+            .arguments(&["-DincludeArtifactIds=kafka-streams", &version])
+            .run_installer()
     })?;
 
     let files = SOURCES.map(|name| sources.join(name).display().to_string());
@@ -62,9 +54,7 @@ pub(super) fn install() -> Result<()> {
         let class_path = format!("{}:{class_path}", apache_kafka::class_path_of_jars());
         let options = ["-nowarn", "-d", &classes.display().to_string(), "-cp", &class_path];
         let files = files.each_ref().map(String::as_str);
-        let compile = Program::new("javac", &options).arguments(&files);
-        compile.timeout(INSTALL_TIMEOUT).run_checked()?;
-        Ok(())
+        Program::new("javac", &options).arguments(&files).run_installer()
     })?;
     let options = apache_kafka::client_options(&format!("{class_path}:{}", classes.display()));
     write_command(NAME, &format!("java {options}"))

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::{install_once, require};
+use super::{copy_dependencies, install_once, require};
 use crate::layout;
-use crate::program::{INSTALL_TIMEOUT, Program};
+use crate::program::Program;
 
 /// The Apache Kafka releases whose integration tests are run. Some test jars are published only for the older release.
 pub(crate) const RELEASES: [&str; 2] = ["4.4.0", "4.3.1"];
@@ -69,15 +69,7 @@ fn home(release: &str) -> PathBuf {
 fn fetch(pom: &Path, libs: &Path) -> Result<()> {
     eprintln!("compat: fetching Apache Kafka's tests from Maven Central");
     remove_directory(libs)?;
-    let (pom, output) = (
-        pom.display().to_string(),
-        format!("-DoutputDirectory={}", libs.display()),
-    );
-    let maven = Program::new(
-        "mvn",
-        &["-B", "-q", "-f", &pom, "dependency:copy-dependencies", &output],
-    );
-    maven.timeout(INSTALL_TIMEOUT).run_checked().map(drop)
+    copy_dependencies(pom, libs).run_installer()
 }
 
 fn compile(home: &Path, output: &str, files: &[String]) -> Result<()> {
@@ -85,7 +77,7 @@ fn compile(home: &Path, output: &str, files: &[String]) -> Result<()> {
     let files: Vec<&str> = files.iter().map(String::as_str).collect();
     let javac = Program::new("javac", &JAVAC_OPTIONS).arguments(&["-cp", "runner:libs/*", "-d", output]);
     let javac = javac.arguments(&files).directory(home);
-    javac.timeout(INSTALL_TIMEOUT).run_checked().map(drop)
+    javac.run_installer()
 }
 
 fn remove_directory(path: &Path) -> Result<()> {

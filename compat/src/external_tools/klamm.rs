@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 
+use crate::program::Program;
 use crate::{layout, program, slot};
 
 /// Klamm's subcommands, which are named after the scripts in Kafka's `bin` without `kafka-` and `.sh`.
@@ -53,4 +54,10 @@ pub(crate) fn commands() -> Result<PathBuf> {
         fs::copy(python, directory.join(PYTHON))?;
     }
     Ok(directory)
+}
+
+/// Returns a command of `klamm` that connects to `bootstrap`. `line` is split at whitespace.
+pub(crate) fn tool(bootstrap: &str, line: &str) -> Program {
+    let program = Program::new(layout::klamm(), &Vec::from_iter(line.split_whitespace()));
+    program.arguments(&["--bootstrap-server", bootstrap])
 }

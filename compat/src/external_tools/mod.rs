@@ -7,19 +7,17 @@ mod go_clients;
 mod java_clients;
 pub(crate) mod kafka_suite;
 mod kafkajs;
-mod kcat;
 pub(crate) mod kerberos;
 pub(crate) mod klamm;
 pub(crate) mod object_stores;
 pub(crate) mod previous_klamm;
-mod prometheus;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use crate::program::{INSTALL_TIMEOUT, Program};
+use crate::program::Program;
 use crate::{program, slot};
 
 pub(crate) use java_clients::JavaClient;
@@ -69,14 +67,14 @@ impl Tool {
             Self::ApacheKafka => apache_kafka::install(),
             Self::JavaClients => java_clients::install(),
             Self::KafkaSuite => kafka_suite::install(),
-            Self::Kcat => kcat::install(),
+            Self::Kcat => require("kcat", "kcat"),
             Self::Kerberos => kerberos::install(),
             Self::ConfluentKafka => confluent_kafka::install(),
             Self::FranzGo => go_clients::install("franz-go"),
             Self::Sarama => go_clients::install("sarama"),
             Self::Kafkajs => kafkajs::install(),
             Self::Chromium => chromium::install(),
-            Self::Prometheus => prometheus::install(),
+            Self::Prometheus => require("prometheus", "prometheus").and_then(|()| require("promtool", "promtool")),
             Self::SeaweedFs => object_stores::install_seaweedfs(),
             Self::Azurite => object_stores::install_azurite(),
             Self::LocalTieredStorage => object_stores::install_local_tiered_storage(),
@@ -127,13 +125,19 @@ fn install_package(package: &str) -> Result<()> {
         let noninteractive = |arguments: &[&str]| {
             Program::new(apt, arguments)
                 .variable("DEBIAN_FRONTEND", "noninteractive")
-                .timeout(INSTALL_TIMEOUT)
-                .run_checked()
+                .run_installer()
         };
         noninteractive(&["update", "-q"])?;
         noninteractive(&["install", "-y", "-q", "--no-install-recommends", package])?;
     }
     Ok(())
+}
+
+/// Returns the Maven command that copies the dependencies of `pom` to `directory`.
+fn copy_dependencies(pom: &Path, directory: &Path) -> Program {
+    let output = format!("-DoutputDirectory={}", directory.display());
+    let maven = Program::new("mvn", &["-B", "-q", "-f", &pom.display().to_string()]);
+    maven.arguments(&["dependency:copy-dependencies", &output])
 }
 
 /// Installs the packages from the `package-lock.json` of `sources` into `home`, and returns the `node_modules` path.
@@ -148,9 +152,7 @@ fn node_packages(sources: &Path, home: &Path) -> Result<PathBuf> {
         fs::write(home.join("package-lock.json"), &lock)?;
         Program::new("npm", &["ci", "--silent", "--ignore-scripts"])
             .directory(home)
-            .timeout(INSTALL_TIMEOUT)
-            .run_checked()?;
-        Ok(())
+            .run_installer()
     })?;
     Ok(home.join("node_modules"))
 }

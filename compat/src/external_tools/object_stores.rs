@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use super::{apache_kafka, install_once, require};
 use crate::layout;
-use crate::program::{INSTALL_TIMEOUT, Program};
+use crate::program::Program;
 
 const SEAWEEDFS: &str = "seaweedfs=4.18";
 const AZURITE: &str = "azurite@3.37.0";
@@ -29,10 +29,7 @@ pub(super) fn install_seaweedfs() -> Result<()> {
             &prefix,
             SEAWEEDFS,
         ];
-        Program::new("micromamba", &create)
-            .timeout(INSTALL_TIMEOUT)
-            .run_checked()
-            .map(drop)
+        Program::new("micromamba", &create).run_installer()
     })
 }
 
@@ -51,7 +48,7 @@ pub(super) fn install_azurite() -> Result<()> {
             "npm",
             &["install", "--silent", "--ignore-scripts", "--no-audit", AZURITE],
         );
-        npm.directory(&home).timeout(INSTALL_TIMEOUT).run_checked().map(drop)
+        npm.directory(&home).run_installer()
     })
 }
 
@@ -74,7 +71,7 @@ pub(super) fn install_local_tiered_storage() -> Result<()> {
         require("mvn", "maven")?;
         let output = format!("-DoutputDirectory={}", home.display());
         let maven = Program::new("mvn", &["-B", "-q", "dependency:copy", &artifact, &output]);
-        maven.directory(&home).timeout(INSTALL_TIMEOUT).run_checked().map(drop)
+        maven.directory(&home).run_installer()
     })
 }
 

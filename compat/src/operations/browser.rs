@@ -14,7 +14,7 @@ use klamm_testkit::{Connection, SchemaRegistry, join_streams_group, push_gauges,
 use klamm_types::Timestamp;
 
 use crate::case::CaseContext;
-use crate::external_tools::commands;
+use crate::external_tools::{commands, klamm};
 use crate::identities::AUTHORIZER;
 use crate::node::{Implementation, Member, Quorum, Role, free_ports};
 use crate::program::Program;
@@ -71,18 +71,11 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
 
 /// Creates a topic on `leader` with the records of confluent-kafka's serializers, and one record with an unknown schema ID.
 fn produce_serialized_records(leader: &Member) -> Result<()> {
-    let (address, assignment) = (leader.address(), leader.id.to_string());
-    let create = [
-        "topics",
-        "--create",
-        "--topic",
-        SERIALIZED_TOPIC,
-        "--replica-assignment",
-        &assignment,
-        "--bootstrap-server",
-        &address,
-    ];
-    Program::new(layout::klamm(), &create).run_checked()?;
+    let create = format!(
+        "topics --create --topic {SERIALIZED_TOPIC} --replica-assignment {}",
+        leader.id
+    );
+    klamm::tool(&leader.address(), &create).run_checked()?;
     let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
     let mut batch = BatchBuilder::new(BatchSpec::default());
     for record in serialized_records() {
@@ -104,17 +97,7 @@ fn produce_serialized_records(leader: &Member) -> Result<()> {
 
 /// Subscribes to client telemetry, and pushes values for the group `shipping`.
 fn push_telemetry(broker: &Member) -> Result<Connection> {
-    let subscribe = [
-        "client-metrics",
-        "--alter",
-        "--name",
-        "consumers",
-        "--metrics",
-        "*",
-        "--bootstrap-server",
-        &broker.address(),
-    ];
-    Program::new(layout::klamm(), &subscribe).run_checked()?;
+    klamm::tool(&broker.address(), "client-metrics --alter --name consumers --metrics *").run_checked()?;
     let gauges = [
         ("org.apache.kafka.consumer.coordinator.commit.latency.avg", "", 2.418),
         ("org.apache.kafka.consumer.coordinator.rebalance.latency.max", "", 312.0),

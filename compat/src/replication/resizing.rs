@@ -9,9 +9,8 @@ use anyhow::{Result, ensure};
 use super::cluster::{Partition, ReplicatedCluster};
 use super::load::{Load, Workload};
 use crate::case::CaseContext;
-use crate::layout;
+use crate::external_tools::klamm;
 use crate::node::Implementation::{self, Kafka, Klamm};
-use crate::program::Program;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 /// The test machine's disk may be fuller than the default limit.
@@ -61,8 +60,7 @@ fn check(initial: [Implementation; 3], added: [Implementation; 2], context: &Cas
 
 /// Runs a command of `klamm`, and returns its output.
 fn run(cluster: &ReplicatedCluster, line: &str) -> Result<String> {
-    let program = Program::new(layout::klamm(), &Vec::from_iter(line.split_whitespace()));
-    let program = program.arguments(&["--bootstrap-server", &cluster.bootstrap().join(",")]);
+    let program = klamm::tool(&cluster.bootstrap().join(","), line);
     Ok(program.timeout(COMMAND_TIMEOUT).run_checked()?.stdout)
 }
 

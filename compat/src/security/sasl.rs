@@ -139,33 +139,16 @@ pub(crate) fn inter_node_properties(
 /// Checks replication in both directions by producing with acks=all to partitions led by each node.
 fn check_replication(nodes: &[Member; 2], topic: &str) -> Result<()> {
     let servers = format!("{},{}", nodes[0].address(), nodes[1].address());
-    let topic_arguments = ["--bootstrap-server", &servers, "--topic", topic];
-    let create = [
-        "--create",
-        "--replica-assignment",
-        "1:2,2:1",
-        "--config",
-        "min.insync.replicas=2",
-    ];
-    apache_kafka::tool("topics", &topic_arguments)?
-        .arguments(&create)
-        .run_checked()?;
-    let records = ["--num-records", "2000", "--record-size", "100", "--throughput", "500"];
-    let settings = [
-        "--command-property",
-        "acks=all",
-        "--bootstrap-server",
-        &servers,
-        "--topic",
-        topic,
-    ];
-    let produced = apache_kafka::tool("producer-perf-test", &records)?
-        .arguments(&settings)
-        .run_checked()?;
+    let run_tool = |name: &str, line: &str| {
+        let tool = apache_kafka::tool(name, &["--bootstrap-server", &servers, "--topic", topic])?;
+        tool.arguments(&Vec::from_iter(line.split(' '))).run_checked()
+    };
+    let create = "--create --replica-assignment 1:2,2:1 --config min.insync.replicas=2";
+    run_tool("topics", create)?;
+    let load = "--num-records 2000 --record-size 100 --throughput 500 --command-property acks=all";
+    let produced = run_tool("producer-perf-test", load)?;
     ensure!(produced.stdout.contains("2000 records sent"), "{}", produced.stdout);
-    let described = apache_kafka::tool("topics", &topic_arguments)?
-        .arguments(&["--describe"])
-        .run_checked()?;
+    let described = run_tool("topics", "--describe")?;
     let in_sync = described
         .stdout
         .lines()

@@ -16,6 +16,7 @@ use klamm_types::Timestamp;
 use serde_json::json;
 
 use crate::case::CaseContext;
+use crate::external_tools::klamm;
 use crate::external_tools::object_stores::{azurite, seaweedfs};
 use crate::node::{Implementation, Node, Properties, free_ports};
 use crate::program::Program;
@@ -186,15 +187,7 @@ fn check(context: &CaseContext<'_>, properties: Properties, secret: (&str, &str)
         read_checksums(&mut node.connect()?, "t", 0, RECORDS.into())? == checksums,
         "the restored records differ"
     );
-    let delete = [
-        "topics",
-        "--bootstrap-server",
-        &node.bootstrap(),
-        "--delete",
-        "--topic",
-        "t",
-    ];
-    Program::new(layout::klamm(), &delete).run_checked()?;
+    klamm::tool(&node.bootstrap(), "topics --delete --topic t").run_checked()?;
     wait_for("an empty bucket", || {
         let listed = run_remote(&node, &["restore"])
             .err()

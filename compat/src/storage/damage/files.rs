@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 use super::topic::{BATCH_BYTES, Topic};
+use crate::partition_log::list_files;
 
 pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(super) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
@@ -154,18 +155,8 @@ fn checkpoints(logs: &Path) -> Vec<PathBuf> {
 
 /// Returns the files with one of the extensions, sorted by name and thus by base offset.
 fn list(partition: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(partition).with_context(|| format!("list {}", partition.display()))? {
-        let path = entry?.path();
-        if path
-            .extension()
-            .is_some_and(|own| extensions.iter().any(|it| own == *it))
-        {
-            files.push(path);
-        }
-    }
+    let files = list_files(partition, extensions)?;
     ensure!(!files.is_empty(), "no {extensions:?} in {}", partition.display());
-    files.sort();
     Ok(files)
 }
 
