@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use klamm_builders::requests;
 use klamm_protocol::messages::produce_request::ProduceRequest;
 use klamm_records::{Batches, DecompressionLimits};
-use klamm_testkit::Connection;
+use klamm_testkit::{Connection, wait_while};
 use serde_json::{Value, json};
 
 use crate::external_tools::apache_kafka;
@@ -45,25 +45,16 @@ pub(crate) fn create(node: &Node, name: &str, partitions: i32, configs: &[(&str,
 
 /// Waits until ListOffsets succeeds for every partition.
 pub(crate) fn wait_for_leaders(connection: &mut Connection, name: &str, partitions: i32) -> Result<()> {
-    let deadline = Instant::now() + LEADER_TIMEOUT;
-    loop {
+    wait_while(LEADER_TIMEOUT, POLL_INTERVAL, || {
         let partition = |p| json!({"partitionIndex": p, "currentLeaderEpoch": -1, "timestamp": -1});
         let partitions: Vec<Value> = (0..partitions).map(partition).collect();
         let request =
             json!({"replicaId": -1, "isolationLevel": 0, "topics": [{"name": name, "partitions": partitions}]});
         let response = connection.call_json("ListOffsets", 6, &request)?;
-        let partitions = response["topics"][0]["partitions"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
-        if partitions.iter().all(|partition| partition["errorCode"] == 0) {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            bail!("{name} has no leader: {response}");
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        let mut results = response["topics"][0]["partitions"].as_array().into_iter().flatten();
+        let has_error = results.any(|result| result["errorCode"] != 0);
+        Ok(has_error.then(|| format!("{name} has no leader: {response}")))
+    })
 }
 
 pub(crate) fn alter_config(connection: &mut Connection, topic: &str, key: &str, value: &str) -> Result<()> {

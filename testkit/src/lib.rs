@@ -46,4 +46,4 @@ pub use storage::{directory_id, format_storage, properties_text};
 pub use streams_member::join_streams_group;
 pub use telemetry_client::push_gauges;
 pub use tool_output::{combined_output, failure_output, output, run_with_input, success_output};
-pub use waiting::{WAIT_TIMEOUT, eventually, latency_limit, poll, retry, wait_until};
+pub use waiting::{WAIT_TIMEOUT, eventually, latency_limit, poll, retry, retry_with_backoff, wait_until, wait_while};

@@ -25,6 +25,19 @@ pub fn poll<T>(
         .map_err(|()| anyhow!("timed out after {timeout:?} waiting until {description}"))?
 }
 
+/// Calls `probe` every `backoff` while it returns a reason to wait. Fails with the last reason after `timeout`, and
+/// immediately if `probe` fails.
+pub fn wait_while(
+    timeout: Duration,
+    backoff: Duration,
+    mut probe: impl FnMut() -> anyhow::Result<Option<String>>,
+) -> anyhow::Result<()> {
+    retry_with_backoff(timeout, backoff, || match probe() {
+        Ok(Some(reason)) => Err(anyhow!(reason)),
+        outcome => Ok(outcome.map(drop)),
+    })?
+}
+
 /// Polls until `probe` returns a value. Panics after two minutes.
 #[track_caller]
 pub fn eventually<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
@@ -44,7 +57,8 @@ pub fn latency_limit(strict: Duration) -> Duration {
     if is_strict { strict } else { strict * 4 }
 }
 
-pub(crate) fn retry_with_backoff<T, E>(
+/// Like [`retry`], but with the given backoff.
+pub fn retry_with_backoff<T, E>(
     timeout: Duration,
     backoff: Duration,
     mut attempt: impl FnMut() -> Result<T, E>,

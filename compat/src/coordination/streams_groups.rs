@@ -3,11 +3,12 @@
 //! running application.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use klamm_protocol::messages::StreamsGroupDescribeRequest;
 use klamm_protocol::messages::streams_group_describe_response::{DescribedGroup, Member};
+use klamm_testkit::wait_while;
 
 use crate::case::CaseContext;
 use crate::external_tools::apache_kafka::is_newest;
@@ -166,18 +167,11 @@ fn wait_for(node: &Node, group: &str, mut is_reached: impl FnMut(&DescribedGroup
         include_topology_description: true,
         ..Default::default()
     };
-    let (mut connection, started) = (node.connect()?, Instant::now());
-    loop {
+    let mut connection = node.connect()?;
+    wait_while(TIMEOUT, Duration::from_millis(50), || {
         let groups = connection.call(1, &request)?.groups;
-        if groups.iter().any(&mut is_reached) {
-            return Ok(());
-        }
-        ensure!(
-            started.elapsed() < TIMEOUT,
-            "timed out waiting for the group: {groups:?}"
-        );
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Ok((!groups.iter().any(&mut is_reached)).then(|| format!("timed out waiting for the group: {groups:?}")))
+    })
 }
 
 fn start(context: &CaseContext<'_>, implementation: Implementation, extra: &[(&str, &str)]) -> Result<Node> {

@@ -1,7 +1,7 @@
 //! Tests JoinGroup, SyncGroup, Heartbeat, LeaveGroup and the APIs that list, describe and delete groups. The requests
 //! use groups, members and generations that do not exist, and malformed protocol metadata.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use klamm_builders::requests::{self, sync_group};
@@ -10,7 +10,7 @@ use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use klamm_protocol::messages::*;
-use klamm_testkit::Connection;
+use klamm_testkit::{Connection, wait_while};
 use klamm_types::ErrorCode;
 
 use super::{Row, create_topic};
@@ -49,18 +49,13 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
 
 /// Waits until the group's coordinator is ready. The first FindCoordinator request triggers the creation of the offsets topic.
 pub(crate) fn wait_for_coordinator(connection: &mut Connection, group: &str) -> Result<()> {
-    let deadline = Instant::now() + COORDINATOR_TIMEOUT;
-    loop {
+    wait_while(COORDINATOR_TIMEOUT, Duration::from_millis(50), || {
         let found = connection.call(3, &find_coordinator(group, 0))?;
         // FindCoordinator may succeed while the coordinator is still loading, so also check that DescribeGroups succeeds.
         let described = connection.call(0, &describe(&[group]))?;
         let described = described.groups.first().map_or(-1, |group| group.error_code);
-        if found.error_code == 0 && described == 0 {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "no coordinator: {found:?}, {described}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Ok((found.error_code != 0 || described != 0).then(|| format!("no coordinator: {found:?}, {described}")))
+    })
 }
 
 /// Joins a new group as its only member, and syncs.

@@ -3,12 +3,11 @@
 //!
 //! Apache Kafka's log cleaner creates the gaps. The implementation under test then recovers all segments twice.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_testkit::Connection;
+use klamm_testkit::{Connection, wait_while};
 use klamm_types::Timestamp;
 
 use crate::case::CaseContext;
@@ -129,16 +128,9 @@ fn record(key: &str, bytes: usize) -> Vec<u8> {
 }
 
 fn wait_for_compaction(connection: &mut Connection, name: &str, layout: &Layout) -> Result<()> {
-    let deadline = Instant::now() + COMPACTION_TIMEOUT;
-    loop {
+    wait_while(COMPACTION_TIMEOUT, Duration::from_millis(100), || {
         let found = topic::offsets(connection, name, 0).context("while the cleaner runs")?;
-        if found == layout.remaining_offsets {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "timed out waiting for the compaction of {name}, which has the offsets {found:?}"
-        );
-        thread::sleep(Duration::from_millis(100));
-    }
+        Ok((found != layout.remaining_offsets)
+            .then(|| format!("timed out waiting for the compaction of {name}, which has the offsets {found:?}")))
+    })
 }

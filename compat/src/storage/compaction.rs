@@ -4,13 +4,12 @@
 //! Apache Kafka writes the initial log, which includes transactions.
 
 use std::fs;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use klamm_builders::batches;
 use klamm_records::{Batch, BatchBuilder, BatchSpec, Batches, Compression, CompressionType, DecompressionLimits};
-use klamm_testkit::Connection;
+use klamm_testkit::{Connection, wait_while};
 use klamm_types::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 use serde_json::json;
 
@@ -83,21 +82,13 @@ fn compact(node: &mut Node, round: usize) -> Result<Vec<String>> {
 /// Waits until the log is clean up to the last record, which is alone in the active segment.
 fn wait_until_clean(node: &Node, connection: &mut Connection) -> Result<()> {
     let last = *topic::offsets(connection, TOPIC, 0)?.last().context("no records")?;
-    let (path, entry) = (
-        node.log_directory().join("cleaner-offset-checkpoint"),
-        format!("{TOPIC} 0 {last}"),
-    );
-    let deadline = Instant::now() + COMPACTION_TIMEOUT;
-    while !fs::read_to_string(&path).is_ok_and(|text| text.lines().any(|line| line == entry)) {
-        ensure!(
-            Instant::now() < deadline,
-            "{}: timed out waiting for `{entry}` in {}",
-            node.implementation,
-            path.display()
-        );
-        thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
+    let path = node.log_directory().join("cleaner-offset-checkpoint");
+    let entry = format!("{TOPIC} 0 {last}");
+    let name = node.implementation;
+    wait_while(COMPACTION_TIMEOUT, Duration::from_millis(100), || {
+        let is_clean = fs::read_to_string(&path).is_ok_and(|text| text.lines().any(|line| line == entry));
+        Ok((!is_clean).then(|| format!("{name}: timed out waiting for `{entry}` in {}", path.display())))
+    })
 }
 
 /// Writes tombstones, idempotent batches, and keys that repeat within a batch, across batches and across rounds.

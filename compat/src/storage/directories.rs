@@ -7,11 +7,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_testkit::Connection;
+use klamm_testkit::{Connection, wait_while};
 use klamm_types::Timestamp;
 use serde_json::json;
 
@@ -129,16 +129,10 @@ impl JbodNode {
 
     fn wait_for_all_in(&self, directory: &str) -> Result<()> {
         let directory = self.node.directory.join(directory);
-        let deadline = Instant::now() + LOG_CREATION_TIMEOUT;
-        while !(0..PARTITIONS).all(|partition| directory.join(partition_directory(partition)).is_dir()) {
-            ensure!(
-                Instant::now() < deadline,
-                "not all partitions are in {}",
-                directory.display()
-            );
-            thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
+        wait_while(LOG_CREATION_TIMEOUT, Duration::from_millis(20), || {
+            let has_all = (0..PARTITIONS).all(|partition| directory.join(partition_directory(partition)).is_dir());
+            Ok((!has_all).then(|| format!("not all partitions are in {}", directory.display())))
+        })
     }
 
     /// Returns the directory that contains the partition's log. Only one copy may exist at this point.

@@ -1,9 +1,10 @@
 //! Reads the metadata log and snapshots of a stopped node with Apache Kafka's tools. The output must be the same for
 //! both implementations.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use klamm_testkit::wait_while;
 
 use crate::case::CaseContext;
 use crate::node::{Node, Properties};
@@ -23,11 +24,9 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     // The newest snapshot comes first, so that a list with a newer snapshot compares as greater.
     let snapshots = || list_files(&directory, &["checkpoint"]).map(|files| Vec::from_iter(files.into_iter().rev()));
     let changed = snapshots()?;
-    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
-    while snapshots()? <= changed {
-        ensure!(Instant::now() < deadline, "no snapshot after {changed:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait_while(SNAPSHOT_TIMEOUT, Duration::from_millis(50), || {
+        Ok((snapshots()? <= changed).then(|| format!("no snapshot after {changed:?}")))
+    })?;
     node.stop()?;
     scenario::run("metadata-files", &node, context.options.record)
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use klamm_builders::batches;
 use klamm_records::Batches;
-use klamm_testkit::{Connection, Process};
+use klamm_testkit::{Connection, Process, retry_with_backoff};
 use klamm_types::Timestamp;
 use serde_json::json;
 
@@ -261,12 +261,7 @@ pub(crate) fn read_checksums(connection: &mut Connection, topic: &str, partition
 }
 
 /// Repeats `attempt` until it succeeds.
-fn wait_for<T>(description: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(500)),
-            outcome => return outcome.with_context(|| format!("timed out waiting for {description}")),
-        }
-    }
+fn wait_for<T>(description: &str, attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    retry_with_backoff(TIMEOUT, Duration::from_millis(500), attempt)
+        .with_context(|| format!("timed out waiting for {description}"))
 }

@@ -3,11 +3,10 @@
 //! The nodes' routes move from their veth link to two tap devices, which a hub and the filter connect.
 
 use std::process::{Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use klamm_testkit::Process;
+use anyhow::Result;
+use klamm_testkit::{Process, wait_while};
 use tempfile::TempDir;
 
 use crate::replication::namespaces::{Namespaces, TEST};
@@ -63,10 +62,8 @@ impl DelayedLink {
 fn start(program: &str, arguments: &[&str], is_ready: impl Fn() -> bool) -> Result<Process> {
     let mut command = Command::new(program);
     let process = Process::spawn(command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()))?;
-    let deadline = Instant::now() + START_TIMEOUT;
-    while !is_ready() {
-        ensure!(Instant::now() < deadline, "{program} did not create its tap device");
-        thread::sleep(POLL_INTERVAL);
-    }
+    wait_while(START_TIMEOUT, POLL_INTERVAL, || {
+        Ok((!is_ready()).then(|| format!("{program} did not create its tap device")))
+    })?;
     Ok(process)
 }

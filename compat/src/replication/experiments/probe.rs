@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
-use klamm_testkit::{Connection, ConnectionOptions};
+use klamm_testkit::{Connection, ConnectionOptions, wait_while};
 use klamm_types::Timestamp;
 
 use super::injector::{BROKER_PORT, NODES, REPLICAS, TOPIC};
@@ -73,13 +73,9 @@ impl Probe {
             received: Vec::new(),
         };
         let started = Instant::now();
-        while !probe.is_steady(started, warm_up) {
-            ensure!(
-                started.elapsed() < WARM_UP_TIMEOUT,
-                "writes are not steady before the fault"
-            );
-            thread::sleep(WRITE_INTERVAL);
-        }
+        wait_while(WARM_UP_TIMEOUT, WRITE_INTERVAL, || {
+            Ok((!probe.is_steady(started, warm_up)).then(|| "writes are not steady before the fault".to_owned()))
+        })?;
         Ok(probe)
     }
 

@@ -1,9 +1,7 @@
 //! Defines the sets of ACLs (grants) under which the authorization test runs its client, one set at a time.
 
-use std::time::Instant;
-
 use anyhow::{Result, ensure};
-use klamm_testkit::Connection;
+use klamm_testkit::{Connection, wait_while};
 use serde_json::{Value, json};
 
 use super::{CLIENT_ADDRESS, POLL_INTERVAL, TIMEOUT};
@@ -190,22 +188,15 @@ fn filter() -> Value {
 fn wait_for_acl_count(node: &Node, count: usize) -> Result<()> {
     for port in [node.broker_port, node.controller_port] {
         let mut connection = WIRE.connect(port)?;
-        let started = Instant::now();
-        loop {
+        wait_while(TIMEOUT, POLL_INTERVAL, || {
             let response = connection.call_json("DescribeAcls", 3, &filter())?;
             let resources = response["resources"].as_array().cloned().unwrap_or_default();
             let counts = resources
                 .iter()
                 .map(|resource| resource["acls"].as_array().map_or(0, Vec::len));
-            if response["errorCode"] == 0 && counts.sum::<usize>() == count {
-                break;
-            }
-            ensure!(
-                started.elapsed() < TIMEOUT,
-                "timed out waiting for the ACLs: {response}"
-            );
-            std::thread::sleep(POLL_INTERVAL);
-        }
+            let is_pending = response["errorCode"] != 0 || counts.sum::<usize>() != count;
+            Ok(is_pending.then(|| format!("timed out waiting for the ACLs: {response}")))
+        })?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use klamm_protocol::messages::DeleteTopicsRequest;
-use klamm_testkit::{Connection, Reply, decode_json_response};
+use klamm_testkit::{Connection, Reply, decode_json_response, wait_while};
 use klamm_types::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -98,17 +98,13 @@ fn start(context: &CaseContext<'_>) -> Result<(Node, AssignedIds)> {
 
 fn wait_for_coordinator(connection: &mut Connection, key_type: i8, key: &str) -> Result<()> {
     let started = Instant::now();
-    loop {
+    wait_while(TIMEOUT, POLL_INTERVAL, || {
         let request = json!({"keyType": key_type, "coordinatorKeys": [key]});
         let response = connection.call_json("FindCoordinator", 4, &request)?;
-        if response["coordinators"][0]["errorCode"] == 0 {
-            break;
-        }
-        ensure!(started.elapsed() < TIMEOUT, "no coordinator for {key}: {response}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok((response["coordinators"][0]["errorCode"] != 0).then(|| format!("no coordinator for {key}: {response}")))
+    })?;
     // Retry, because the coordinator may still be loading its log.
-    loop {
+    wait_while(TIMEOUT.saturating_sub(started.elapsed()), POLL_INTERVAL, || {
         let (api, version, request) = match key_type {
             0 => (
                 "DescribeGroups",
@@ -121,27 +117,18 @@ fn wait_for_coordinator(connection: &mut Connection, key_type: i8, key: &str) ->
         let is_loading = [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, ErrorCode::NOT_COORDINATOR]
             .iter()
             .any(|code| response.contains(&format!("\"errorCode\":{},", code.0)));
-        if !is_loading {
-            return Ok(());
-        }
-        ensure!(
-            started.elapsed() < TIMEOUT,
-            "the coordinator of {key} is still loading: {response}"
-        );
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok(is_loading.then(|| format!("the coordinator of {key} is still loading: {response}")))
+    })
 }
 
 /// Waits until the broker can issue producer IDs. The broker returns an error until it has received its first block of IDs
 /// from the controller.
 fn wait_for_producer_ids(connection: &mut Connection) -> Result<()> {
-    let started = Instant::now();
     let request = json!({"transactionalId": null, "transactionTimeoutMs": 1000, "producerId": -1, "producerEpoch": -1});
-    while connection.call_json("InitProducerId", 4, &request)?["errorCode"] != 0 {
-        ensure!(started.elapsed() < TIMEOUT, "timed out waiting for a producer ID");
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
+    wait_while(TIMEOUT, POLL_INTERVAL, || {
+        let response = connection.call_json("InitProducerId", 4, &request)?;
+        Ok((response["errorCode"] != 0).then(|| "timed out waiting for a producer ID".to_owned()))
+    })
 }
 
 /// Sends every request in every API version, once under each set of ACLs.
