@@ -32,15 +32,18 @@ pub(crate) fn create(node: &Node, name: &str, partitions: i32, configs: &[(&str,
         .map(|(name, value)| json!({"name": name, "value": value}))
         .collect();
     let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "assignments": [], "configs": configs});
-    let request = json!({"topics": [topic], "timeoutMs": 20000, "validateOnly": false});
-    let response = connection.call_json("CreateTopics", 7, &request)?;
-    ensure!(response["topics"][0]["errorCode"] == 0, "create {name}: {response}");
-    let id = response["topics"][0]["topicId"]
-        .as_str()
-        .context("topic id")?
-        .to_owned();
+    let id = create_from_json(&mut connection, &topic, 20_000)?;
     wait_for_leaders(&mut connection, name, partitions)?;
     Ok(id)
+}
+
+/// Sends a CreateTopics request with one topic, and returns the topic ID.
+pub(crate) fn create_from_json(connection: &mut Connection, topic: &Value, timeout_ms: i32) -> Result<String> {
+    let request = json!({"topics": [topic], "timeoutMs": timeout_ms, "validateOnly": false});
+    let response = connection.call_json("CreateTopics", 7, &request)?;
+    let result = &response["topics"][0];
+    ensure!(result["errorCode"] == 0, "create {}: {response}", topic["name"]);
+    Ok(result["topicId"].as_str().context("topic id")?.to_owned())
 }
 
 /// Waits until ListOffsets succeeds for every partition.
@@ -55,6 +58,22 @@ pub(crate) fn wait_for_leaders(connection: &mut Connection, name: &str, partitio
         let has_error = results.any(|result| result["errorCode"] != 0);
         Ok(has_error.then(|| format!("{name} has no leader: {response}")))
     })
+}
+
+/// Returns the offset for a timestamp, as a consumer would query it with this version of ListOffsets.
+pub(crate) fn list_offset(
+    leader: &mut Connection,
+    version: i16,
+    topic: &str,
+    partition: i64,
+    time: i64,
+) -> Result<i64> {
+    let partitions = [json!({"partitionIndex": partition, "currentLeaderEpoch": -1, "timestamp": time})];
+    let request = json!({"replicaId": -1, "isolationLevel": 0, "topics": [{"name": topic, "partitions": partitions}]});
+    let response = leader.call_json("ListOffsets", version, &request)?;
+    let result = &response["topics"][0]["partitions"][0];
+    ensure!(result["errorCode"] == 0, "ListOffsets: {response}");
+    result["offset"].as_i64().context("no offset")
 }
 
 pub(crate) fn alter_config(connection: &mut Connection, topic: &str, key: &str, value: &str) -> Result<()> {

@@ -8,7 +8,7 @@ use klamm_builders::requests::{self, sync_group};
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
-use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
 use klamm_protocol::messages::*;
 use klamm_testkit::{Connection, wait_while};
 use klamm_types::ErrorCode;
@@ -81,22 +81,22 @@ pub(super) fn join_and_sync_with(
     ensure!(joined.error_code == 0, "join {group}: {joined:?}");
     let mut request = sync_group(group, &joined.member_id, joined.generation_id);
     request.group_instance_id = instance.map(str::to_owned);
-    request.assignments = vec![SyncGroupRequestAssignment {
-        member_id: joined.member_id.clone(),
-        assignment: assignment.to_vec().into(),
-        ..Default::default()
-    }];
+    request.assignments = vec![requests::member_assignment(&joined.member_id, assignment)];
     let synced = connection.call(5, &request)?;
     ensure!(synced.error_code == 0, "sync {group}: {synced:?}");
     Ok(joined.member_id)
 }
 
 /// Encodes a `ConsumerProtocolSubscription` version 0 for the topic.
-fn subscription() -> Vec<u8> {
-    let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8];
-    bytes.extend_from_slice(TOPIC.as_bytes());
+pub(crate) fn subscription_to(topic: &str) -> Vec<u8> {
+    let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, topic.len() as u8];
+    bytes.extend_from_slice(topic.as_bytes());
     bytes.extend([0xff; 4]);
     bytes
+}
+
+fn subscription() -> Vec<u8> {
+    subscription_to(TOPIC)
 }
 
 fn find_coordinator(key: &str, key_type: i8) -> FindCoordinatorRequest {
@@ -107,7 +107,7 @@ fn find_coordinator(key: &str, key_type: i8) -> FindCoordinatorRequest {
     }
 }
 
-fn join(group: &str, member: &str, metadata: &[u8]) -> JoinGroupRequest {
+pub(crate) fn join(group: &str, member: &str, metadata: &[u8]) -> JoinGroupRequest {
     JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: 1_800_000,
@@ -452,11 +452,7 @@ fn rebalances(member: &str, static_member_id: &str) -> Result<Vec<Row>> {
     let mut huge = vec![0, 0];
     huge.extend(i32::MAX.to_be_bytes());
     let garbage = SyncGroupRequest {
-        assignments: vec![SyncGroupRequestAssignment {
-            member_id: member.to_owned(),
-            assignment: b"\xff\xfegarbage".as_slice().into(),
-            ..Default::default()
-        }],
+        assignments: vec![requests::member_assignment(member, b"\xff\xfegarbage")],
         ..sync_group(GROUP, member, 5)
     };
     Ok(vec![

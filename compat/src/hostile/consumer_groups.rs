@@ -9,7 +9,7 @@ use klamm_protocol::messages::*;
 use klamm_testkit::Connection;
 use klamm_types::Uuid;
 
-use super::classic_groups::{EMPTY_PROTOCOL_MESSAGE, wait_for_coordinator};
+use super::classic_groups::{self, EMPTY_PROTOCOL_MESSAGE, wait_for_coordinator};
 use super::{Row, create_topic};
 use crate::node::Node;
 
@@ -374,10 +374,7 @@ fn others() -> Result<Vec<Row>> {
         };
         Row::typed(&format!("ConsumerGroupDescribe: {name}"), 1, &request)
     };
-    let classic = DescribeGroupsRequest {
-        groups: vec![GROUP.to_owned()],
-        ..Default::default()
-    };
+    let classic = classic_groups::describe(&[GROUP]);
     let delete = requests::delete_group(GROUP);
     Ok(vec![
         describe("unknown group", &[MISSING_GROUP])?,

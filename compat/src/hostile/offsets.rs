@@ -2,10 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use klamm_builders::requests;
-use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
-use klamm_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition};
 use klamm_protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -36,7 +33,7 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
         error.is_some_and(|partition| partition.error_code == 0),
         "{committed:?}"
     );
-    let joined = connection.call(1, &join_heartbeat())?;
+    let joined = connection.call(1, &requests::join_consumer_group(GROUP, "a", TOPIC))?;
     ensure!(joined.error_code == 0, "{joined:?}");
     let mut rows = commits()?;
     rows.extend(multi_partition_commits()?);
@@ -47,10 +44,6 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
     rows.extend(member_fetches(joined.member_epoch)?);
     rows.extend(deletions()?);
     Ok(rows)
-}
-
-fn join_heartbeat() -> ConsumerGroupHeartbeatRequest {
-    requests::join_consumer_group(GROUP, "a", TOPIC)
 }
 
 fn partition(index: i32, offset: i64, metadata: Option<&str>) -> OffsetCommitRequestPartition {
@@ -71,14 +64,7 @@ fn commit_row(name: &str, version: i16, request: &OffsetCommitRequest) -> Result
 }
 
 fn commit_all(partitions: Vec<OffsetCommitRequestPartition>) -> OffsetCommitRequest {
-    OffsetCommitRequest {
-        topics: vec![OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions,
-            ..Default::default()
-        }],
-        ..commit(SIMPLE, TOPIC, 0, 7)
-    }
+    requests::commit_offsets(SIMPLE, TOPIC, partitions)
 }
 
 fn commits() -> Result<Vec<Row>> {
@@ -130,16 +116,8 @@ fn multi_partition_commits() -> Result<Vec<Row>> {
 }
 
 fn commits_by_id(id: Uuid) -> Result<Vec<Row>> {
-    let row = |name: &str, topic_id, partitions: Vec<OffsetCommitRequestPartition>| {
-        let request = OffsetCommitRequest {
-            topics: vec![OffsetCommitRequestTopic {
-                topic_id,
-                partitions,
-                ..Default::default()
-            }],
-            ..commit(SIMPLE, TOPIC, 0, 7)
-        };
-        commit_row(name, 10, &request)
+    let row = |name: &str, topic_id: Uuid, partitions: Vec<OffsetCommitRequestPartition>| {
+        commit_row(name, 10, &requests::commit_offsets(SIMPLE, topic_id, partitions))
     };
     let one = || vec![partition(0, 7, None)];
     Ok(vec![

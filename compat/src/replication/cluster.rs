@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::external_tools::apache_kafka;
 use crate::identities::{ANONYMOUS_AUTHORIZATION, CLIENT};
 use crate::node::{Implementation, Member, Quorum, Role, Security, free_ports};
-use crate::partition_log;
+use crate::{partition_log, topic};
 
 /// The timeout of every helper that waits for a cluster state.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -183,10 +183,7 @@ impl ReplicatedCluster {
             .map(|(partition, replicas)| json!({"partitionIndex": partition, "brokerIds": replicas.as_slice()}))
             .collect();
         let topic = json!({"name": name, "numPartitions": -1, "replicationFactor": -1, "assignments": assignments, "configs": []});
-        let request = json!({"topics": [topic], "timeoutMs": 20000, "validateOnly": false});
-        let response = self.call("CreateTopics", 7, &request)?;
-        ensure!(response["topics"][0]["errorCode"] == 0, "create {name}: {response}");
-        Ok(())
+        topic::create_from_json(&mut self.running()?.connect()?, &topic, 20_000).map(drop)
     }
 
     /// Sends a request to a running broker.
@@ -222,7 +219,7 @@ impl ReplicatedCluster {
     pub(super) fn high_watermark(&mut self, topic: &str, number: i64) -> Result<i64> {
         let mut end = 0;
         self.wait_for("a high watermark", |cluster| {
-            end = high_watermark(cluster.leader(topic, number)?, topic, number)?;
+            end = topic::list_offset(&mut cluster.leader(topic, number)?.connect()?, 6, topic, number, -1)?;
             Ok(true)
         })?;
         Ok(end)
@@ -439,14 +436,4 @@ fn list_partitions(broker: &Member) -> Result<Vec<Partition>> {
     }
     ensure!(!partitions.is_empty(), "broker {} knows no topic", broker.id);
     Ok(partitions)
-}
-
-/// Queries the high watermark from the leader, as a consumer would.
-fn high_watermark(leader: &Member, topic: &str, partition: i64) -> Result<i64> {
-    let partitions = [json!({"partitionIndex": partition, "currentLeaderEpoch": -1, "timestamp": -1})];
-    let request = json!({"replicaId": -1, "isolationLevel": 0, "topics": [{"name": topic, "partitions": partitions}]});
-    let response = leader.connect()?.call_json("ListOffsets", 6, &request)?;
-    let result = &response["topics"][0]["partitions"][0];
-    ensure!(result["errorCode"] == 0, "ListOffsets: {response}");
-    result["offset"].as_i64().context("no offset")
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_builders::batches;
 use klamm_testkit::{Connection, wait_while};
 use klamm_types::Timestamp;
 
@@ -118,13 +118,7 @@ fn create_and_fill(node: &Node, name: &str, layout: &Layout) -> Result<()> {
 }
 
 fn record(key: &str, bytes: usize) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(
-        Timestamp(1_700_000_000_000),
-        Some(key.as_bytes()),
-        Some(&vec![b'x'; bytes]),
-    );
-    builder.build()
+    batches::keyed(Timestamp(1_700_000_000_000), key.as_bytes(), &vec![b'x'; bytes])
 }
 
 fn wait_for_compaction(connection: &mut Connection, name: &str, layout: &Layout) -> Result<()> {

@@ -212,10 +212,7 @@ fn check_recreated_topic(context: &CaseContext<'_>) -> Result<()> {
 fn create_topic(controller: &mut Connection) -> Result<()> {
     let topic =
         json!({"name": TOPIC, "numPartitions": PARTITIONS, "replicationFactor": 1, "assignments": [], "configs": []});
-    let request = json!({"topics": [topic], "timeoutMs": 5000, "validateOnly": false});
-    let response = controller.call_json("CreateTopics", 7, &request)?;
-    ensure!(response["topics"][0]["errorCode"] == 0, "{response}");
-    Ok(())
+    topic::create_from_json(controller, &topic, 5000).map(drop)
 }
 
 fn append(connection: &mut Connection, partition: i32, count: usize) -> Result<()> {

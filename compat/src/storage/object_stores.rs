@@ -228,14 +228,7 @@ fn run_remote(node: &Node, arguments: &[&str]) -> Result<()> {
 }
 
 pub(crate) fn list_offset(connection: &mut Connection, topic: &str, partition: i32, timestamp: i64) -> Result<i64> {
-    let partitions = [json!({"partitionIndex": partition, "currentLeaderEpoch": -1, "timestamp": timestamp})];
-    let request = json!({"replicaId": -1, "isolationLevel": 0, "topics": [{"name": topic, "partitions": partitions}]});
-    let response = connection.call_json("ListOffsets", 8, &request)?;
-    let result = &response["topics"][0]["partitions"][0];
-    result["offset"]
-        .as_i64()
-        .filter(|_| result["errorCode"] == 0)
-        .with_context(|| format!("ListOffsets: {response}"))
+    topic::list_offset(connection, 8, topic, partition.into(), timestamp)
 }
 
 /// Returns the checksums of the batches below `end`, which must be valid and consecutive from offset 0 on.

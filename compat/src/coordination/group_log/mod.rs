@@ -9,10 +9,10 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use klamm_builders::requests::{commit_offset, group_protocol};
+use klamm_protocol::messages::DeleteGroupsRequest;
 use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
-use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use klamm_protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest};
+use klamm_protocol::messages::join_group_request::JoinGroupRequest;
 use klamm_testkit::Connection;
 use klamm_types::ErrorCode;
 
@@ -27,7 +27,7 @@ use crate::topic;
 use crate::wire::WIRE;
 
 use requests::{
-    HEARTBEAT_VERSION, Member, check_joined, join, leave, receive_join_response, static_join, sync, sync_as,
+    HEARTBEAT_VERSION, Member, check_joined, consumer_join, join, leave, receive_join_response, sync, sync_as,
 };
 
 const TOPIC: &str = "group-log";
@@ -197,8 +197,12 @@ fn classic_members(script: &mut Script<'_>) -> Result<()> {
         check_joined(connection.call(JOIN_VERSION_WITH_ID, &join(CLASSIC, &first, None))?)
     })?;
     script.step("it syncs", "Assignment received", |connection| {
-        sync(connection, CLASSIC, &first, 1, &[&first])
+        sync(connection, CLASSIC, &first, 1)
     })?;
+    let short_session = JoinGroupRequest {
+        session_timeout_ms: SESSION_TIMEOUT_MS,
+        ..join(CLASSIC, "", None)
+    };
     let mut other = script.node.connect()?;
     script.step("another joins in a version without given ids", "Preparing", |_| {
         other.send(&WIRE.encode_request(JOIN_VERSION_WITHOUT_ID, &join(CLASSIC, "", None))?)
@@ -208,7 +212,7 @@ fn classic_members(script: &mut Script<'_>) -> Result<()> {
         check_joined(receive_join_response(&mut other, JOIN_VERSION_WITHOUT_ID)?)
     })?;
     script.step("the leader forgets the second", "Assignment received", |connection| {
-        sync(connection, CLASSIC, &first, 2, &[&first])
+        sync(connection, CLASSIC, &first, 2)
     })?;
     script.step("the first joins for a reason", "Preparing", |connection| {
         connection.send(&WIRE.encode_request(JOIN_VERSION_WITH_ID, &join(CLASSIC, &first, Some("it wants to")))?)
@@ -221,12 +225,8 @@ fn classic_members(script: &mut Script<'_>) -> Result<()> {
         "one more is given an id and does not come back",
         "session timeout expiration",
         |connection| {
-            sync(connection, CLASSIC, &first, 3, &[&first])?;
-            let short = JoinGroupRequest {
-                session_timeout_ms: SESSION_TIMEOUT_MS,
-                ..join(CLASSIC, "", None)
-            };
-            connection.call(JOIN_VERSION_WITH_ID, &short)
+            sync(connection, CLASSIC, &first, 3)?;
+            connection.call(JOIN_VERSION_WITH_ID, &short_session)
         },
     )?;
     script.step("one more is given an id and leaves", "left", |connection| {
@@ -236,11 +236,7 @@ fn classic_members(script: &mut Script<'_>) -> Result<()> {
         leave(connection, CLASSIC, &[(&member_id, None)], None)
     })?;
     script.step("a member with a short session joins", "Preparing", |_| {
-        let short = JoinGroupRequest {
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            ..join(CLASSIC, "", None)
-        };
-        other.send(&WIRE.encode_request(JOIN_VERSION_WITHOUT_ID, &short)?)
+        other.send(&WIRE.encode_request(JOIN_VERSION_WITHOUT_ID, &short_session)?)
     })?;
     script.step("it is silent", "has failed", |connection| {
         connection.call(JOIN_VERSION_WITH_ID, &join(CLASSIC, &first, None))?;
@@ -266,7 +262,7 @@ fn static_members(script: &mut Script<'_>) -> Result<()> {
         |connection| check_joined(connection.call(JOIN_VERSION_WITH_ID, &static_join("", INSTANCE))?),
     )?;
     script.step("it syncs as a static one", "Assignment received", |connection| {
-        sync_as(connection, CLASSIC, &second, Some(INSTANCE), generation, &[&second])
+        sync_as(connection, CLASSIC, &second, Some(INSTANCE), generation)
     })?;
     script.step(
         "another comes in its place in a stable group",
@@ -334,7 +330,7 @@ fn static_consumers(script: &mut Script<'_>) -> Result<()> {
     script.step("another comes while it is there", "cannot join", |connection| {
         connection.call(
             HEARTBEAT_VERSION,
-            &static_join(CONSUMER, "f", INSTANCE, LONG_TIMEOUT_MS),
+            &consumer_join(CONSUMER, "f", Some(INSTANCE), LONG_TIMEOUT_MS),
         )
     })?;
     script.step("one beats in its name", "is fenced by", |connection| {
@@ -371,7 +367,7 @@ fn both_protocols(script: &mut Script<'_>) -> Result<()> {
     })?;
     script.step("the classic member joins again", "Stabilized", |connection| {
         let (generation, _) = check_joined(connection.call(JOIN_VERSION_WITH_ID, &join(MIXED, &classic, None))?)?;
-        sync(connection, MIXED, &classic, generation, &[&classic])
+        sync(connection, MIXED, &classic, generation)
     })?;
     let consumer = script.step("a consumer joins the classic group", "Converted", |connection| {
         Member::join(connection, MIXED, "h", None, LONG_TIMEOUT_MS)
@@ -412,7 +408,7 @@ fn timeouts_and_rejections(script: &mut Script<'_>) -> Result<()> {
         "it is not back in time when another joins",
         "Stabilized",
         |connection| {
-            sync(connection, SHORT_TIMEOUT_GROUP, &leader, generation, &[&leader])?;
+            sync(connection, SHORT_TIMEOUT_GROUP, &leader, generation)?;
             check_joined(connection.call(JOIN_VERSION_WITHOUT_ID, &short_timeout_join(""))?)
         },
     )?;
@@ -421,16 +417,12 @@ fn timeouts_and_rejections(script: &mut Script<'_>) -> Result<()> {
         "what a member has said is no subscription",
         "Assignment received",
         |_| {
-            let protocol = JoinGroupRequestProtocol {
-                name: "range".to_owned(),
-                ..Default::default()
-            };
             let malformed_join = JoinGroupRequest {
-                protocols: vec![protocol],
+                protocols: vec![group_protocol("range", Vec::new())],
                 ..join(MALFORMED, "", None)
             };
             let (generation, member) = check_joined(other.call(JOIN_VERSION_WITHOUT_ID, &malformed_join)?)?;
-            sync(&mut other, MALFORMED, &member, generation, &[&member])
+            sync(&mut other, MALFORMED, &member, generation)
         },
     )?;
     script.step("a consumer would join it", "Cannot upgrade", |connection| {
@@ -441,21 +433,7 @@ fn timeouts_and_rejections(script: &mut Script<'_>) -> Result<()> {
 
 fn deletions(script: &mut Script<'_>) -> Result<()> {
     script.step("one who is no member commits", "simple", |connection| {
-        let partition = OffsetCommitRequestPartition {
-            committed_offset: 1,
-            ..Default::default()
-        };
-        let topic = OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let commit = OffsetCommitRequest {
-            group_id: "simple".to_owned(),
-            topics: vec![topic],
-            ..Default::default()
-        };
-        connection.call(8, &commit)
+        connection.call(8, &commit_offset("simple", TOPIC, 0, 1))
     })?;
     script.step("groups are deleted", "were deleted", |connection| {
         let groups = DeleteGroupsRequest {

@@ -9,11 +9,11 @@ use klamm_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHe
 use klamm_protocol::messages::join_group_request::JoinGroupRequest;
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
-use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
 use klamm_testkit::{Connection, Reply, decode_response};
 
 use super::{LONG_TIMEOUT_MS, TOPIC};
-use crate::hostile::classic_groups::EMPTY_PROTOCOL_MESSAGE;
+use crate::hostile::classic_groups::{self, EMPTY_PROTOCOL_MESSAGE, subscription_to};
 use crate::hostile::consumer_groups::join_heartbeat;
 
 /// The version of ConsumerGroupHeartbeat.
@@ -36,11 +36,7 @@ impl Member {
         instance: Option<&'static str>,
         rebalance_timeout_ms: i32,
     ) -> Result<Self> {
-        let request = ConsumerGroupHeartbeatRequest {
-            instance_id: instance.map(str::to_owned),
-            rebalance_timeout_ms,
-            ..join_heartbeat(group, id, TOPIC)
-        };
+        let request = consumer_join(group, id, instance, rebalance_timeout_ms);
         let response = connection.call(HEARTBEAT_VERSION, &request)?;
         ensure!(response.error_code == 0, "{id} joins: {response:?}");
         let epoch = response.member_epoch;
@@ -76,39 +72,26 @@ impl Member {
     }
 }
 
-pub(super) fn static_join(
+pub(super) fn consumer_join(
     group: &str,
     member: &str,
-    instance: &str,
+    instance: Option<&str>,
     rebalance_timeout_ms: i32,
 ) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
-        instance_id: Some(instance.to_owned()),
+        instance_id: instance.map(str::to_owned),
         rebalance_timeout_ms,
         ..join_heartbeat(group, member, TOPIC)
     }
 }
 
 pub(super) fn join(group: &str, member: &str, reason: Option<&str>) -> JoinGroupRequest {
-    let protocol = requests::group_protocol("range", subscription());
     JoinGroupRequest {
-        group_id: group.to_owned(),
         session_timeout_ms: LONG_TIMEOUT_MS,
         rebalance_timeout_ms: LONG_TIMEOUT_MS,
-        member_id: member.to_owned(),
-        protocol_type: "consumer".to_owned(),
-        protocols: vec![protocol],
         reason: reason.map(str::to_owned),
-        ..Default::default()
+        ..classic_groups::join(group, member, &subscription_to(TOPIC))
     }
-}
-
-/// Encodes a `ConsumerProtocolSubscription` version 0 for the topic.
-pub(super) fn subscription() -> Vec<u8> {
-    let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8];
-    bytes.extend_from_slice(TOPIC.as_bytes());
-    bytes.extend([0xff; 4]);
-    bytes
 }
 
 /// Returns the generation and member ID from a successful JoinGroup response.
@@ -125,15 +108,9 @@ pub(super) fn receive_join_response(connection: &mut Connection, version: i16) -
     decode_response::<JoinGroupRequest>(version, &bytes)
 }
 
-/// Sends SyncGroup as the leader, with an empty assignment for each of `members`.
-pub(super) fn sync(
-    connection: &mut Connection,
-    group: &str,
-    member: &str,
-    generation: i32,
-    members: &[&str],
-) -> Result<()> {
-    sync_as(connection, group, member, None, generation, members)
+/// Sends SyncGroup as the leader, with an empty assignment for itself and none for other members.
+pub(super) fn sync(connection: &mut Connection, group: &str, member: &str, generation: i32) -> Result<()> {
+    sync_as(connection, group, member, None, generation)
 }
 
 pub(super) fn sync_as(
@@ -142,16 +119,10 @@ pub(super) fn sync_as(
     member: &str,
     instance: Option<&str>,
     generation: i32,
-    members: &[&str],
 ) -> Result<()> {
-    let assignments = members.iter().map(|member| SyncGroupRequestAssignment {
-        member_id: (*member).to_owned(),
-        assignment: EMPTY_PROTOCOL_MESSAGE.into(),
-        ..Default::default()
-    });
     let request = SyncGroupRequest {
         group_instance_id: instance.map(str::to_owned),
-        assignments: assignments.collect(),
+        assignments: vec![requests::member_assignment(member, EMPTY_PROTOCOL_MESSAGE)],
         ..requests::sync_group(group, member, generation)
     };
     let response = connection.call(5, &request)?;

@@ -7,7 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
+use klamm_builders::{batches, requests};
+use klamm_records::{Batches, DecompressionLimits};
 use klamm_testkit::{Connection, ConnectionOptions, wait_while};
 use klamm_types::Timestamp;
 
@@ -129,11 +130,9 @@ fn write(idle: &mut Option<Connection>, broker: i32, partition: i32, key: &str) 
         Some(connection) => connection,
         None => CONNECTION.connect_to(address(broker), BROKER_PORT)?,
     };
-    let mut batch = BatchBuilder::new(BatchSpec::default());
     let now = Timestamp(UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
-    batch.push(now, Some(key.as_bytes()), Some(VALUE));
-    let mut request = topic::request(TOPIC, partition, batch.build(), -1);
-    request.timeout_ms = PRODUCE_TIMEOUT_MS;
+    let batch = batches::keyed(now, key.as_bytes(), VALUE);
+    let request = requests::produce(TOPIC, partition, batch, -1, PRODUCE_TIMEOUT_MS);
     let response = connection.call(topic::PRODUCE_VERSION, &request)?;
     *idle = Some(connection);
     let result = response

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_builders::batches;
 use klamm_testkit::ConnectionOptions;
 use klamm_types::Timestamp;
 
@@ -96,9 +96,8 @@ pub(super) fn write_to_all(ports: &[u16], partitions: &[Partition], earliest: Du
 }
 
 pub(super) fn produce(port: u16, partition: &Partition) -> Result<()> {
-    let mut batch = BatchBuilder::new(BatchSpec::default());
-    batch.push(Timestamp(1_700_000_000_000), None, Some(partition.topic.as_bytes()));
-    let request = topic::request(&partition.topic, partition.number.try_into()?, batch.build(), -1);
+    let batch = batches::keyless(Timestamp(1_700_000_000_000), partition.topic.as_bytes());
+    let request = topic::request(&partition.topic, partition.number.try_into()?, batch, -1);
     let options = ConnectionOptions {
         request_timeout: REQUEST_TIMEOUT,
         ..WIRE

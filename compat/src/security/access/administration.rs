@@ -83,34 +83,21 @@ pub(super) fn topic_changes(requests: &mut Requests) {
         validate_only: true,
         ..Default::default()
     });
-    requests.add_for_both(|version| DeleteTopicsRequest {
-        topic_names: if version < 6 {
-            vec![MISSING_TOPIC.to_owned()]
-        } else {
-            Vec::new()
+    requests.add_for_both(|version| match version {
+        ..6 => DeleteTopicsRequest {
+            topic_names: vec![MISSING_TOPIC.to_owned()],
+            timeout_ms: 5_000,
+            ..Default::default()
         },
-        topics: match version {
-            ..6 => Vec::new(),
-            6.. => vec![delete_topics_request::DeleteTopicState {
-                name: Some(MISSING_TOPIC.to_owned()),
-                ..Default::default()
-            }],
-        },
-        timeout_ms: 5_000,
-        ..Default::default()
+        6.. => requests::delete_topic(MISSING_TOPIC, 5_000),
     });
-    requests.add_for_both(|_| CreatePartitionsRequest {
-        topics: [TOPIC, MISSING_TOPIC]
-            .map(|name| create_partitions_request::CreatePartitionsTopic {
-                name: name.to_owned(),
-                count: 1,
-                assignments: None,
-                ..Default::default()
-            })
-            .into(),
-        timeout_ms: 5_000,
-        validate_only: true,
-        ..Default::default()
+    requests.add_for_both(|_| {
+        let mut request = requests::create_partitions(TOPIC, 1, 5_000);
+        request
+            .topics
+            .extend(requests::create_partitions(MISSING_TOPIC, 1, 5_000).topics);
+        request.validate_only = true;
+        request
     });
 }
 
@@ -165,11 +152,8 @@ pub(super) fn cluster_changes(requests: &mut Requests) {
         broker_id: UNKNOWN_NODE_ID,
         ..Default::default()
     });
-    requests.add_for_both(|_| CreateAclsRequest {
-        // This ACL is invalid, so the request creates nothing.
-        creations: vec![requests::allow(4, "none", "User:a", "", 3)],
-        ..Default::default()
-    });
+    // This ACL is invalid, so the request creates nothing.
+    requests.add_for_both(|_| requests::create_acls(vec![requests::allow(4, "none", "User:a", "", 3)]));
     requests.add_for_both(|_| DeleteAclsRequest {
         filters: vec![delete_acls_request::DeleteAclsFilter {
             resource_type_filter: 6,

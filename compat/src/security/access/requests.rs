@@ -102,21 +102,9 @@ pub(super) fn all(ids: &AssignedIds) -> Result<Vec<EncodedRequest>> {
 
 fn produce_and_fetch(requests: &mut Requests, ids: &AssignedIds) {
     requests.add_for_broker(|version| ProduceRequest {
-        acks: -1,
-        timeout_ms: 5_000,
-        topic_data: vec![produce_request::TopicProduceData {
-            name: TOPIC.to_owned(),
-            topic_id: ids.topic_id,
-            partition_data: vec![produce_request::PartitionProduceData {
-                // The partition does not exist, so nothing is written.
-                index: 7,
-                records: Some(Default::default()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
         transactional_id: (version % 2 == 0).then(|| TRANSACTIONAL_ID.to_owned()),
-        ..Default::default()
+        // The partition does not exist, so nothing is written.
+        ..requests::produce((TOPIC, ids.topic_id), 7, Vec::new(), -1, 5_000)
     });
     requests.add_for_broker(|_| FetchRequest {
         max_bytes: 1_000,
@@ -133,19 +121,12 @@ fn produce_and_fetch(requests: &mut Requests, ids: &AssignedIds) {
 }
 
 fn offsets(requests: &mut Requests) {
-    requests.add_for_broker(|_| ListOffsetsRequest {
-        replica_id: -1,
-        topics: [TOPIC, MISSING_TOPIC]
-            .map(|name| list_offsets_request::ListOffsetsTopic {
-                name: name.to_owned(),
-                partitions: vec![list_offsets_request::ListOffsetsPartition {
-                    timestamp: -1,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            })
-            .into(),
-        ..Default::default()
+    requests.add_for_broker(|_| {
+        let mut request = requests::list_offsets(TOPIC, 0, -1);
+        request
+            .topics
+            .extend(requests::list_offsets(MISSING_TOPIC, 0, -1).topics);
+        request
     });
     requests.add_for_broker(|_| OffsetForLeaderEpochRequest {
         topics: [TOPIC, MISSING_TOPIC]
@@ -157,16 +138,12 @@ fn offsets(requests: &mut Requests) {
             .into(),
         ..Default::default()
     });
-    requests.add_for_broker(|_| DeleteRecordsRequest {
-        topics: [TOPIC, MISSING_TOPIC]
-            .map(|name| delete_records_request::DeleteRecordsTopic {
-                name: name.to_owned(),
-                partitions: vec![Default::default()],
-                ..Default::default()
-            })
-            .into(),
-        timeout_ms: 5_000,
-        ..Default::default()
+    requests.add_for_broker(|_| {
+        let mut request = requests::delete_records(TOPIC, 0, 0, 5_000);
+        request
+            .topics
+            .extend(requests::delete_records(MISSING_TOPIC, 0, 0, 5_000).topics);
+        request
     });
 }
 
@@ -225,21 +202,13 @@ fn members(requests: &mut Requests) {
         protocol_name: None,
         ..Default::default()
     });
-    requests.add_for_broker(|version| LeaveGroupRequest {
-        group_id: group(),
-        member_id: if version < 3 {
-            "nobody".to_owned()
-        } else {
-            String::new()
+    requests.add_for_broker(|version| match version {
+        ..3 => LeaveGroupRequest {
+            group_id: group(),
+            member_id: "nobody".to_owned(),
+            ..Default::default()
         },
-        members: match version {
-            ..3 => Vec::new(),
-            3.. => vec![leave_group_request::MemberIdentity {
-                member_id: "nobody".to_owned(),
-                ..Default::default()
-            }],
-        },
-        ..Default::default()
+        3.. => requests::leave_group(GROUP, "nobody".to_owned(), None),
     });
 }
 
@@ -323,30 +292,19 @@ fn transactions(requests: &mut Requests) {
         transaction_timeout_ms: 1_000,
         ..Default::default()
     });
-    requests.add_labeled_for_broker(TRANSACTIONAL_ID, |_| InitProducerIdRequest {
-        transactional_id: Some(transactional_id()),
-        // The timeout is invalid, so no producer is created.
-        transaction_timeout_ms: i32::MAX,
-        ..Default::default()
+    // The timeout is invalid, so no producer is created.
+    requests.add_labeled_for_broker(TRANSACTIONAL_ID, |_| {
+        requests::init_transactions(TRANSACTIONAL_ID, i32::MAX)
     });
     requests.add_for_broker(|version| {
-        let topics = vec![add_partitions_to_txn_request::AddPartitionsToTxnTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![0],
-            ..Default::default()
-        }];
+        let request = requests::add_partition_to_txn(TRANSACTIONAL_ID, 5, 0, TOPIC, 0);
         match version {
-            ..4 => AddPartitionsToTxnRequest {
-                v3_and_below_transactional_id: transactional_id(),
-                v3_and_below_producer_id: 5,
-                v3_and_below_topics: topics,
-                ..Default::default()
-            },
+            ..4 => request,
             4.. => AddPartitionsToTxnRequest {
                 transactions: vec![add_partitions_to_txn_request::AddPartitionsToTxnTransaction {
                     transactional_id: transactional_id(),
                     producer_id: 5,
-                    topics,
+                    topics: request.v3_and_below_topics,
                     ..Default::default()
                 }],
                 ..Default::default()

@@ -85,10 +85,7 @@ impl Topic {
             "assignments": [{"partitionIndex": 0, "brokerIds": ids}],
             "configs": configs.map(|(name, value)| json!({"name": name, "value": value})),
         });
-        let request = json!({"topics": [topic], "timeoutMs": 20000, "validateOnly": false});
-        let response = broker.call_json("CreateTopics", 7, &request)?;
-        ensure!(response["topics"][0]["errorCode"] == 0, "CreateTopics: {response}");
-        Ok(())
+        crate::topic::create_from_json(broker, &topic, 20_000).map(drop)
     }
 
     /// Writes the records with acks=all.
@@ -137,13 +134,7 @@ impl Topic {
 
     /// Fails until the high watermark has reached the start of the leader's epoch, so that all old records are visible.
     pub(super) fn check_high_watermark(&self, leader: &mut Connection) -> Result<()> {
-        let partition = json!({"partitionIndex": 0, "currentLeaderEpoch": -1, "timestamp": -1});
-        let topic = json!({"name": self.name, "partitions": [partition]});
-        let request = json!({"replicaId": -1, "isolationLevel": 0, "topics": [topic]});
-        let response = leader.call_json("ListOffsets", 6, &request)?;
-        let error_code = &response["topics"][0]["partitions"][0]["errorCode"];
-        ensure!(error_code == 0, "ListOffsets: {response}");
-        Ok(())
+        crate::topic::list_offset(leader, 6, &self.name, 0, -1).map(drop)
     }
 
     /// Returns the numbers of the live records that a consumer can read. Each batch is fetched separately, as by a consumer

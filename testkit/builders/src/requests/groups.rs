@@ -21,7 +21,7 @@ use klamm_protocol::messages::offset_commit_request::{
 use klamm_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
+use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use klamm_types::Uuid;
 
 use super::Topic;
@@ -61,6 +61,14 @@ pub fn sync_group(group: &str, member: &str, generation_id: i32) -> SyncGroupReq
         member_id: member.to_owned(),
         protocol_type: Some("consumer".to_owned()),
         protocol_name: Some("range".to_owned()),
+        ..Default::default()
+    }
+}
+
+pub fn member_assignment(member: &str, assignment: &[u8]) -> SyncGroupRequestAssignment {
+    SyncGroupRequestAssignment {
+        member_id: member.to_owned(),
+        assignment: assignment.to_vec().into(),
         ..Default::default()
     }
 }
