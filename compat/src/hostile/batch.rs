@@ -92,12 +92,15 @@ pub(super) fn record(
 }
 
 pub(super) fn varint(out: &mut Vec<u8>, value: i64) {
-    let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
-    while zigzag >= 0x80 {
-        out.push(zigzag as u8 | 0x80);
-        zigzag >>= 7;
+    unsigned_varint(out, ((value << 1) ^ (value >> 63)) as u64);
+}
+
+pub(super) fn unsigned_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
     }
-    out.push(zigzag as u8);
+    out.push(value as u8);
 }
 
 fn update_crc(mut bytes: Vec<u8>) -> Vec<u8> {

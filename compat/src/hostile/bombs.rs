@@ -19,7 +19,7 @@ use klamm_records::{BatchBuilder, Compression, CompressionType};
 use klamm_testkit::Connection;
 use serde_json::{Value, json};
 
-use super::batch::{ATTRIBUTES_POSITION, TIMESTAMP, overwrite, varint, with_records};
+use super::batch::{ATTRIBUTES_POSITION, TIMESTAMP, overwrite, unsigned_varint, varint, with_records};
 use super::{Row, create_topic, produce};
 use crate::case::CaseContext;
 use crate::external_tools::apache_kafka;
@@ -127,7 +127,7 @@ fn tagged_fields() -> Result<Vec<Row>> {
 
 fn empty_tagged_fields(count: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
-    unsigned_varint(&mut bytes, count);
+    unsigned_varint(&mut bytes, count.into());
     // Start the tag numbers above all tags that the protocol defines.
     for tag in (1000..).take(count as usize) {
         unsigned_varint(&mut bytes, tag);
@@ -136,22 +136,14 @@ fn empty_tagged_fields(count: u32) -> Vec<u8> {
     bytes
 }
 
-fn unsigned_varint(out: &mut Vec<u8>, mut value: u32) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-fn lookup_request() -> Value {
-    let partition = json!({"partitionIndex": 0, "currentLeaderEpoch": -1, "timestamp": TIMESTAMP.0});
+pub(super) fn lookup_request(topic: &str, timestamp: i64) -> Value {
+    let partition = json!({"partitionIndex": 0, "currentLeaderEpoch": -1, "timestamp": timestamp});
     json!({"replicaId": -1, "isolationLevel": 0, "timeoutMs": 10000,
-        "topics": [{"name": TOPIC, "partitions": [partition]}]})
+        "topics": [{"name": topic, "partitions": [partition]}]})
 }
 
 fn lookup_row(name: &str) -> Result<Row> {
-    Row::request(name, "ListOffsets", 10, &lookup_request())
+    Row::request(name, "ListOffsets", 10, &lookup_request(TOPIC, TIMESTAMP.0))
 }
 
 /// Builds a batch with one record whose value is `mebibytes` MiB of zeros. The pieces are compressed separately, so the
@@ -200,7 +192,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     })
     .context("produce")?;
     check_latency_during(&node, |connection| {
-        let response = connection.call_json("ListOffsets", 10, &lookup_request())?;
+        let response = connection.call_json("ListOffsets", 10, &lookup_request(TOPIC, TIMESTAMP.0))?;
         let found = &response["topics"][0]["partitions"][0];
         ensure!(found["offset"] == 0, "{response}");
         Ok(())

@@ -220,6 +220,8 @@ fn joins_with_protocols(member: &str) -> Result<Vec<Row>> {
         group_instance_id: Some(instance.to_owned()),
         ..request
     };
+    let sticky = protocols(vec![protocol("sticky", &subscription())]);
+    let stranger = |instance: &str| with_instance(join(STATIC_GROUP, "stranger", &subscription()), instance);
     Ok(vec![
         row("no protocols", 5, &protocols(Vec::new()))?,
         row(
@@ -230,16 +232,8 @@ fn joins_with_protocols(member: &str) -> Result<Vec<Row>> {
                 ..join(missing, "", &[])
             },
         )?,
-        row(
-            "another protocol",
-            5,
-            &protocols(vec![protocol("sticky", &subscription())]),
-        )?,
-        row(
-            "another protocol, version 7",
-            7,
-            &protocols(vec![protocol("sticky", &subscription())]),
-        )?,
+        row("another protocol", 5, &sticky)?,
+        row("another protocol, version 7", 7, &sticky)?,
         row("empty protocol type", 5, &with_type(""))?,
         row(
             "empty protocol type, no group",
@@ -251,16 +245,8 @@ fn joins_with_protocols(member: &str) -> Result<Vec<Row>> {
         )?,
         row("another protocol type", 5, &with_type("connect"))?,
         row("unknown instance with a member id", 5, &with_instance(valid(), "two"))?,
-        row(
-            "instance of another member",
-            5,
-            &with_instance(join(STATIC_GROUP, "stranger", &subscription()), INSTANCE),
-        )?,
-        row(
-            "empty instance",
-            5,
-            &with_instance(join(STATIC_GROUP, "stranger", &subscription()), ""),
-        )?,
+        row("instance of another member", 5, &stranger(INSTANCE))?,
+        row("empty instance", 5, &stranger(""))?,
     ])
 }
 
@@ -310,35 +296,25 @@ fn syncs(member: &str) -> Result<Vec<Row>> {
 fn heartbeats(member: &str, static_member_id: &str) -> Result<Vec<Row>> {
     let row =
         |name: &str, version, request: &HeartbeatRequest| Row::typed(&format!("Heartbeat: {name}"), version, request);
+    let dynamic_row =
+        |name: &str, member: &str, generation| row(name, 4, &heartbeat_request(GROUP, member, generation, None));
+    let static_row = |name: &str, member: &str, generation| {
+        let request = heartbeat_request(STATIC_GROUP, member, generation, Some(INSTANCE));
+        row(name, 4, &request)
+    };
     Ok(vec![
         row("version 0", 0, &heartbeat_request(GROUP, member, 1, None))?,
         row("empty group", 4, &heartbeat_request("", member, 1, None))?,
         row("unknown group", 4, &heartbeat_request(MISSING_GROUP, member, 1, None))?,
-        row("unknown member", 4, &heartbeat_request(GROUP, "stranger", 1, None))?,
-        row("no member", 4, &heartbeat_request(GROUP, "", 1, None))?,
-        row("generation of the past", 4, &heartbeat_request(GROUP, member, 0, None))?,
-        row(
-            "generation of the future",
-            4,
-            &heartbeat_request(GROUP, member, 2, None),
-        )?,
-        row("generation -1", 4, &heartbeat_request(GROUP, member, -1, None))?,
+        dynamic_row("unknown member", "stranger", 1)?,
+        dynamic_row("no member", "", 1)?,
+        dynamic_row("generation of the past", member, 0)?,
+        dynamic_row("generation of the future", member, 2)?,
+        dynamic_row("generation -1", member, -1)?,
         row("unknown instance", 4, &heartbeat_request(GROUP, member, 1, Some("two")))?,
-        row(
-            "instance",
-            4,
-            &heartbeat_request(STATIC_GROUP, static_member_id, 1, Some(INSTANCE)),
-        )?,
-        row(
-            "instance of another member",
-            4,
-            &heartbeat_request(STATIC_GROUP, "stranger", 1, Some(INSTANCE)),
-        )?,
-        row(
-            "instance and another generation",
-            4,
-            &heartbeat_request(STATIC_GROUP, static_member_id, 9, Some(INSTANCE)),
-        )?,
+        static_row("instance", static_member_id, 1)?,
+        static_row("instance of another member", "stranger", 1)?,
+        static_row("instance and another generation", static_member_id, 9)?,
     ])
 }
 
@@ -413,6 +389,8 @@ fn leaves(member: &str) -> Result<Vec<Row>> {
         Row::typed(&format!("LeaveGroup: {name}"), version, &request)
     };
     let missing = MISSING_GROUP;
+    let static_row =
+        |name: &str, member: &str, instance: Option<&str>| row(name, 5, STATIC_GROUP, &[(member, instance)]);
     Ok(vec![
         old("unknown group, version 0", 0, missing, member)?,
         old("unknown member, version 2", 2, GROUP, "stranger")?,
@@ -428,22 +406,15 @@ fn leaves(member: &str) -> Result<Vec<Row>> {
         )?,
         row("no members", 5, GROUP, &[])?,
         row("no members of an unknown group", 5, missing, &[])?,
-        row("unknown instance", 5, STATIC_GROUP, &[("", Some("two"))])?,
-        row(
-            "instance of another member",
-            5,
-            STATIC_GROUP,
-            &[("stranger", Some(INSTANCE))],
-        )?,
-        row("neither member nor instance", 5, STATIC_GROUP, &[("", None)])?,
+        static_row("unknown instance", "", Some("two"))?,
+        static_row("instance of another member", "stranger", Some(INSTANCE))?,
+        static_row("neither member nor instance", "", None)?,
     ])
 }
 
 /// Returns rows in which members rejoin and trigger rebalances, some with malformed subscriptions or assignments.
 fn rebalances(member: &str, static_member_id: &str) -> Result<Vec<Row>> {
-    let rejoin = |name: &str, version, metadata: &[u8]| {
-        Row::typed(&format!("JoinGroup: {name}"), version, &join(GROUP, member, metadata))
-    };
+    let rejoin = |name: &str, version, metadata: &[u8]| join_row(name, version, &join(GROUP, member, metadata));
     let request = JoinGroupRequest {
         group_instance_id: Some(INSTANCE.to_owned()),
         ..join(STATIC_GROUP, static_member_id, &subscription())

@@ -7,12 +7,11 @@ use std::fs;
 
 use anyhow::{Context, Result};
 use klamm_records::CompressionType;
-use serde_json::json;
 
 use super::batch::{
     ATTRIBUTES_POSITION, BASE_TIMESTAMP_POSITION, MAX_TIMESTAMP_POSITION, TIMESTAMP, overwrite, with_records,
 };
-use super::{Row, create_topic, produce};
+use super::{Row, bombs, create_topic, produce};
 use crate::case::CaseContext;
 use crate::layout;
 use crate::node::Node;
@@ -63,9 +62,7 @@ fn row(line: &str, number: i64) -> Result<Row> {
     let is_readable = !UNREADABLE_STREAMS.contains(&name.as_str());
     let topic = if is_readable { TOPIC } else { UNREADABLE };
     let mut row = produce::produce_row(topic, &name, batch)?;
-    let partition = json!({"partitionIndex": 0, "currentLeaderEpoch": -1, "timestamp": time});
-    let lookup = json!({"replicaId": -1, "isolationLevel": 0, "timeoutMs": 10000,
-        "topics": [{"name": topic, "partitions": [partition]}]});
+    let lookup = bombs::lookup_request(topic, time);
     row.exchanges
         .extend(Row::request(&name, "ListOffsets", 10, &lookup)?.exchanges);
     Ok(row)

@@ -35,6 +35,7 @@ fn descriptions() -> Result<Vec<Row>> {
             "includeSynonyms": true, "includeDocumentation": false});
         Row::request(&format!("DescribeConfigs: {title}"), "DescribeConfigs", 4, &request)
     };
+    let broker = |title, id| row(title, BROKER_TYPE, id, json!(["log.retention.hours"]));
     let one = || json!(["retention.ms"]);
     Ok(vec![
         row("one key of a topic", TOPIC_TYPE, TOPIC, one())?,
@@ -44,20 +45,10 @@ fn descriptions() -> Result<Vec<Row>> {
         row("unknown topic", TOPIC_TYPE, "nosuch", one())?,
         row("bad topic name", TOPIC_TYPE, "a/b", one())?,
         row("empty topic name", TOPIC_TYPE, "", one())?,
-        row("one key of a broker", BROKER_TYPE, "1", json!(["log.retention.hours"]))?,
-        row(
-            "one key of all brokers",
-            BROKER_TYPE,
-            "",
-            json!(["log.retention.hours"]),
-        )?,
-        row("another broker", BROKER_TYPE, "7", json!(["log.retention.hours"]))?,
-        row(
-            "a broker that is no number",
-            BROKER_TYPE,
-            "one",
-            json!(["log.retention.hours"]),
-        )?,
+        broker("one key of a broker", "1")?,
+        broker("one key of all brokers", "")?,
+        broker("another broker", "7")?,
+        broker("a broker that is no number", "one")?,
         row("resource type 0", 0, "x", one())?,
         row("resource type 99", 99, "x", one())?,
         row("resource type -1", -1, "x", one())?,
@@ -65,74 +56,37 @@ fn descriptions() -> Result<Vec<Row>> {
 }
 
 fn alterations() -> Result<Vec<Row>> {
-    let row = alter_one;
-    let topic =
-        |title: &str, key: &str, operation: i8, value: Value| row(title, TOPIC_TYPE, TOPIC, key, operation, value);
     Ok(vec![
-        topic("unknown key", "nosuch", SET, json!("1"))?,
-        topic("bad value", "retention.ms", SET, json!("x"))?,
-        topic("null value", "retention.ms", SET, Value::Null)?,
-        topic("operation 9", "retention.ms", 9, json!("1"))?,
-        topic("append to a number", "retention.ms", APPEND, json!("1"))?,
-        topic("subtract from a number", "retention.ms", SUBTRACT, json!("1"))?,
-        topic("append to a list", "cleanup.policy", APPEND, json!("compact"))?,
-        topic("append what is there", "cleanup.policy", APPEND, json!("compact"))?,
-        topic("append what may not be", "cleanup.policy", APPEND, json!("burn"))?,
-        topic("subtract from a list", "cleanup.policy", SUBTRACT, json!("delete"))?,
-        topic("subtract the last", "cleanup.policy", SUBTRACT, json!("compact"))?,
-        topic("delete what is not set", "segment.ms", DELETE, Value::Null)?,
-        topic("delete an unknown key", "nosuch", DELETE, Value::Null)?,
+        alter_topic("unknown key", "nosuch", SET, json!("1"))?,
+        alter_topic("bad value", "retention.ms", SET, json!("x"))?,
+        alter_topic("null value", "retention.ms", SET, Value::Null)?,
+        alter_topic("operation 9", "retention.ms", 9, json!("1"))?,
+        alter_topic("append to a number", "retention.ms", APPEND, json!("1"))?,
+        alter_topic("subtract from a number", "retention.ms", SUBTRACT, json!("1"))?,
+        alter_topic("append to a list", "cleanup.policy", APPEND, json!("compact"))?,
+        alter_topic("append what is there", "cleanup.policy", APPEND, json!("compact"))?,
+        alter_topic("append what may not be", "cleanup.policy", APPEND, json!("burn"))?,
+        alter_topic("subtract from a list", "cleanup.policy", SUBTRACT, json!("delete"))?,
+        alter_topic("subtract the last", "cleanup.policy", SUBTRACT, json!("compact"))?,
+        alter_topic("delete what is not set", "segment.ms", DELETE, Value::Null)?,
+        alter_topic("delete an unknown key", "nosuch", DELETE, Value::Null)?,
     ])
 }
 
 fn resource_alterations() -> Result<Vec<Row>> {
     let row = alter_one;
+    let broker = |title, id, key, value: &str| row(title, BROKER_TYPE, id, key, SET, json!(value));
     let set = |value: &str| json!({"name": "retention.ms", "configOperation": SET, "value": value});
     let resource = |configs: Value| json!({"resourceType": TOPIC_TYPE, "resourceName": TOPIC, "configs": configs});
     Ok(vec![
         row("unknown topic", TOPIC_TYPE, "nosuch", "retention.ms", SET, json!("1"))?,
         row("bad topic name", TOPIC_TYPE, "a/b", "retention.ms", SET, json!("1"))?,
-        row(
-            "another broker",
-            BROKER_TYPE,
-            "7",
-            "log.retention.ms",
-            SET,
-            json!("1000000"),
-        )?,
-        row(
-            "a broker that is no number",
-            BROKER_TYPE,
-            "one",
-            "log.retention.ms",
-            SET,
-            json!("1000000"),
-        )?,
-        row(
-            "read-only key of a broker",
-            BROKER_TYPE,
-            "1",
-            "log.dirs",
-            SET,
-            json!("/x"),
-        )?,
-        row("unknown key of a broker", BROKER_TYPE, "1", "nosuch", SET, json!("1"))?,
-        row(
-            "bad value for all brokers",
-            BROKER_TYPE,
-            "",
-            "log.retention.ms",
-            SET,
-            json!("x"),
-        )?,
-        row(
-            "listener of all brokers",
-            BROKER_TYPE,
-            "",
-            "listeners",
-            SET,
-            json!("PLAINTEXT://:1"),
-        )?,
+        broker("another broker", "7", "log.retention.ms", "1000000")?,
+        broker("a broker that is no number", "one", "log.retention.ms", "1000000")?,
+        broker("read-only key of a broker", "1", "log.dirs", "/x")?,
+        broker("unknown key of a broker", "1", "nosuch", "1")?,
+        broker("bad value for all brokers", "", "log.retention.ms", "x")?,
+        broker("listener of all brokers", "", "listeners", "PLAINTEXT://:1")?,
         row("resource type 0", 0, "x", "retention.ms", SET, json!("1"))?,
         row("resource type 99", 99, "x", "retention.ms", SET, json!("1"))?,
         alter("a key twice", json!([resource(json!([set("1"), set("2")]))]))?,
@@ -147,30 +101,27 @@ fn resource_alterations() -> Result<Vec<Row>> {
 
 /// Returns alterations that are invalid regardless of whether the key or the resource exists.
 fn malformed_alterations() -> Result<Vec<Row>> {
-    let topic = |title: &str, key: &str, operation: i8, value: Value| {
-        alter_one(title, TOPIC_TYPE, TOPIC, key, operation, value)
-    };
     let broker =
         |title: &str, key: &str, operation: i8, value: Value| alter_one(title, BROKER_TYPE, "1", key, operation, value);
     Ok(vec![
-        topic("operation -1", "retention.ms", -1, json!("1"))?,
-        topic("operation 9 and no value", "retention.ms", 9, Value::Null)?,
-        topic("operation 9 on an unknown key", "nosuch", 9, json!("1"))?,
-        topic("empty key", "", SET, json!("1"))?,
-        topic("delete an empty key", "", DELETE, Value::Null)?,
-        topic("delete with a value", "retention.ms", DELETE, json!("1"))?,
-        topic("append nothing", "cleanup.policy", APPEND, Value::Null)?,
-        topic("append an empty text", "cleanup.policy", APPEND, json!(""))?,
-        topic("subtract nothing", "cleanup.policy", SUBTRACT, Value::Null)?,
-        topic("subtract what is not there", "cleanup.policy", SUBTRACT, json!("burn"))?,
-        topic("append to an unknown key", "nosuch", APPEND, json!("1"))?,
-        topic(
+        alter_topic("operation -1", "retention.ms", -1, json!("1"))?,
+        alter_topic("operation 9 and no value", "retention.ms", 9, Value::Null)?,
+        alter_topic("operation 9 on an unknown key", "nosuch", 9, json!("1"))?,
+        alter_topic("empty key", "", SET, json!("1"))?,
+        alter_topic("delete an empty key", "", DELETE, Value::Null)?,
+        alter_topic("delete with a value", "retention.ms", DELETE, json!("1"))?,
+        alter_topic("append nothing", "cleanup.policy", APPEND, Value::Null)?,
+        alter_topic("append an empty text", "cleanup.policy", APPEND, json!(""))?,
+        alter_topic("subtract nothing", "cleanup.policy", SUBTRACT, Value::Null)?,
+        alter_topic("subtract what is not there", "cleanup.policy", SUBTRACT, json!("burn"))?,
+        alter_topic("append to an unknown key", "nosuch", APPEND, json!("1"))?,
+        alter_topic(
             "value of 32,764 bytes",
             "follower.replication.throttled.replicas",
             SET,
             json!("1:1,".repeat(8191)),
         )?,
-        topic("key with a line feed", "retention.ms\n", SET, json!("1"))?,
+        alter_topic("key with a line feed", "retention.ms\n", SET, json!("1"))?,
         broker("operation 9 for a broker", "log.retention.ms", 9, json!("1"))?,
         broker("null value for a broker", "log.retention.ms", SET, Value::Null)?,
         broker("append to a number of a broker", "log.retention.ms", APPEND, json!("1"))?,
@@ -181,85 +132,35 @@ fn malformed_alterations() -> Result<Vec<Row>> {
 }
 
 fn logger_alterations() -> Result<Vec<Row>> {
-    let row = alter_one;
+    let row = |title, broker, logger, operation, level| alter_one(title, LOGGER_TYPE, broker, logger, operation, level);
     Ok(vec![
-        row(
-            "logger of another broker",
-            LOGGER_TYPE,
-            "7",
-            "kafka",
-            SET,
-            json!("INFO"),
-        )?,
-        row("unknown logger", LOGGER_TYPE, "1", "nosuch.logger", SET, json!("INFO"))?,
-        row("bad level of a logger", LOGGER_TYPE, "1", "root", SET, json!("LOUD"))?,
-        row("null level of a logger", LOGGER_TYPE, "1", "root", SET, Value::Null)?,
-        row("delete the root logger", LOGGER_TYPE, "1", "root", DELETE, Value::Null)?,
-        row("append to a logger", LOGGER_TYPE, "1", "root", APPEND, json!("INFO"))?,
+        row("logger of another broker", "7", "kafka", SET, json!("INFO"))?,
+        row("unknown logger", "1", "nosuch.logger", SET, json!("INFO"))?,
+        row("bad level of a logger", "1", "root", SET, json!("LOUD"))?,
+        row("null level of a logger", "1", "root", SET, Value::Null)?,
+        row("delete the root logger", "1", "root", DELETE, Value::Null)?,
+        row("append to a logger", "1", "root", APPEND, json!("INFO"))?,
     ])
 }
 
 fn subscription_and_group_alterations() -> Result<Vec<Row>> {
-    let row = alter_one;
+    let metrics = |title, name, key, value: &str| alter_one(title, CLIENT_METRICS_TYPE, name, key, SET, json!(value));
+    let group = |title, name, key, value: &str| alter_one(title, GROUP_TYPE, name, key, SET, json!(value));
+    let timeout = "consumer.session.timeout.ms";
     Ok(vec![
-        row(
-            "client metrics without a name",
-            CLIENT_METRICS_TYPE,
-            "",
-            "interval.ms",
-            SET,
-            json!("1000"),
-        )?,
-        row(
-            "client metrics with an unknown key",
-            CLIENT_METRICS_TYPE,
-            "m",
-            "nosuch",
-            SET,
-            json!("1"),
-        )?,
-        row(
-            "client metrics with a bad interval",
-            CLIENT_METRICS_TYPE,
-            "m",
-            "interval.ms",
-            SET,
-            json!("1"),
-        )?,
-        row(
-            "client metrics with a bad pattern",
-            CLIENT_METRICS_TYPE,
-            "m",
-            "match",
-            SET,
-            json!("client_id=["),
-        )?,
-        row(
-            "group without a name",
-            GROUP_TYPE,
-            "",
-            "consumer.session.timeout.ms",
-            SET,
-            json!("45000"),
-        )?,
-        row("group with an unknown key", GROUP_TYPE, "g", "nosuch", SET, json!("1"))?,
-        row(
-            "group with a bad value",
-            GROUP_TYPE,
-            "g",
-            "consumer.session.timeout.ms",
-            SET,
-            json!("x"),
-        )?,
-        row(
-            "group with a value out of range",
-            GROUP_TYPE,
-            "g",
-            "consumer.session.timeout.ms",
-            SET,
-            json!("1"),
-        )?,
+        metrics("client metrics without a name", "", "interval.ms", "1000")?,
+        metrics("client metrics with an unknown key", "m", "nosuch", "1")?,
+        metrics("client metrics with a bad interval", "m", "interval.ms", "1")?,
+        metrics("client metrics with a bad pattern", "m", "match", "client_id=[")?,
+        group("group without a name", "", timeout, "45000")?,
+        group("group with an unknown key", "g", "nosuch", "1")?,
+        group("group with a bad value", "g", timeout, "x")?,
+        group("group with a value out of range", "g", timeout, "1")?,
     ])
+}
+
+fn alter_topic(title: &str, key: &str, operation: i8, value: Value) -> Result<Row> {
+    alter_one(title, TOPIC_TYPE, TOPIC, key, operation, value)
 }
 
 fn alter_one(title: &str, kind: i8, name: &str, key: &str, operation: i8, value: Value) -> Result<Row> {

@@ -81,6 +81,10 @@ fn row(name: &str, version: i16, request: &ConsumerGroupHeartbeatRequest) -> Res
     Row::typed(&format!("ConsumerGroupHeartbeat: {name}"), version, request)
 }
 
+fn heartbeat_row(name: &str, member: &str, epoch: i32) -> Result<Row> {
+    row(name, 1, &consumer_heartbeat(GROUP, member, epoch))
+}
+
 fn no_timeout() -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         rebalance_timeout_ms: -1,
@@ -223,16 +227,15 @@ fn members(id: Uuid, epoch: i32) -> Result<Vec<Row>> {
         instance_id: Some(instance.to_owned()),
         ..request
     };
+    let as_instance = |name: &str, epoch: i32, instance: &str| {
+        row(name, 1, &with_instance(consumer_heartbeat(GROUP, "a", epoch), instance))
+    };
     Ok(vec![
-        row("unknown member, epoch 1", 1, &consumer_heartbeat(GROUP, "stranger", 1))?,
-        row(
-            "unknown member, epoch -1",
-            1,
-            &consumer_heartbeat(GROUP, "stranger", -1),
-        )?,
-        row("epoch of the past", 1, &consumer_heartbeat(GROUP, "a", epoch - 1))?,
-        row("epoch of the future", 1, &consumer_heartbeat(GROUP, "a", epoch + 1))?,
-        row("epoch 2147483647", 1, &consumer_heartbeat(GROUP, "a", i32::MAX))?,
+        heartbeat_row("unknown member, epoch 1", "stranger", 1)?,
+        heartbeat_row("unknown member, epoch -1", "stranger", -1)?,
+        heartbeat_row("epoch of the past", "a", epoch - 1)?,
+        heartbeat_row("epoch of the future", "a", epoch + 1)?,
+        heartbeat_row("epoch 2147483647", "a", i32::MAX)?,
         row(
             "owned partition that does not exist",
             1,
@@ -244,31 +247,11 @@ fn members(id: Uuid, epoch: i32) -> Result<Vec<Row>> {
             &owning(Uuid::from_u64_pair(9, 9), &[0]),
         )?,
         row("all partitions owned, and twice", 1, &owning(id, &[0, 0, 1, 2, 3]))?,
-        row(
-            "unknown instance, epoch 1",
-            1,
-            &with_instance(consumer_heartbeat(GROUP, "a", epoch), "two"),
-        )?,
-        row(
-            "unknown instance, epoch -2",
-            1,
-            &with_instance(consumer_heartbeat(GROUP, "a", -2), "two"),
-        )?,
-        row(
-            "instance of another member, epoch 1",
-            1,
-            &with_instance(consumer_heartbeat(GROUP, "a", epoch), INSTANCE),
-        )?,
-        row(
-            "instance of another member, epoch -2",
-            1,
-            &with_instance(consumer_heartbeat(GROUP, "a", -2), INSTANCE),
-        )?,
-        row(
-            "instance of another member, epoch -1",
-            1,
-            &with_instance(consumer_heartbeat(GROUP, "a", -1), INSTANCE),
-        )?,
+        as_instance("unknown instance, epoch 1", epoch, "two")?,
+        as_instance("unknown instance, epoch -2", -2, "two")?,
+        as_instance("instance of another member, epoch 1", epoch, INSTANCE)?,
+        as_instance("instance of another member, epoch -2", -2, INSTANCE)?,
+        as_instance("instance of another member, epoch -1", -1, INSTANCE)?,
         row(
             "instance that is taken",
             1,
@@ -310,6 +293,7 @@ fn classic_joins() -> Result<Vec<Row>> {
         };
         Row::typed(&format!("JoinGroup of a consumer group: {name}"), version, &request)
     };
+    let with_metadata = |name: &str, metadata: &[u8]| join(name, 3, "", "consumer", &[("range", metadata)]);
     let range = [("range", EMPTY_PROTOCOL_MESSAGE)];
     let mut huge = vec![0, 0];
     huge.extend(i32::MAX.to_be_bytes());
@@ -322,29 +306,11 @@ fn classic_joins() -> Result<Vec<Row>> {
         join("another protocol type", 5, "old", "connect", &range)?,
         join("empty protocol type", 5, "old", "", &range)?,
         join("unknown member", 5, "stranger", "consumer", &range)?,
-        join("metadata of no bytes", 3, "", "consumer", &[("range", &[])])?,
-        join("metadata of one byte", 3, "", "consumer", &[("range", &[0])])?,
-        join(
-            "metadata of version -1",
-            3,
-            "",
-            "consumer",
-            &[("range", &[0xff, 0xff, 0, 0, 0, 0])],
-        )?,
-        join(
-            "a subscription to 2^31 - 1 topics",
-            3,
-            "",
-            "consumer",
-            &[("range", &huge)],
-        )?,
-        join(
-            "2^31 - 1 owned partitions",
-            3,
-            "",
-            "consumer",
-            &[("range", &huge_owned)],
-        )?,
+        with_metadata("metadata of no bytes", &[])?,
+        with_metadata("metadata of one byte", &[0])?,
+        with_metadata("metadata of version -1", &[0xff, 0xff, 0, 0, 0, 0])?,
+        with_metadata("a subscription to 2^31 - 1 topics", &huge)?,
+        with_metadata("2^31 - 1 owned partitions", &huge_owned)?,
         join("a member of the new protocol", 5, "a", "consumer", &[("range", &[])])?,
     ])
 }
@@ -383,11 +349,7 @@ fn others() -> Result<Vec<Row>> {
         Row::typed("DescribeGroups: a consumer group, version 5", 5, &classic)?,
         Row::typed("DescribeGroups: a consumer group, version 6", 6, &classic)?,
         Row::typed("DeleteGroups: a consumer group with members", 2, &delete)?,
-        row("the dynamic member leaves", 1, &consumer_heartbeat(GROUP, "a", -1))?,
-        row(
-            "the dynamic member leaves again",
-            1,
-            &consumer_heartbeat(GROUP, "a", -1),
-        )?,
+        heartbeat_row("the dynamic member leaves", "a", -1)?,
+        heartbeat_row("the dynamic member leaves again", "a", -1)?,
     ])
 }

@@ -22,12 +22,12 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-pub(super) fn row(name: &str, api: &'static str, version: i16, request: &Value) -> Result<Row> {
+fn row(name: &str, api: &'static str, version: i16, request: &Value) -> Result<Row> {
     Ok(Row::request(name, api, version, request)?.sent_to_controller())
 }
 
 /// Returns a row whose name starts with its API.
-fn api_row(api: &'static str, name: &str, version: i16, request: &Value) -> Result<Row> {
+pub(super) fn api_row(api: &'static str, name: &str, version: i16, request: &Value) -> Result<Row> {
     row(&format!("{api}: {name}"), api, version, request)
 }
 
@@ -36,23 +36,14 @@ fn brokers() -> Result<Vec<Row>> {
         json!({"brokerId": id, "clusterId": cluster, "incarnationId": SOME_ID, "listeners": [], "features": [],
             "rack": null, "isMigratingZkBroker": false, "logDirs": [SOME_ID], "previousBrokerEpoch": -1})
     };
+    let register = |name, cluster, id| api_row("BrokerRegistration", name, 4, &registration(cluster, id));
     let heartbeat = |id: i32, epoch: i64| {
         json!({"brokerId": id, "brokerEpoch": epoch, "currentMetadataOffset": 1, "wantFence": false,
             "wantShutDown": false, "offlineLogDirs": []})
     };
     Ok(vec![
-        api_row(
-            "BrokerRegistration",
-            "another cluster",
-            4,
-            &registration(OTHER_CLUSTER, 9),
-        )?,
-        api_row(
-            "BrokerRegistration",
-            "the id of a broker that lives",
-            4,
-            &registration(CLUSTER, 1),
-        )?,
+        register("another cluster", OTHER_CLUSTER, 9)?,
+        register("the id of a broker that lives", CLUSTER, 1)?,
         api_row("BrokerHeartbeat", "unknown broker", 1, &heartbeat(9, 1))?,
         api_row("BrokerHeartbeat", "another epoch", 1, &heartbeat(1, 1_000_000))?,
     ])

@@ -27,14 +27,14 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
 }
 
 /// Builds one partition of a Fetch request. The fields of `changes` override the defaults.
-fn partition(changes: Value) -> Value {
+pub(super) fn partition(changes: Value) -> Value {
     merge(
         json!({"partition": 0, "currentLeaderEpoch": -1, "fetchOffset": 0, "lastFetchedEpoch": -1, "logStartOffset": -1, "partitionMaxBytes": 1_000_000}),
         changes,
     )
 }
 
-fn fetch(partition: Value, changes: Value) -> Value {
+pub(super) fn fetch(partition: Value, changes: Value) -> Value {
     let topic = json!({"topic": TOPIC, "partitions": [partition]});
     merge(
         json!({"replicaId": -1, "maxWaitMs": 100, "minBytes": 1, "maxBytes": 10_000_000, "isolationLevel": 0, "sessionId": 0,
@@ -50,8 +50,18 @@ fn merge(mut base: Value, changes: Value) -> Value {
     base
 }
 
+/// Returns a row that overrides fields of the partition.
+fn partition_row(name: &str, changes: Value) -> Result<Row> {
+    Row::request(name, "Fetch", VERSION, &fetch(partition(changes), json!({})))
+}
+
+/// Returns a row that overrides fields of the request.
+fn request_row(name: &str, changes: Value) -> Result<Row> {
+    Row::request(name, "Fetch", VERSION, &fetch(partition(json!({})), changes))
+}
+
 fn positions() -> Result<Vec<Row>> {
-    let row = |name, changes| Row::request(name, "Fetch", VERSION, &fetch(partition(changes), json!({})));
+    let row = partition_row;
     Ok(vec![
         row("from the beginning", json!({}))?,
         row("from inside the second batch", json!({"fetchOffset": 15}))?,
@@ -82,105 +92,37 @@ fn positions() -> Result<Vec<Row>> {
 }
 
 fn limits() -> Result<Vec<Row>> {
-    let row = |name, version, partition_changes, changes| {
-        Row::request(name, "Fetch", version, &fetch(partition(partition_changes), changes))
-    };
+    let limited = |name, bytes: i32| partition_row(name, json!({"partitionMaxBytes": bytes}));
+    let negative_wait = fetch(partition(json!({"fetchOffset": 20})), json!({"maxWaitMs": -1}));
     Ok(vec![
-        row("version 4", 4, json!({}), json!({}))?,
-        row("max bytes of 0", VERSION, json!({}), json!({"maxBytes": 0}))?,
-        row("max bytes of -1", VERSION, json!({}), json!({"maxBytes": -1}))?,
-        row("max bytes of 1", VERSION, json!({}), json!({"maxBytes": 1}))?,
-        row(
-            "partition max bytes of 0",
-            VERSION,
-            json!({"partitionMaxBytes": 0}),
-            json!({}),
-        )?,
-        row(
-            "partition max bytes of -1",
-            VERSION,
-            json!({"partitionMaxBytes": -1}),
-            json!({}),
-        )?,
-        row(
-            "partition max bytes of 1",
-            VERSION,
-            json!({"partitionMaxBytes": 1}),
-            json!({}),
-        )?,
-        row(
-            "partition max bytes of one batch and a half",
-            VERSION,
-            json!({"partitionMaxBytes": 300}),
-            json!({}),
-        )?,
-        row("min bytes of -1", VERSION, json!({}), json!({"minBytes": -1}))?,
-        row(
-            "min bytes that never come",
-            VERSION,
-            json!({}),
-            json!({"minBytes": 1_000_000}),
-        )?,
-        row(
-            "negative wait",
-            VERSION,
-            json!({"fetchOffset": 20}),
-            json!({"maxWaitMs": -1}),
-        )?,
+        Row::request("version 4", "Fetch", 4, &fetch(partition(json!({})), json!({})))?,
+        request_row("max bytes of 0", json!({"maxBytes": 0}))?,
+        request_row("max bytes of -1", json!({"maxBytes": -1}))?,
+        request_row("max bytes of 1", json!({"maxBytes": 1}))?,
+        limited("partition max bytes of 0", 0)?,
+        limited("partition max bytes of -1", -1)?,
+        limited("partition max bytes of 1", 1)?,
+        limited("partition max bytes of one batch and a half", 300)?,
+        request_row("min bytes of -1", json!({"minBytes": -1}))?,
+        request_row("min bytes that never come", json!({"minBytes": 1_000_000}))?,
+        Row::request("negative wait", "Fetch", VERSION, &negative_wait)?,
     ])
 }
 
 fn request_fields() -> Result<Vec<Row>> {
-    let row = |name, version, partition_changes, changes| {
-        Row::request(name, "Fetch", version, &fetch(partition(partition_changes), changes))
-    };
+    let named = |topic: &str| json!({"topics": [{"topic": topic, "partitions": [partition(json!({}))]}]});
     let twice = json!({"topics": [{"topic": TOPIC, "partitions": [partition(json!({})), partition(json!({"fetchOffset": 10}))]}]});
     Ok(vec![
-        row("isolation level 9", VERSION, json!({}), json!({"isolationLevel": 9}))?,
-        row(
-            "isolation level read_committed",
-            VERSION,
-            json!({}),
-            json!({"isolationLevel": 1}),
-        )?,
-        row(
-            "replica 1, which is the leader",
-            VERSION,
-            json!({}),
-            json!({"replicaId": 1}),
-        )?,
-        row(
-            "replica 7, which is nobody",
-            VERSION,
-            json!({}),
-            json!({"replicaId": 7}),
-        )?,
-        row(
-            "replica -2, the debugging consumer",
-            VERSION,
-            json!({}),
-            json!({"replicaId": -2}),
-        )?,
-        row("a partition twice", VERSION, json!({}), twice)?,
-        row("no topics", VERSION, json!({}), json!({"topics": []}))?,
-        row(
-            "unknown topic",
-            VERSION,
-            json!({}),
-            json!({"topics": [{"topic": "nosuch", "partitions": [partition(json!({}))]}]}),
-        )?,
-        row(
-            "bad topic name",
-            VERSION,
-            json!({}),
-            json!({"topics": [{"topic": "../x", "partitions": [partition(json!({}))]}]}),
-        )?,
-        row(
-            "another cluster's id",
-            VERSION,
-            json!({}),
-            json!({"clusterId": "another"}),
-        )?,
+        request_row("isolation level 9", json!({"isolationLevel": 9}))?,
+        request_row("isolation level read_committed", json!({"isolationLevel": 1}))?,
+        request_row("replica 1, which is the leader", json!({"replicaId": 1}))?,
+        request_row("replica 7, which is nobody", json!({"replicaId": 7}))?,
+        request_row("replica -2, the debugging consumer", json!({"replicaId": -2}))?,
+        request_row("a partition twice", twice)?,
+        request_row("no topics", json!({"topics": []}))?,
+        request_row("unknown topic", named("nosuch"))?,
+        request_row("bad topic name", named("../x"))?,
+        request_row("another cluster's id", json!({"clusterId": "another"}))?,
     ])
 }
 
@@ -207,6 +149,8 @@ fn sessions() -> Result<Vec<Row>> {
         )
     };
     let nothing = || json!({"topics": []});
+    let open = || session(0, 0, json!({}));
+    let resume = |epoch| session(SESSION_ID, epoch, nothing());
     let forget = json!({"topics": [], "forgottenTopicsData": [{"topic": "nosuch", "partitions": [5]}]});
     Ok(vec![
         Row::requests("session that does not exist", &[session(12345, 1, json!({}))])?,
@@ -217,29 +161,12 @@ fn sessions() -> Result<Vec<Row>> {
         Row::requests("session 0 with epoch 1", &[session(0, 1, json!({}))])?,
         Row::requests("session 0 with epoch -2", &[session(0, -2, nothing())])?,
         // The first response contains the session ID, which the next request then uses.
-        Row::requests(
-            "a session and its next epoch",
-            &[session(0, 0, json!({})), session(SESSION_ID, 1, nothing())],
-        )?,
-        Row::requests(
-            "a session and a later epoch",
-            &[session(0, 0, json!({})), session(SESSION_ID, 7, nothing())],
-        )?,
-        Row::requests(
-            "a session and the same epoch twice",
-            &[
-                session(0, 0, json!({})),
-                session(SESSION_ID, 1, nothing()),
-                session(SESSION_ID, 1, nothing()),
-            ],
-        )?,
+        Row::requests("a session and its next epoch", &[open(), resume(1)])?,
+        Row::requests("a session and a later epoch", &[open(), resume(7)])?,
+        Row::requests("a session and the same epoch twice", &[open(), resume(1), resume(1)])?,
         Row::requests(
             "a session that goes on after it was closed",
-            &[
-                session(0, 0, json!({})),
-                session(SESSION_ID, -1, nothing()),
-                session(SESSION_ID, 1, nothing()),
-            ],
+            &[open(), resume(-1), resume(1)],
         )?,
         Row::requests("forgetting without a session", &[session(0, -1, forget)])?,
     ])
@@ -341,7 +268,8 @@ fn unknown_with_idle_partitions(id: &str) -> Result<Vec<Row>> {
 /// Returns rows in which one of the two topics of a fetch session is deleted, and in some rows recreated.
 fn deleted_within_sessions(node: &Node) -> Result<Vec<Row>> {
     let other = create_topic(node, "hostile-fetch-stays", 1, &[])?;
-    let row = |name: &str, deleted: &str, version, is_recreated: bool| {
+    let row = |name: &str, number: i32, version, is_recreated: bool| {
+        let deleted = &format!("hostile-fetch-gone-{number}");
         let id = create_topic(node, deleted, 1, &[])?;
         let topic = |name: &str, id: &str| {
             let named = match version {
@@ -369,29 +297,9 @@ fn deleted_within_sessions(node: &Node) -> Result<Vec<Row>> {
         Ok::<_, anyhow::Error>(Row::requests(name, &requests)?.timed())
     };
     Ok(vec![
-        row(
-            "a topic deleted within a session",
-            "hostile-fetch-gone-1",
-            VERSION,
-            false,
-        )?,
-        row(
-            "a topic deleted within a session of ids",
-            "hostile-fetch-gone-2",
-            13,
-            false,
-        )?,
-        row(
-            "a topic deleted and made again within a session",
-            "hostile-fetch-gone-3",
-            VERSION,
-            true,
-        )?,
-        row(
-            "a topic deleted and made again within a session of ids",
-            "hostile-fetch-gone-4",
-            13,
-            true,
-        )?,
+        row("a topic deleted within a session", 1, VERSION, false)?,
+        row("a topic deleted within a session of ids", 2, 13, false)?,
+        row("a topic deleted and made again within a session", 3, VERSION, true)?,
+        row("a topic deleted and made again within a session of ids", 4, 13, true)?,
     ])
 }

@@ -42,18 +42,11 @@ fn lengths() -> Vec<Row> {
 
 fn headers() -> Vec<Row> {
     let client_id = [0xff, 0xff];
+    let raw = |name: &str, bytes: &[u8]| Row::bytes(name, framed(bytes), RESPONSE_API);
     vec![
-        Row::bytes("one byte of header", framed(&[0]), RESPONSE_API),
-        Row::bytes(
-            "header without client id",
-            framed(&[0, 18, 0, 0, 0, 0, 0, 77]),
-            RESPONSE_API,
-        ),
-        Row::bytes(
-            "garbage header",
-            framed(&[0xde, 0xad, 0xbe, 0xef, 1, 2, 3, 4, 5, 6, 7, 8]),
-            RESPONSE_API,
-        ),
+        raw("one byte of header", &[0]),
+        raw("header without client id", &[0, 18, 0, 0, 0, 0, 0, 77]),
+        raw("garbage header", &[0xde, 0xad, 0xbe, 0xef, 1, 2, 3, 4, 5, 6, 7, 8]),
         header("unknown API key", 999, 0, &client_id),
         header("negative API key", -1, 0, &client_id),
         header("unsupported version of Metadata", 3, 99, &[0xff, 0xff, 0]),
@@ -80,41 +73,18 @@ fn headers() -> Vec<Row> {
 /// Returns rows with malformed ApiVersions headers. ApiVersions tolerates errors that make other APIs fail.
 fn api_versions_headers() -> Vec<Row> {
     let client_id = [0xff, 0xff];
+    // `rest` starts with the tagged fields of the header.
+    let flexible = |name: &str, rest: &[u8]| header(name, 18, 3, &[client_id.as_slice(), rest].concat());
     vec![
         header("ApiVersions of an unknown version", 18, 99, &[0xff, 0xff, 0]),
         header("ApiVersions of a negative version", 18, -1, &client_id),
         header("ApiVersions with bytes left over", 18, 0, &[0xff, 0xff, 1, 2, 3]),
-        header("ApiVersions without its fields", 18, 3, &[0xff, 0xff, 0]),
-        header(
-            "header with an unknown tag",
-            18,
-            3,
-            &[0xff, 0xff, 1, 9, 1, 0, 2, b'a', 2, b'1', 0],
-        ),
-        header(
-            "tags that are more than the bytes",
-            18,
-            3,
-            &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f],
-        ),
-        header(
-            "varint of six bytes",
-            18,
-            3,
-            &[0xff, 0xff, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01],
-        ),
-        header(
-            "same tag twice",
-            18,
-            3,
-            &[0xff, 0xff, 2, 9, 1, 0, 9, 1, 0, 2, b'a', 2, b'1', 0],
-        ),
-        header(
-            "tags out of order",
-            18,
-            3,
-            &[0xff, 0xff, 2, 9, 1, 0, 8, 1, 0, 2, b'a', 2, b'1', 0],
-        ),
+        flexible("ApiVersions without its fields", &[0]),
+        flexible("header with an unknown tag", &[1, 9, 1, 0, 2, b'a', 2, b'1', 0]),
+        flexible("tags that are more than the bytes", &[0xff, 0xff, 0xff, 0xff, 0x0f]),
+        flexible("varint of six bytes", &[0x80, 0x80, 0x80, 0x80, 0x80, 0x01]),
+        flexible("same tag twice", &[2, 9, 1, 0, 9, 1, 0, 2, b'a', 2, b'1', 0]),
+        flexible("tags out of order", &[2, 9, 1, 0, 8, 1, 0, 2, b'a', 2, b'1', 0]),
     ]
 }
 

@@ -141,45 +141,30 @@ fn member_commits(epoch: i32) -> Result<Vec<Row>> {
     };
     let mut rows = Vec::new();
     for version in [2, 8, 9] {
-        let row = |name: &str, request: &_| commit_row(&format!("{name}, version {version}"), version, request);
+        let row = |name: &str, group: &str, member: &str, generation| {
+            let request = with_member(group, member, generation, None);
+            commit_row(&format!("{name}, version {version}"), version, &request)
+        };
         rows.extend([
-            row(
-                "generation 5 of an unknown group",
-                &with_member(MISSING_GROUP, "x", 5, None),
-            )?,
-            row(
-                "generation 5 of a group without members",
-                &with_member(SIMPLE, "x", 5, None),
-            )?,
-            row("member of a group without members", &with_member(SIMPLE, "x", -1, None))?,
-            row(
-                "generation -2 of a group without members",
-                &with_member(SIMPLE, "", -2, None),
-            )?,
-            row("no member of a consumer group", &with_member(GROUP, "", -1, None))?,
-            row("stranger in a consumer group", &with_member(GROUP, "x", epoch, None))?,
-            row("epoch of the past", &with_member(GROUP, "a", epoch - 1, None))?,
-            row("epoch of the future", &with_member(GROUP, "a", epoch + 1, None))?,
-            row("epoch -1", &with_member(GROUP, "a", -1, None))?,
+            row("generation 5 of an unknown group", MISSING_GROUP, "x", 5)?,
+            row("generation 5 of a group without members", SIMPLE, "x", 5)?,
+            row("member of a group without members", SIMPLE, "x", -1)?,
+            row("generation -2 of a group without members", SIMPLE, "", -2)?,
+            row("no member of a consumer group", GROUP, "", -1)?,
+            row("stranger in a consumer group", GROUP, "x", epoch)?,
+            row("epoch of the past", GROUP, "a", epoch - 1)?,
+            row("epoch of the future", GROUP, "a", epoch + 1)?,
+            row("epoch -1", GROUP, "a", -1)?,
         ]);
     }
+    let static_row = |name: &str, group: &str, member: &str, generation| {
+        commit_row(name, 9, &with_member(group, member, generation, Some("two")))
+    };
     rows.extend([
         commit_row("epoch as it is", 9, &with_member(GROUP, "a", epoch, None))?,
-        commit_row(
-            "unknown instance in a consumer group",
-            9,
-            &with_member(GROUP, "a", epoch, Some("two")),
-        )?,
-        commit_row(
-            "unknown instance in a group without members",
-            9,
-            &with_member(SIMPLE, "a", 1, Some("two")),
-        )?,
-        commit_row(
-            "instance of an unknown group",
-            9,
-            &with_member(MISSING_GROUP, "", 1, Some("two")),
-        )?,
+        static_row("unknown instance in a consumer group", GROUP, "a", epoch)?,
+        static_row("unknown instance in a group without members", SIMPLE, "a", 1)?,
+        static_row("instance of an unknown group", MISSING_GROUP, "", 1)?,
     ]);
     Ok(rows)
 }
@@ -253,6 +238,7 @@ fn named(name: &str, partitions: &[i32]) -> OffsetFetchRequestTopics {
 
 fn fetches(id: Uuid) -> Result<Vec<Row>> {
     let row = fetch_row;
+    let topics_row = |name: &str, version, topics| row(name, version, &[group(SIMPLE, Some(topics))]);
     let with_id = |topic_id, partitions: &[i32]| OffsetFetchRequestTopics {
         topic_id,
         partition_indexes: partitions.to_vec(),
@@ -266,32 +252,12 @@ fn fetches(id: Uuid) -> Result<Vec<Row>> {
             8,
             &[group(SIMPLE, None), group(MISSING_GROUP, None), group("", None)],
         )?,
-        row(
-            "unknown topic",
-            8,
-            &[group(SIMPLE, Some(vec![named("hostile-no-topic", &[0])]))],
-        )?,
-        row(
-            "unknown partitions",
-            8,
-            &[group(SIMPLE, Some(vec![named(TOPIC, &[9, -1])]))],
-        )?,
-        row(
-            "topic twice",
-            8,
-            &[group(SIMPLE, Some(vec![named(TOPIC, &[0]), named(TOPIC, &[0])]))],
-        )?,
-        row("by id", 10, &[group(SIMPLE, Some(vec![with_id(id, &[0])]))])?,
-        row(
-            "unknown id",
-            10,
-            &[group(SIMPLE, Some(vec![with_id(Uuid::from_u64_pair(9, 9), &[0])]))],
-        )?,
-        row(
-            "id of zeros",
-            10,
-            &[group(SIMPLE, Some(vec![with_id(Uuid::ZERO, &[0])]))],
-        )?,
+        topics_row("unknown topic", 8, vec![named("hostile-no-topic", &[0])])?,
+        topics_row("unknown partitions", 8, vec![named(TOPIC, &[9, -1])])?,
+        topics_row("topic twice", 8, vec![named(TOPIC, &[0]), named(TOPIC, &[0])])?,
+        topics_row("by id", 10, vec![with_id(id, &[0])])?,
+        topics_row("unknown id", 10, vec![with_id(Uuid::from_u64_pair(9, 9), &[0])])?,
+        topics_row("id of zeros", 10, vec![with_id(Uuid::ZERO, &[0])])?,
         row("all topics", 10, &[group(SIMPLE, None)])?,
     ])
 }

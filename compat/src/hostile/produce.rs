@@ -115,6 +115,9 @@ fn request_fields(id: Uuid) -> Result<Vec<Row>> {
         request
     };
     let acks = |acks| ProduceRequest { acks, ..good.clone() };
+    let unacknowledged = |name: &str, topic: &str, records: Vec<u8>| {
+        request_row(name, VERSION, &requests::produce(topic, 0, records, 0, 10_000))
+    };
     let once = request(DUPLICATES, 0, Some(batch(3)));
     let mut twice = once.clone();
     twice.topic_data.extend(once.topic_data.clone());
@@ -136,22 +139,8 @@ fn request_fields(id: Uuid) -> Result<Vec<Row>> {
         request_row("acks of 7", VERSION, &acks(7))?,
         request_row("acks of -2", VERSION, &acks(-2))?,
         request_row("acks of 0", VERSION, &acks(0))?,
-        request_row(
-            "acks of 0 and an unknown topic",
-            VERSION,
-            &ProduceRequest {
-                acks: 0,
-                ..request("nosuch", 0, Some(batch(1)))
-            },
-        )?,
-        request_row(
-            "acks of 0 and a bad CRC",
-            VERSION,
-            &ProduceRequest {
-                acks: 0,
-                ..request(TOPIC, 0, Some(bad_crc()))
-            },
-        )?,
+        unacknowledged("acks of 0 and an unknown topic", "nosuch", batch(1))?,
+        unacknowledged("acks of 0 and a bad CRC", TOPIC, bad_crc())?,
         request_row(
             "no topics",
             VERSION,
@@ -195,6 +184,7 @@ fn headers() -> Result<Vec<Row>> {
     let length = |length: i32| overwrite(batch(3), LENGTH_POSITION, &length.to_be_bytes());
     let magic = |magic: u8| overwrite(batch(3), MAGIC_POSITION, &[magic]);
     let last_delta = |delta: i32| overwrite(batch(3), LAST_OFFSET_DELTA_POSITION, &delta.to_be_bytes());
+    let max_timestamp = |time: i64| overwrite(batch(3), MAX_TIMESTAMP_POSITION, &time.to_be_bytes());
     let mut truncated = batch(3);
     truncated.pop();
     let mut longer = batch(3);
@@ -239,14 +229,8 @@ fn headers() -> Result<Vec<Row>> {
         row("base offset of 500", overwrite(batch(3), 0, &500i64.to_be_bytes()))?,
         row("negative base offset", overwrite(batch(3), 0, &(-9i64).to_be_bytes()))?,
         row("leader epoch of 99", overwrite(batch(3), 12, &99i32.to_be_bytes()))?,
-        row(
-            "max timestamp that is no record's",
-            overwrite(batch(3), MAX_TIMESTAMP_POSITION, &(TIMESTAMP.0 + 5).to_be_bytes()),
-        )?,
-        row(
-            "negative max timestamp",
-            overwrite(batch(3), MAX_TIMESTAMP_POSITION, &(-7i64).to_be_bytes()),
-        )?,
+        row("max timestamp that is no record's", max_timestamp(TIMESTAMP.0 + 5))?,
+        row("negative max timestamp", max_timestamp(-7i64))?,
     ])
 }
 
@@ -259,6 +243,7 @@ fn streams() -> Result<Vec<Row>> {
     ];
     let mut rows = Vec::new();
     for (codec, compression) in codecs {
+        let row = |name: &str, records| produce_row(TOPIC, &format!("{codec}: {name}"), records);
         let whole = compressed(compression);
         let more = overwrite(whole.clone(), RECORDS_COUNT_POSITION, &21i32.to_be_bytes());
         let more = overwrite(more, LAST_OFFSET_DELTA_POSITION, &20i32.to_be_bytes());
@@ -266,23 +251,11 @@ fn streams() -> Result<Vec<Row>> {
         let fewer = overwrite(fewer, LAST_OFFSET_DELTA_POSITION, &18i32.to_be_bytes());
         let id = (whole.get(ATTRIBUTES_POSITION + 1).copied()).unwrap_or_default();
         let plain = overwrite(batch(3), ATTRIBUTES_POSITION, &[0, id]);
-        rows.push(produce_row(TOPIC, &format!("{codec}: a good batch"), whole)?);
-        rows.push(produce_row(
-            TOPIC,
-            &format!("{codec}: broken stream"),
-            corrupt_compressed(compression),
-        )?);
-        rows.push(produce_row(TOPIC, &format!("{codec}: not compressed at all"), plain)?);
-        rows.push(produce_row(
-            TOPIC,
-            &format!("{codec}: more records than there are"),
-            more,
-        )?);
-        rows.push(produce_row(
-            TOPIC,
-            &format!("{codec}: fewer records than there are"),
-            fewer,
-        )?);
+        rows.push(row("a good batch", whole)?);
+        rows.push(row("broken stream", corrupt_compressed(compression))?);
+        rows.push(row("not compressed at all", plain)?);
+        rows.push(row("more records than there are", more)?);
+        rows.push(row("fewer records than there are", fewer)?);
     }
     let declared_other = overwrite(compressed(Compression::Zstd { level: 3 }), ATTRIBUTES_POSITION, &[0, 1]);
     rows.push(produce_row(TOPIC, "zstd that claims to be gzip", declared_other)?);
@@ -290,64 +263,45 @@ fn streams() -> Result<Vec<Row>> {
 }
 
 fn records() -> Result<Vec<Row>> {
-    let row = |name, count, records: &[Vec<u8>]| produce_row(TOPIC, name, with_records(count, &records.concat()));
+    let row = |name: &str, count, records: &[Vec<u8>]| {
+        let batch = with_records(count, &records.concat());
+        produce_row(TOPIC, &format!("records: {name}"), batch)
+    };
+    let value_length = |name: &str, length| row(name, 1, &[record(0, 1, b"k", length, b"v", 0)]);
+    let header_count = |name: &str, count| row(name, 1, &[record(0, 1, b"k", 1, b"v", count)]);
     let good = |delta| record(delta, 1, b"k", 1, b"v", 0);
     Ok(vec![
-        row("records: as they should be", 2, &[good(0), good(1)])?,
-        row("records: offset deltas all 0", 2, &[good(0), good(0)])?,
-        row("records: offset deltas out of order", 2, &[good(1), good(0)])?,
-        row("records: offset deltas with a gap", 2, &[good(0), good(2)])?,
-        row("records: negative offset delta", 1, &[good(-1)])?,
+        row("as they should be", 2, &[good(0), good(1)])?,
+        row("offset deltas all 0", 2, &[good(0), good(0)])?,
+        row("offset deltas out of order", 2, &[good(1), good(0)])?,
+        row("offset deltas with a gap", 2, &[good(0), good(2)])?,
+        row("negative offset delta", 1, &[good(-1)])?,
+        row("key longer than the record", 1, &[record(0, 100, b"k", 1, b"v", 0)])?,
+        row("key of length -2", 1, &[record(0, -2, b"", 1, b"v", 0)])?,
+        row("value of length -2", 1, &[record(0, 1, b"k", -2, b"", 0)])?,
+        value_length("value longer than the record", 100)?,
+        value_length("value of 2^31 - 1", i64::from(i32::MAX))?,
+        header_count("headers that are not there", 5)?,
+        header_count("headers of a negative count", -1)?,
+        header_count("headers of 2^31 - 1", i64::from(i32::MAX))?,
         row(
-            "records: key longer than the record",
-            1,
-            &[record(0, 100, b"k", 1, b"v", 0)],
-        )?,
-        row("records: key of length -2", 1, &[record(0, -2, b"", 1, b"v", 0)])?,
-        row("records: value of length -2", 1, &[record(0, 1, b"k", -2, b"", 0)])?,
-        row(
-            "records: value longer than the record",
-            1,
-            &[record(0, 1, b"k", 100, b"v", 0)],
-        )?,
-        row(
-            "records: value of 2^31 - 1",
-            1,
-            &[record(0, 1, b"k", i64::from(i32::MAX), b"v", 0)],
-        )?,
-        row(
-            "records: headers that are not there",
-            1,
-            &[record(0, 1, b"k", 1, b"v", 5)],
-        )?,
-        row(
-            "records: headers of a negative count",
-            1,
-            &[record(0, 1, b"k", 1, b"v", -1)],
-        )?,
-        row(
-            "records: headers of 2^31 - 1",
-            1,
-            &[record(0, 1, b"k", 1, b"v", i64::from(i32::MAX))],
-        )?,
-        row(
-            "records: a byte inside the record left over",
+            "a byte inside the record left over",
             1,
             &[vec![0x10, 0, 0, 0, 2, b'k', 2, b'v', 0, 0]],
         )?,
         row(
-            "records: size larger than the batch",
+            "size larger than the batch",
             1,
             &[vec![0x7e, 0, 0, 0, 2, b'k', 2, b'v', 0]],
         )?,
-        row("records: negative size", 1, &[vec![0x01, 0, 0, 0, 2, b'k', 2, b'v', 0]])?,
+        row("negative size", 1, &[vec![0x01, 0, 0, 0, 2, b'k', 2, b'v', 0]])?,
         row(
-            "records: size as a varint of six bytes",
+            "size as a varint of six bytes",
             1,
             &[vec![0x80, 0x80, 0x80, 0x80, 0x80, 0x01, 0, 0]],
         )?,
-        row("records: bytes after the last", 1, &[good(0), vec![0, 0, 0]])?,
-        row("records: none at all", 1, &[])?,
+        row("bytes after the last", 1, &[good(0), vec![0, 0, 0]])?,
+        row("none at all", 1, &[])?,
     ])
 }
 
@@ -385,6 +339,11 @@ fn producers() -> Result<Vec<Row>> {
     let one = |batch| request(TOPIC, 1, Some(batch));
     let all =
         |name, batches: Vec<Vec<u8>>| requests_row(name, VERSION, &batches.into_iter().map(one).collect::<Vec<_>>());
+    // Sends two batches of one producer, each with its epoch, base sequence and record count.
+    let pair = |name: &str, producer_id: i64, batches: [(i16, i32, usize); 2]| {
+        let batches = batches.map(|(epoch, sequence, count)| idempotent(producer_id, epoch, sequence, count));
+        requests_row(&format!("producer: {name}"), VERSION, &batches.map(one))
+    };
     let transactional = BatchSpec {
         is_transactional: true,
         ..BatchSpec::default()
@@ -400,38 +359,14 @@ fn producers() -> Result<Vec<Row>> {
         )?,
         all("producer: epoch of -1", vec![idempotent(801, -1, 0, 1)])?,
         all("producer: first sequence of 5", vec![idempotent(802, 0, 5, 1)])?,
-        all(
-            "producer: in order",
-            vec![idempotent(803, 0, 0, 2), idempotent(803, 0, 2, 2)],
-        )?,
-        all(
-            "producer: the same batch again",
-            vec![idempotent(804, 0, 0, 2), idempotent(804, 0, 0, 2)],
-        )?,
-        all(
-            "producer: a part of a batch again",
-            vec![idempotent(805, 0, 0, 2), idempotent(805, 0, 1, 1)],
-        )?,
-        all(
-            "producer: a gap",
-            vec![idempotent(806, 0, 0, 2), idempotent(806, 0, 3, 1)],
-        )?,
-        all(
-            "producer: an older epoch",
-            vec![idempotent(807, 3, 0, 1), idempotent(807, 2, 1, 1)],
-        )?,
-        all(
-            "producer: a newer epoch from 0",
-            vec![idempotent(808, 0, 0, 1), idempotent(808, 1, 0, 1)],
-        )?,
-        all(
-            "producer: a newer epoch from 1",
-            vec![idempotent(809, 0, 0, 1), idempotent(809, 1, 1, 1)],
-        )?,
-        all(
-            "producer: sequence that wraps",
-            vec![idempotent(810, 0, i32::MAX, 2), idempotent(810, 0, 1, 1)],
-        )?,
+        pair("in order", 803, [(0, 0, 2), (0, 2, 2)])?,
+        pair("the same batch again", 804, [(0, 0, 2), (0, 0, 2)])?,
+        pair("a part of a batch again", 805, [(0, 0, 2), (0, 1, 1)])?,
+        pair("a gap", 806, [(0, 0, 2), (0, 3, 1)])?,
+        pair("an older epoch", 807, [(3, 0, 1), (2, 1, 1)])?,
+        pair("a newer epoch from 0", 808, [(0, 0, 1), (1, 0, 1)])?,
+        pair("a newer epoch from 1", 809, [(0, 0, 1), (1, 1, 1)])?,
+        pair("sequence that wraps", 810, [(0, i32::MAX, 2), (0, 1, 1)])?,
         all("producer: seven batches, then the second again", {
             let mut batches: Vec<_> = (0..7).map(|n| idempotent(811, 0, n, 1)).collect();
             batches.push(idempotent(811, 0, 1, 1));

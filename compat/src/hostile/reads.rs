@@ -5,7 +5,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::batch::batch;
-use super::{Row, create_topic};
+use super::{Row, create_topic, fetch};
 use crate::node::Node;
 
 const TOPIC: &str = "hostile-reads";
@@ -128,11 +128,9 @@ fn delete_records() -> Result<Vec<Row>> {
 
 fn others() -> Result<Vec<Row>> {
     let fetch = |name: &str, offset: i64| {
-        let partition = json!({"partition": 0, "currentLeaderEpoch": -1, "fetchOffset": offset, "lastFetchedEpoch": -1,
-            "logStartOffset": -1, "partitionMaxBytes": 1});
-        let request = json!({"replicaId": -1, "maxWaitMs": 100, "minBytes": 1, "maxBytes": 1000, "isolationLevel": 0,
-            "sessionId": 0, "sessionEpoch": -1, "topics": [{"topic": TOPIC, "partitions": [partition]}],
-            "forgottenTopicsData": [], "rackId": ""});
+        let partition = fetch::partition(json!({"fetchOffset": offset, "partitionMaxBytes": 1}));
+        let changes = json!({"maxBytes": 1000, "topics": [{"topic": TOPIC, "partitions": [partition]}]});
+        let request = fetch::fetch(Value::Null, changes);
         Row::request(name, "Fetch", 12, &request)
     };
     let init = |name: &str, id: Value, timeout: i32, producer: i64, epoch: i16| {

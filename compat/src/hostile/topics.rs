@@ -50,77 +50,40 @@ fn names() -> Result<Vec<Row>> {
 }
 
 fn counts() -> Result<Vec<Row>> {
-    let row = |title: &str, partitions: i32, factor: i16, assignments: Value| {
-        create(
-            title,
-            json!([topic("hostile-counts", partitions, factor, assignments, json!([]))]),
-        )
+    let row = |title: &str, partitions: i32, factor: i16, replicas: &[(i32, &[i32])]| {
+        let assign = |(index, brokers): &(i32, &[i32])| json!({"partitionIndex": index, "brokerIds": brokers});
+        let assignments: Value = replicas.iter().map(assign).collect();
+        let topic = topic("hostile-counts", partitions, factor, assignments, json!([]));
+        create(title, json!([topic]))
     };
-    let none = || json!([]);
-    let assign = |partition: i32, brokers: Value| json!({"partitionIndex": partition, "brokerIds": brokers});
+    let assigned = |title: &str, replicas: &[(i32, &[i32])]| row(title, -1, -1, replicas);
     Ok(vec![
-        row("0 partitions", 0, 1, none())?,
-        row("-2 partitions", -2, 1, none())?,
-        row("10^7 partitions", 10_000_000, 1, none())?,
-        row("2^31 - 1 partitions", i32::MAX, 1, none())?,
-        row("replication factor 0", 1, 0, none())?,
-        row("replication factor 3", 1, 3, none())?,
-        row("replication factor -2", 1, -2, none())?,
-        row("replication factor 2^15 - 1", 1, i16::MAX, none())?,
-        row(
-            "assignment and a number of partitions",
-            1,
-            -1,
-            json!([assign(0, json!([1]))]),
-        )?,
-        row(
-            "assignment and a replication factor",
-            -1,
-            1,
-            json!([assign(0, json!([1]))]),
-        )?,
-        row(
-            "assignment to an unknown broker",
-            -1,
-            -1,
-            json!([assign(0, json!([9]))]),
-        )?,
-        row(
-            "assignment to a broker twice",
-            -1,
-            -1,
-            json!([assign(0, json!([1, 1]))]),
-        )?,
-        row("assignment to nobody", -1, -1, json!([assign(0, json!([]))]))?,
-        row(
-            "assignment with a gap",
-            -1,
-            -1,
-            json!([assign(0, json!([1])), assign(2, json!([1]))]),
-        )?,
-        row("assignment that starts at 1", -1, -1, json!([assign(1, json!([1]))]))?,
-        row(
-            "assignment of a partition twice",
-            -1,
-            -1,
-            json!([assign(0, json!([1])), assign(0, json!([1]))]),
-        )?,
-        row(
-            "assignment of different sizes",
-            -1,
-            -1,
-            json!([assign(0, json!([1])), assign(1, json!([1, 2]))]),
-        )?,
+        row("0 partitions", 0, 1, &[])?,
+        row("-2 partitions", -2, 1, &[])?,
+        row("10^7 partitions", 10_000_000, 1, &[])?,
+        row("2^31 - 1 partitions", i32::MAX, 1, &[])?,
+        row("replication factor 0", 1, 0, &[])?,
+        row("replication factor 3", 1, 3, &[])?,
+        row("replication factor -2", 1, -2, &[])?,
+        row("replication factor 2^15 - 1", 1, i16::MAX, &[])?,
+        row("assignment and a number of partitions", 1, -1, &[(0, &[1])])?,
+        row("assignment and a replication factor", -1, 1, &[(0, &[1])])?,
+        assigned("assignment to an unknown broker", &[(0, &[9])])?,
+        assigned("assignment to a broker twice", &[(0, &[1, 1])])?,
+        assigned("assignment to nobody", &[(0, &[])])?,
+        assigned("assignment with a gap", &[(0, &[1]), (2, &[1])])?,
+        assigned("assignment that starts at 1", &[(1, &[1])])?,
+        assigned("assignment of a partition twice", &[(0, &[1]), (0, &[1])])?,
+        assigned("assignment of different sizes", &[(0, &[1]), (1, &[1, 2])])?,
     ])
 }
 
 fn configs() -> Result<Vec<Row>> {
+    let configured =
+        |title: &str, name: &str, configs: Value| create(title, json!([topic(name, 1, 1, json!([]), configs)]));
     let row = |name: &str, value: Value| {
         let config = json!([{"name": name, "value": value}]);
-        create(
-            &format!("config {name}={value}"),
-            json!([topic("hostile-configs", 1, 1, json!([]), config)]),
-        )
+        configured(&format!("config {name}={value}"), "hostile-configs", config)
     };
     let twice = json!([{"name": "retention.ms", "value": "1"}, {"name": "retention.ms", "value": "2"}]);
     Ok(vec![
@@ -144,19 +107,11 @@ fn configs() -> Result<Vec<Row>> {
         row("remote.storage.enable", json!("true"))?,
         row("local.retention.ms", json!("-3"))?,
         row("leader.replication.throttled.replicas", json!("a,b"))?,
-        create(
-            "a config twice",
-            json!([topic("hostile-twice", 1, 1, json!([]), twice)]),
-        )?,
-        create(
+        configured("a config twice", "hostile-twice", twice)?,
+        configured(
             "min.compaction.lag above its maximum",
-            json!([topic(
-                "hostile-lag",
-                1,
-                1,
-                json!([]),
-                json!([{"name": "min.compaction.lag.ms", "value": "10"}, {"name": "max.compaction.lag.ms", "value": "5"}])
-            )]),
+            "hostile-lag",
+            json!([{"name": "min.compaction.lag.ms", "value": "10"}, {"name": "max.compaction.lag.ms", "value": "5"}]),
         )?,
     ])
 }

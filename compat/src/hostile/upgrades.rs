@@ -55,34 +55,20 @@ fn create_groups(node: &Node) -> Result<()> {
 fn groups() -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     let subscribed = |name, bytes: &[u8]| (name, bytes.to_vec(), EMPTY_PROTOCOL_MESSAGE.to_vec());
     let assigned = |name, bytes: &[u8]| (name, EMPTY_PROTOCOL_MESSAGE.to_vec(), bytes.to_vec());
+    let overlong = [EMPTY_PROTOCOL_MESSAGE, &[1, 2, 3]].concat();
     vec![
         subscribed("all as it should be", EMPTY_PROTOCOL_MESSAGE),
         subscribed("a subscription of no bytes", &[]),
         subscribed("a subscription of one byte", &[0]),
-        subscribed(
-            "a subscription of version -1",
-            &with_version(-1, EMPTY_PROTOCOL_MESSAGE),
-        ),
-        subscribed(
-            "a subscription of version 1000",
-            &with_version(1000, EMPTY_PROTOCOL_MESSAGE),
-        ),
-        subscribed(
-            "a subscription with more behind it",
-            &[EMPTY_PROTOCOL_MESSAGE, &[1, 2, 3]].concat(),
-        ),
+        subscribed("a subscription of version -1", &with_version(-1)),
+        subscribed("a subscription of version 1000", &with_version(1000)),
+        subscribed("a subscription with more behind it", &overlong),
         subscribed("a subscription cut short", &EMPTY_PROTOCOL_MESSAGE[..8]),
         assigned("an assignment of no bytes", &[]),
         assigned("an assignment of one byte", &[0]),
-        assigned("an assignment of version -1", &with_version(-1, EMPTY_PROTOCOL_MESSAGE)),
-        assigned(
-            "an assignment of version 1000",
-            &with_version(1000, EMPTY_PROTOCOL_MESSAGE),
-        ),
-        assigned(
-            "an assignment with more behind it",
-            &[EMPTY_PROTOCOL_MESSAGE, &[1, 2, 3]].concat(),
-        ),
+        assigned("an assignment of version -1", &with_version(-1)),
+        assigned("an assignment of version 1000", &with_version(1000)),
+        assigned("an assignment with more behind it", &overlong),
         assigned("an assignment of 2^31 - 1 topics", &with_topic_count(i32::MAX)),
         assigned("an assignment of -1 topics", &with_topic_count(-1)),
         assigned("an assignment cut short", &EMPTY_PROTOCOL_MESSAGE[..8]),
@@ -94,8 +80,8 @@ fn groups() -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     ]
 }
 
-fn with_version(version: i16, message: &[u8]) -> Vec<u8> {
-    [&version.to_be_bytes(), &message[2..]].concat()
+fn with_version(version: i16) -> Vec<u8> {
+    [&version.to_be_bytes(), &EMPTY_PROTOCOL_MESSAGE[2..]].concat()
 }
 
 /// Encodes a version 0 message that declares this number of topics but contains none.

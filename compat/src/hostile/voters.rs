@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::Row;
-use super::controller::{CLUSTER, OTHER_CLUSTER, SOME_ID, row};
+use super::controller::{CLUSTER, OTHER_CLUSTER, SOME_ID, api_row};
 use crate::node::Node;
 use crate::wire::WIRE;
 
@@ -52,21 +52,21 @@ fn votes(epoch: i64) -> Result<Vec<Row>> {
     let mut no_topics = vote(&[]);
     no_topics["topics"] = json!([]);
     let rows = [
-        ("Vote: another cluster", other_cluster),
-        ("Vote: another topic", other_topic),
-        ("Vote: no topic", no_topics),
-        ("Vote: another voter", other_voter),
-        ("Vote: an epoch of the past", vote(&[("replicaEpoch", json!(0))])),
-        ("Vote: a negative epoch", vote(&[("replicaEpoch", json!(-1))])),
-        ("Vote: a negative offset", vote(&[("lastOffset", json!(-1))])),
-        ("Vote: the epoch of a leader", vote(&[])),
+        ("another cluster", other_cluster),
+        ("another topic", other_topic),
+        ("no topic", no_topics),
+        ("another voter", other_voter),
+        ("an epoch of the past", vote(&[("replicaEpoch", json!(0))])),
+        ("a negative epoch", vote(&[("replicaEpoch", json!(-1))])),
+        ("a negative offset", vote(&[("lastOffset", json!(-1))])),
+        ("the epoch of a leader", vote(&[])),
         (
-            "Vote: beforehand, in the epoch of a leader",
+            "beforehand, in the epoch of a leader",
             vote(&[("preVote", json!(true))]),
         ),
     ];
     rows.iter()
-        .map(|(name, request)| row(name, "Vote", 2, request))
+        .map(|(name, request)| api_row("Vote", name, 2, request))
         .collect()
 }
 
@@ -90,7 +90,7 @@ fn epochs(current: i64) -> Result<Vec<Row>> {
         ("EndQuorumEpoch", past, end(CLUSTER, 0)),
     ];
     let rows = rows.iter();
-    rows.map(|(api, description, request)| row(&format!("{api}: {description}"), api, 1, request))
+    rows.map(|(api, description, request)| api_row(api, description, 1, request))
         .collect()
 }
 
@@ -103,24 +103,15 @@ fn snapshots(current: i64) -> Result<Vec<Row>> {
     let mut other_cluster = fetch(METADATA, current, 5, 0);
     other_cluster["clusterId"] = OTHER_CLUSTER.into();
     let rows = [
-        ("FetchSnapshot: another cluster", other_cluster),
-        ("FetchSnapshot: another topic", fetch("t", current, 5, 0)),
-        ("FetchSnapshot: an epoch of the past", fetch(METADATA, 0, 5, 0)),
-        (
-            "FetchSnapshot: an epoch of the future",
-            fetch(METADATA, current + 1000, 5, 0),
-        ),
-        (
-            "FetchSnapshot: one that is not there",
-            fetch(METADATA, current, 987_654, 0),
-        ),
-        ("FetchSnapshot: a negative offset", fetch(METADATA, current, -1, 0)),
-        (
-            "FetchSnapshot: a negative position",
-            fetch(METADATA, current, 987_654, -1),
-        ),
+        ("another cluster", other_cluster),
+        ("another topic", fetch("t", current, 5, 0)),
+        ("an epoch of the past", fetch(METADATA, 0, 5, 0)),
+        ("an epoch of the future", fetch(METADATA, current + 1000, 5, 0)),
+        ("one that is not there", fetch(METADATA, current, 987_654, 0)),
+        ("a negative offset", fetch(METADATA, current, -1, 0)),
+        ("a negative position", fetch(METADATA, current, 987_654, -1)),
     ];
     rows.iter()
-        .map(|(name, request)| row(name, "FetchSnapshot", 1, request))
+        .map(|(name, request)| api_row("FetchSnapshot", name, 1, request))
         .collect()
 }
