@@ -10,7 +10,6 @@ use klamm_io::Random;
 use klamm_io::sim::SimRandom;
 use klamm_io::time;
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_types::ErrorCode;
 
 use crate::checkers::metadata::{self, TOPIC};
@@ -243,12 +242,7 @@ async fn add_partitions(world: &World, link: &mut Link, random: &SimRandom, name
 
 async fn alter(world: &World, link: &mut Link, random: &SimRandom, name: &str) {
     let (key, value) = swarm::altered_config(random);
-    let config = AlterableConfig {
-        name: key.to_owned(),
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.clone(),
-        ..AlterableConfig::default()
-    };
+    let config = requests::config_change(key, if value.is_some() { SET } else { DELETE }, value.as_deref());
     let request = requests::alter_configs(TOPIC, name, vec![config]);
     let reply = link.call(Route::Any, &request, NEWEST).await;
     let code = reply.map(|response| response.responses.first().map(|r| ErrorCode(r.error_code)));

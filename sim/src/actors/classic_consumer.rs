@@ -329,12 +329,9 @@ impl ClassicConsumer {
             .collect();
         let assignments_by_member =
             consumer_protocol::assign_partitions(&claims, &self.partition_counts, self.is_cooperative);
-        let assignment =
-            |(member_id, member_assignment): (String, BTreeSet<NamedPartition>)| SyncGroupRequestAssignment {
-                member_id,
-                assignment: consumer_protocol::encode_assignment(&member_assignment),
-                ..Default::default()
-            };
+        let assignment = |(member_id, partitions): (String, BTreeSet<NamedPartition>)| {
+            requests::member_assignment(&member_id, &consumer_protocol::encode_assignment(&partitions))
+        };
         assignments_by_member.into_iter().map(assignment).collect()
     }
 

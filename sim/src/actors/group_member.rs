@@ -12,7 +12,7 @@ use klamm_io::sim::SimRandom;
 use klamm_io::time;
 use klamm_protocol::messages::heartbeat_request::HeartbeatRequest;
 use klamm_protocol::messages::join_group_request::JoinGroupRequest;
-use klamm_protocol::messages::join_group_response::JoinGroupResponse;
+use klamm_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use klamm_types::ErrorCode;
 
@@ -346,20 +346,11 @@ impl GroupMember {
 /// Assigns partitions round-robin. Each encoded assignment starts with the topic's partition count.
 fn assign_partitions(joined: &JoinGroupResponse, partitions: i32) -> Vec<SyncGroupRequestAssignment> {
     let count = joined.members.len().max(1);
-    let assignment = |(index, member): (
-        usize,
-        &klamm_protocol::messages::join_group_response::JoinGroupResponseMember,
-    )| {
+    let assignment = |(index, member): (usize, &JoinGroupResponseMember)| {
         let own = (0..partitions).filter(|partition| *partition as usize % count == index);
-        SyncGroupRequestAssignment {
-            member_id: member.member_id.clone(),
-            assignment: std::iter::once(partitions)
-                .chain(own)
-                .flat_map(i32::to_be_bytes)
-                .collect::<Vec<u8>>()
-                .into(),
-            ..Default::default()
-        }
+        let numbers = std::iter::once(partitions).chain(own);
+        let bytes: Vec<u8> = numbers.flat_map(i32::to_be_bytes).collect();
+        requests::member_assignment(&member.member_id, &bytes)
     };
     joined.members.iter().enumerate().map(assignment).collect()
 }
