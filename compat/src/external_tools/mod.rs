@@ -74,6 +74,7 @@ impl Tool {
             Self::Sarama => go_clients::install("sarama"),
             Self::Kafkajs => kafkajs::install(),
             Self::Chromium => chromium::install(),
+            // Older Debian releases ship both programs in one package.
             Self::Prometheus => require("prometheus", "prometheus").and_then(|()| require("promtool", "promtool")),
             Self::SeaweedFs => object_stores::install_seaweedfs(),
             Self::Azurite => object_stores::install_azurite(),
