@@ -1,16 +1,16 @@
 //! Tests JoinGroup, SyncGroup, Heartbeat, LeaveGroup and the APIs that list, describe and delete groups. The requests
 //! use groups, members and generations that do not exist, and malformed protocol metadata.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use klamm_builders::requests::{self, sync_group};
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use klamm_protocol::messages::join_group_response::JoinGroupResponse;
 use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
-use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use klamm_protocol::messages::sync_group_request::SyncGroupRequest;
 use klamm_protocol::messages::*;
-use klamm_testkit::Connection;
+use klamm_testkit::{Connection, wait_while};
 use klamm_types::ErrorCode;
 
 use super::{Row, create_topic};
@@ -49,18 +49,13 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
 
 /// Waits until the group's coordinator is ready. The first FindCoordinator request triggers the creation of the offsets topic.
 pub(crate) fn wait_for_coordinator(connection: &mut Connection, group: &str) -> Result<()> {
-    let deadline = Instant::now() + COORDINATOR_TIMEOUT;
-    loop {
+    wait_while(COORDINATOR_TIMEOUT, Duration::from_millis(50), || {
         let found = connection.call(3, &find_coordinator(group, 0))?;
         // FindCoordinator may succeed while the coordinator is still loading, so also check that DescribeGroups succeeds.
         let described = connection.call(0, &describe(&[group]))?;
         let described = described.groups.first().map_or(-1, |group| group.error_code);
-        if found.error_code == 0 && described == 0 {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "no coordinator: {found:?}, {described}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Ok((found.error_code != 0 || described != 0).then(|| format!("no coordinator: {found:?}, {described}")))
+    })
 }
 
 /// Joins a new group as its only member, and syncs.
@@ -86,22 +81,22 @@ pub(super) fn join_and_sync_with(
     ensure!(joined.error_code == 0, "join {group}: {joined:?}");
     let mut request = sync_group(group, &joined.member_id, joined.generation_id);
     request.group_instance_id = instance.map(str::to_owned);
-    request.assignments = vec![SyncGroupRequestAssignment {
-        member_id: joined.member_id.clone(),
-        assignment: assignment.to_vec().into(),
-        ..Default::default()
-    }];
+    request.assignments = vec![requests::member_assignment(&joined.member_id, assignment)];
     let synced = connection.call(5, &request)?;
     ensure!(synced.error_code == 0, "sync {group}: {synced:?}");
     Ok(joined.member_id)
 }
 
 /// Encodes a `ConsumerProtocolSubscription` version 0 for the topic.
-fn subscription() -> Vec<u8> {
-    let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8];
-    bytes.extend_from_slice(TOPIC.as_bytes());
+pub(crate) fn subscription_to(topic: &str) -> Vec<u8> {
+    let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, topic.len() as u8];
+    bytes.extend_from_slice(topic.as_bytes());
     bytes.extend([0xff; 4]);
     bytes
+}
+
+fn subscription() -> Vec<u8> {
+    subscription_to(TOPIC)
 }
 
 fn find_coordinator(key: &str, key_type: i8) -> FindCoordinatorRequest {
@@ -112,7 +107,7 @@ fn find_coordinator(key: &str, key_type: i8) -> FindCoordinatorRequest {
     }
 }
 
-fn join(group: &str, member: &str, metadata: &[u8]) -> JoinGroupRequest {
+pub(crate) fn join(group: &str, member: &str, metadata: &[u8]) -> JoinGroupRequest {
     JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: 1_800_000,
@@ -225,6 +220,8 @@ fn joins_with_protocols(member: &str) -> Result<Vec<Row>> {
         group_instance_id: Some(instance.to_owned()),
         ..request
     };
+    let sticky = protocols(vec![protocol("sticky", &subscription())]);
+    let stranger = |instance: &str| with_instance(join(STATIC_GROUP, "stranger", &subscription()), instance);
     Ok(vec![
         row("no protocols", 5, &protocols(Vec::new()))?,
         row(
@@ -235,16 +232,8 @@ fn joins_with_protocols(member: &str) -> Result<Vec<Row>> {
                 ..join(missing, "", &[])
             },
         )?,
-        row(
-            "another protocol",
-            5,
-            &protocols(vec![protocol("sticky", &subscription())]),
-        )?,
-        row(
-            "another protocol, version 7",
-            7,
-            &protocols(vec![protocol("sticky", &subscription())]),
-        )?,
+        row("another protocol", 5, &sticky)?,
+        row("another protocol, version 7", 7, &sticky)?,
         row("empty protocol type", 5, &with_type(""))?,
         row(
             "empty protocol type, no group",
@@ -256,16 +245,8 @@ fn joins_with_protocols(member: &str) -> Result<Vec<Row>> {
         )?,
         row("another protocol type", 5, &with_type("connect"))?,
         row("unknown instance with a member id", 5, &with_instance(valid(), "two"))?,
-        row(
-            "instance of another member",
-            5,
-            &with_instance(join(STATIC_GROUP, "stranger", &subscription()), INSTANCE),
-        )?,
-        row(
-            "empty instance",
-            5,
-            &with_instance(join(STATIC_GROUP, "stranger", &subscription()), ""),
-        )?,
+        row("instance of another member", 5, &stranger(INSTANCE))?,
+        row("empty instance", 5, &stranger(""))?,
     ])
 }
 
@@ -315,35 +296,25 @@ fn syncs(member: &str) -> Result<Vec<Row>> {
 fn heartbeats(member: &str, static_member_id: &str) -> Result<Vec<Row>> {
     let row =
         |name: &str, version, request: &HeartbeatRequest| Row::typed(&format!("Heartbeat: {name}"), version, request);
+    let dynamic_row =
+        |name: &str, member: &str, generation| row(name, 4, &heartbeat_request(GROUP, member, generation, None));
+    let static_row = |name: &str, member: &str, generation| {
+        let request = heartbeat_request(STATIC_GROUP, member, generation, Some(INSTANCE));
+        row(name, 4, &request)
+    };
     Ok(vec![
         row("version 0", 0, &heartbeat_request(GROUP, member, 1, None))?,
         row("empty group", 4, &heartbeat_request("", member, 1, None))?,
         row("unknown group", 4, &heartbeat_request(MISSING_GROUP, member, 1, None))?,
-        row("unknown member", 4, &heartbeat_request(GROUP, "stranger", 1, None))?,
-        row("no member", 4, &heartbeat_request(GROUP, "", 1, None))?,
-        row("generation of the past", 4, &heartbeat_request(GROUP, member, 0, None))?,
-        row(
-            "generation of the future",
-            4,
-            &heartbeat_request(GROUP, member, 2, None),
-        )?,
-        row("generation -1", 4, &heartbeat_request(GROUP, member, -1, None))?,
+        dynamic_row("unknown member", "stranger", 1)?,
+        dynamic_row("no member", "", 1)?,
+        dynamic_row("generation of the past", member, 0)?,
+        dynamic_row("generation of the future", member, 2)?,
+        dynamic_row("generation -1", member, -1)?,
         row("unknown instance", 4, &heartbeat_request(GROUP, member, 1, Some("two")))?,
-        row(
-            "instance",
-            4,
-            &heartbeat_request(STATIC_GROUP, static_member_id, 1, Some(INSTANCE)),
-        )?,
-        row(
-            "instance of another member",
-            4,
-            &heartbeat_request(STATIC_GROUP, "stranger", 1, Some(INSTANCE)),
-        )?,
-        row(
-            "instance and another generation",
-            4,
-            &heartbeat_request(STATIC_GROUP, static_member_id, 9, Some(INSTANCE)),
-        )?,
+        static_row("instance", static_member_id, 1)?,
+        static_row("instance of another member", "stranger", 1)?,
+        static_row("instance and another generation", static_member_id, 9)?,
     ])
 }
 
@@ -418,6 +389,8 @@ fn leaves(member: &str) -> Result<Vec<Row>> {
         Row::typed(&format!("LeaveGroup: {name}"), version, &request)
     };
     let missing = MISSING_GROUP;
+    let static_row =
+        |name: &str, member: &str, instance: Option<&str>| row(name, 5, STATIC_GROUP, &[(member, instance)]);
     Ok(vec![
         old("unknown group, version 0", 0, missing, member)?,
         old("unknown member, version 2", 2, GROUP, "stranger")?,
@@ -433,22 +406,15 @@ fn leaves(member: &str) -> Result<Vec<Row>> {
         )?,
         row("no members", 5, GROUP, &[])?,
         row("no members of an unknown group", 5, missing, &[])?,
-        row("unknown instance", 5, STATIC_GROUP, &[("", Some("two"))])?,
-        row(
-            "instance of another member",
-            5,
-            STATIC_GROUP,
-            &[("stranger", Some(INSTANCE))],
-        )?,
-        row("neither member nor instance", 5, STATIC_GROUP, &[("", None)])?,
+        static_row("unknown instance", "", Some("two"))?,
+        static_row("instance of another member", "stranger", Some(INSTANCE))?,
+        static_row("neither member nor instance", "", None)?,
     ])
 }
 
 /// Returns rows in which members rejoin and trigger rebalances, some with malformed subscriptions or assignments.
 fn rebalances(member: &str, static_member_id: &str) -> Result<Vec<Row>> {
-    let rejoin = |name: &str, version, metadata: &[u8]| {
-        Row::typed(&format!("JoinGroup: {name}"), version, &join(GROUP, member, metadata))
-    };
+    let rejoin = |name: &str, version, metadata: &[u8]| join_row(name, version, &join(GROUP, member, metadata));
     let request = JoinGroupRequest {
         group_instance_id: Some(INSTANCE.to_owned()),
         ..join(STATIC_GROUP, static_member_id, &subscription())
@@ -457,11 +423,7 @@ fn rebalances(member: &str, static_member_id: &str) -> Result<Vec<Row>> {
     let mut huge = vec![0, 0];
     huge.extend(i32::MAX.to_be_bytes());
     let garbage = SyncGroupRequest {
-        assignments: vec![SyncGroupRequestAssignment {
-            member_id: member.to_owned(),
-            assignment: b"\xff\xfegarbage".as_slice().into(),
-            ..Default::default()
-        }],
+        assignments: vec![requests::member_assignment(member, b"\xff\xfegarbage")],
         ..sync_group(GROUP, member, 5)
     };
     Ok(vec![

@@ -2,10 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use klamm_builders::requests;
-use klamm_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
-use klamm_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition};
 use klamm_protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -36,7 +33,7 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
         error.is_some_and(|partition| partition.error_code == 0),
         "{committed:?}"
     );
-    let joined = connection.call(1, &join_heartbeat())?;
+    let joined = connection.call(1, &requests::join_consumer_group(GROUP, "a", TOPIC))?;
     ensure!(joined.error_code == 0, "{joined:?}");
     let mut rows = commits()?;
     rows.extend(multi_partition_commits()?);
@@ -47,10 +44,6 @@ pub(crate) fn rows(node: &Node) -> Result<Vec<Row>> {
     rows.extend(member_fetches(joined.member_epoch)?);
     rows.extend(deletions()?);
     Ok(rows)
-}
-
-fn join_heartbeat() -> ConsumerGroupHeartbeatRequest {
-    requests::join_consumer_group(GROUP, "a", TOPIC)
 }
 
 fn partition(index: i32, offset: i64, metadata: Option<&str>) -> OffsetCommitRequestPartition {
@@ -71,14 +64,7 @@ fn commit_row(name: &str, version: i16, request: &OffsetCommitRequest) -> Result
 }
 
 fn commit_all(partitions: Vec<OffsetCommitRequestPartition>) -> OffsetCommitRequest {
-    OffsetCommitRequest {
-        topics: vec![OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions,
-            ..Default::default()
-        }],
-        ..commit(SIMPLE, TOPIC, 0, 7)
-    }
+    requests::commit_offsets(SIMPLE, TOPIC, partitions)
 }
 
 fn commits() -> Result<Vec<Row>> {
@@ -130,16 +116,8 @@ fn multi_partition_commits() -> Result<Vec<Row>> {
 }
 
 fn commits_by_id(id: Uuid) -> Result<Vec<Row>> {
-    let row = |name: &str, topic_id, partitions: Vec<OffsetCommitRequestPartition>| {
-        let request = OffsetCommitRequest {
-            topics: vec![OffsetCommitRequestTopic {
-                topic_id,
-                partitions,
-                ..Default::default()
-            }],
-            ..commit(SIMPLE, TOPIC, 0, 7)
-        };
-        commit_row(name, 10, &request)
+    let row = |name: &str, topic_id: Uuid, partitions: Vec<OffsetCommitRequestPartition>| {
+        commit_row(name, 10, &requests::commit_offsets(SIMPLE, topic_id, partitions))
     };
     let one = || vec![partition(0, 7, None)];
     Ok(vec![
@@ -163,45 +141,30 @@ fn member_commits(epoch: i32) -> Result<Vec<Row>> {
     };
     let mut rows = Vec::new();
     for version in [2, 8, 9] {
-        let row = |name: &str, request: &_| commit_row(&format!("{name}, version {version}"), version, request);
+        let row = |name: &str, group: &str, member: &str, generation| {
+            let request = with_member(group, member, generation, None);
+            commit_row(&format!("{name}, version {version}"), version, &request)
+        };
         rows.extend([
-            row(
-                "generation 5 of an unknown group",
-                &with_member(MISSING_GROUP, "x", 5, None),
-            )?,
-            row(
-                "generation 5 of a group without members",
-                &with_member(SIMPLE, "x", 5, None),
-            )?,
-            row("member of a group without members", &with_member(SIMPLE, "x", -1, None))?,
-            row(
-                "generation -2 of a group without members",
-                &with_member(SIMPLE, "", -2, None),
-            )?,
-            row("no member of a consumer group", &with_member(GROUP, "", -1, None))?,
-            row("stranger in a consumer group", &with_member(GROUP, "x", epoch, None))?,
-            row("epoch of the past", &with_member(GROUP, "a", epoch - 1, None))?,
-            row("epoch of the future", &with_member(GROUP, "a", epoch + 1, None))?,
-            row("epoch -1", &with_member(GROUP, "a", -1, None))?,
+            row("generation 5 of an unknown group", MISSING_GROUP, "x", 5)?,
+            row("generation 5 of a group without members", SIMPLE, "x", 5)?,
+            row("member of a group without members", SIMPLE, "x", -1)?,
+            row("generation -2 of a group without members", SIMPLE, "", -2)?,
+            row("no member of a consumer group", GROUP, "", -1)?,
+            row("stranger in a consumer group", GROUP, "x", epoch)?,
+            row("epoch of the past", GROUP, "a", epoch - 1)?,
+            row("epoch of the future", GROUP, "a", epoch + 1)?,
+            row("epoch -1", GROUP, "a", -1)?,
         ]);
     }
+    let static_row = |name: &str, group: &str, member: &str, generation| {
+        commit_row(name, 9, &with_member(group, member, generation, Some("two")))
+    };
     rows.extend([
         commit_row("epoch as it is", 9, &with_member(GROUP, "a", epoch, None))?,
-        commit_row(
-            "unknown instance in a consumer group",
-            9,
-            &with_member(GROUP, "a", epoch, Some("two")),
-        )?,
-        commit_row(
-            "unknown instance in a group without members",
-            9,
-            &with_member(SIMPLE, "a", 1, Some("two")),
-        )?,
-        commit_row(
-            "instance of an unknown group",
-            9,
-            &with_member(MISSING_GROUP, "", 1, Some("two")),
-        )?,
+        static_row("unknown instance in a consumer group", GROUP, "a", epoch)?,
+        static_row("unknown instance in a group without members", SIMPLE, "a", 1)?,
+        static_row("instance of an unknown group", MISSING_GROUP, "", 1)?,
     ]);
     Ok(rows)
 }
@@ -275,6 +238,7 @@ fn named(name: &str, partitions: &[i32]) -> OffsetFetchRequestTopics {
 
 fn fetches(id: Uuid) -> Result<Vec<Row>> {
     let row = fetch_row;
+    let topics_row = |name: &str, version, topics| row(name, version, &[group(SIMPLE, Some(topics))]);
     let with_id = |topic_id, partitions: &[i32]| OffsetFetchRequestTopics {
         topic_id,
         partition_indexes: partitions.to_vec(),
@@ -288,32 +252,12 @@ fn fetches(id: Uuid) -> Result<Vec<Row>> {
             8,
             &[group(SIMPLE, None), group(MISSING_GROUP, None), group("", None)],
         )?,
-        row(
-            "unknown topic",
-            8,
-            &[group(SIMPLE, Some(vec![named("hostile-no-topic", &[0])]))],
-        )?,
-        row(
-            "unknown partitions",
-            8,
-            &[group(SIMPLE, Some(vec![named(TOPIC, &[9, -1])]))],
-        )?,
-        row(
-            "topic twice",
-            8,
-            &[group(SIMPLE, Some(vec![named(TOPIC, &[0]), named(TOPIC, &[0])]))],
-        )?,
-        row("by id", 10, &[group(SIMPLE, Some(vec![with_id(id, &[0])]))])?,
-        row(
-            "unknown id",
-            10,
-            &[group(SIMPLE, Some(vec![with_id(Uuid::from_u64_pair(9, 9), &[0])]))],
-        )?,
-        row(
-            "id of zeros",
-            10,
-            &[group(SIMPLE, Some(vec![with_id(Uuid::ZERO, &[0])]))],
-        )?,
+        topics_row("unknown topic", 8, vec![named("hostile-no-topic", &[0])])?,
+        topics_row("unknown partitions", 8, vec![named(TOPIC, &[9, -1])])?,
+        topics_row("topic twice", 8, vec![named(TOPIC, &[0]), named(TOPIC, &[0])])?,
+        topics_row("by id", 10, vec![with_id(id, &[0])])?,
+        topics_row("unknown id", 10, vec![with_id(Uuid::from_u64_pair(9, 9), &[0])])?,
+        topics_row("id of zeros", 10, vec![with_id(Uuid::ZERO, &[0])])?,
         row("all topics", 10, &[group(SIMPLE, None)])?,
     ])
 }

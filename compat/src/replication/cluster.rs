@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::external_tools::apache_kafka;
 use crate::identities::{ANONYMOUS_AUTHORIZATION, CLIENT};
 use crate::node::{Implementation, Member, Quorum, Role, Security, free_ports};
-use crate::partition_log;
+use crate::{partition_log, topic};
 
 /// The timeout of every helper that waits for a cluster state.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -97,10 +97,7 @@ impl ReplicatedCluster {
                 "principal": format!("User:{CLIENT}"), "host": "*", "operation": ALL, "permissionType": ALLOW
             })
         });
-        let response = self
-            .running()?
-            .connect()?
-            .call_json("CreateAcls", 3, &json!({ "creations": acls }))?;
+        let response = self.call("CreateAcls", 3, &json!({ "creations": acls }))?;
         let results = response["results"].as_array().context("results")?;
         ensure!(
             results.iter().all(|result| result["errorCode"] == 0),
@@ -121,13 +118,7 @@ impl ReplicatedCluster {
 
     /// Starts three controllers and three brokers, with an authorizer.
     pub(super) fn dedicated(directory: &Path, implementations: Implementation) -> Result<Self> {
-        let ports = free_ports::<{ 2 * BROKERS }>()?;
-        let nodes = (1..).zip(ports).map(|(id, port)| {
-            let is_controller = id as usize <= BROKERS;
-            let role = if is_controller { Role::Controller } else { Role::Broker };
-            Member::new(implementations, role, id, port, directory)
-        });
-        Self::start(nodes.collect(), &ANONYMOUS_AUTHORIZATION)
+        Self::start(dedicated(directory, implementations)?, &ANONYMOUS_AUTHORIZATION)
     }
 
     /// Formats and starts `nodes`, with `extra` in addition to the common properties.
@@ -172,6 +163,11 @@ impl ReplicatedCluster {
         Ok(())
     }
 
+    pub(super) fn node_mut(&mut self, id: i32) -> Result<&mut Member> {
+        let node = self.nodes.iter_mut().find(|node| node.id == id);
+        node.with_context(|| format!("there is no node {id}"))
+    }
+
     pub(super) fn brokers(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().filter(|node| node.role != Role::Controller)
     }
@@ -187,10 +183,12 @@ impl ReplicatedCluster {
             .map(|(partition, replicas)| json!({"partitionIndex": partition, "brokerIds": replicas.as_slice()}))
             .collect();
         let topic = json!({"name": name, "numPartitions": -1, "replicationFactor": -1, "assignments": assignments, "configs": []});
-        let request = json!({"topics": [topic], "timeoutMs": 20000, "validateOnly": false});
-        let response = self.running()?.connect()?.call_json("CreateTopics", 7, &request)?;
-        ensure!(response["topics"][0]["errorCode"] == 0, "create {name}: {response}");
-        Ok(())
+        topic::create_from_json(&mut self.running()?.connect()?, &topic, 20_000).map(drop)
+    }
+
+    /// Sends a request to a running broker.
+    fn call(&self, api: &str, version: i16, request: &Value) -> Result<Value> {
+        self.running()?.connect()?.call_json(api, version, request)
     }
 
     fn running(&self) -> Result<&Member> {
@@ -221,7 +219,7 @@ impl ReplicatedCluster {
     pub(super) fn high_watermark(&mut self, topic: &str, number: i64) -> Result<i64> {
         let mut end = 0;
         self.wait_for("a high watermark", |cluster| {
-            end = high_watermark(cluster.leader(topic, number)?, topic, number)?;
+            end = topic::list_offset(&mut cluster.leader(topic, number)?.connect()?, 6, topic, number, -1)?;
             Ok(true)
         })?;
         Ok(end)
@@ -245,7 +243,7 @@ impl ReplicatedCluster {
     /// Requests one preferred leader election for all partitions, and returns whether the controller accepted the request.
     pub(super) fn request_preferred_election(&self) -> Result<bool> {
         let request = json!({"electionType": 0, "topicPartitions": null, "timeoutMs": 10000});
-        let response = self.running()?.connect()?.call_json("ElectLeaders", 2, &request)?;
+        let response = self.call("ElectLeaders", 2, &request)?;
         Ok([0, ELECTION_NOT_NEEDED].contains(&response["errorCode"].as_i64().unwrap_or(-1)))
     }
 
@@ -342,7 +340,7 @@ impl ReplicatedCluster {
     /// Returns the ID of the group's coordinator.
     pub(super) fn group_coordinator(&self, group: &str) -> Result<i32> {
         let request = json!({"keyType": 0, "coordinatorKeys": [group]});
-        let response = self.running()?.connect()?.call_json("FindCoordinator", 4, &request)?;
+        let response = self.call("FindCoordinator", 4, &request)?;
         let found = response["coordinators"][0]["nodeId"].as_i64().filter(|id| *id > 0);
         Ok(found
             .with_context(|| format!("the coordinator of {group}: {response}"))?
@@ -352,7 +350,7 @@ impl ReplicatedCluster {
     /// Returns the metadata partition of a DescribeQuorum response.
     pub(super) fn quorum(&self) -> Result<Value> {
         let request = json!({"topics": [{"topicName": METADATA, "partitions": [{"partitionIndex": 0}]}]});
-        let response = self.running()?.connect()?.call_json("DescribeQuorum", 1, &request)?;
+        let response = self.call("DescribeQuorum", 1, &request)?;
         Ok(response["topics"][0]["partitions"][0].clone())
     }
 
@@ -377,6 +375,16 @@ impl ReplicatedCluster {
             thread::sleep(POLL_INTERVAL);
         }
     }
+}
+
+/// Creates three controllers and three brokers, all unformatted.
+pub(super) fn dedicated(directory: &Path, implementation: Implementation) -> Result<Vec<Member>> {
+    let nodes = (1..).zip(free_ports::<{ 2 * BROKERS }>()?).map(|(id, port)| {
+        let is_controller = id as usize <= BROKERS;
+        let role = if is_controller { Role::Controller } else { Role::Broker };
+        Member::new(implementation, role, id, port, directory)
+    });
+    Ok(nodes.collect())
 }
 
 /// Creates three unformatted nodes in combined mode.
@@ -428,14 +436,4 @@ fn list_partitions(broker: &Member) -> Result<Vec<Partition>> {
     }
     ensure!(!partitions.is_empty(), "broker {} knows no topic", broker.id);
     Ok(partitions)
-}
-
-/// Queries the high watermark from the leader, as a consumer would.
-fn high_watermark(leader: &Member, topic: &str, partition: i64) -> Result<i64> {
-    let partitions = [json!({"partitionIndex": partition, "currentLeaderEpoch": -1, "timestamp": -1})];
-    let request = json!({"replicaId": -1, "isolationLevel": 0, "topics": [{"name": topic, "partitions": partitions}]});
-    let response = leader.connect()?.call_json("ListOffsets", 6, &request)?;
-    let result = &response["topics"][0]["partitions"][0];
-    ensure!(result["errorCode"] == 0, "ListOffsets: {response}");
-    result["offset"].as_i64().context("no offset")
 }

@@ -9,9 +9,8 @@ use anyhow::{Result, ensure};
 use super::cluster::{Partition, ReplicatedCluster};
 use super::load::{Load, Workload};
 use crate::case::CaseContext;
-use crate::layout;
+use crate::external_tools::klamm;
 use crate::node::Implementation::{self, Kafka, Klamm};
-use crate::program::Program;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 /// The test machine's disk may be fuller than the default limit.
@@ -26,11 +25,7 @@ pub(crate) fn mixed(context: &CaseContext<'_>) -> Result<()> {
 }
 
 fn check(initial: [Implementation; 3], added: [Implementation; 2], context: &CaseContext<'_>) -> Result<()> {
-    let (records, quiet_seconds) = if context.options.short {
-        (10_000, 3)
-    } else {
-        (200_000, 20)
-    };
+    let (records, quiet_seconds) = context.short_or_full((10_000, 3), (200_000, 20));
     let mut cluster = ReplicatedCluster::combined(context.directory, initial)?;
     run(&cluster, "topics --create --topic stored --partitions 200")?;
     run(
@@ -65,8 +60,7 @@ fn check(initial: [Implementation; 3], added: [Implementation; 2], context: &Cas
 
 /// Runs a command of `klamm`, and returns its output.
 fn run(cluster: &ReplicatedCluster, line: &str) -> Result<String> {
-    let program = Program::new(layout::klamm(), &Vec::from_iter(line.split_whitespace()));
-    let program = program.arguments(&["--bootstrap-server", &cluster.bootstrap().join(",")]);
+    let program = klamm::tool(&cluster.bootstrap().join(","), line);
     Ok(program.timeout(COMMAND_TIMEOUT).run_checked()?.stdout)
 }
 

@@ -3,12 +3,11 @@
 //!
 //! Apache Kafka's log cleaner creates the gaps. The implementation under test then recovers all segments twice.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_testkit::Connection;
+use klamm_builders::batches;
+use klamm_testkit::{Connection, wait_while};
 use klamm_types::Timestamp;
 
 use crate::case::CaseContext;
@@ -64,8 +63,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         .with("log.cleaner.backoff.ms", "100")
         // Prevent recovery point checkpoints, so that no segment counts as flushed.
         .with("log.flush.offset.checkpoint.interval.ms", "2147483647");
-    let mut node = Node::format(Implementation::Kafka, context.directory, &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(Implementation::Kafka, context.directory, &properties)?;
     for (name, layout, _) in topics() {
         create_and_fill(&node, &name, layout)?;
     }
@@ -120,26 +118,13 @@ fn create_and_fill(node: &Node, name: &str, layout: &Layout) -> Result<()> {
 }
 
 fn record(key: &str, bytes: usize) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSpec::default());
-    builder.push(
-        Timestamp(1_700_000_000_000),
-        Some(key.as_bytes()),
-        Some(&vec![b'x'; bytes]),
-    );
-    builder.build()
+    batches::keyed(Timestamp(1_700_000_000_000), key.as_bytes(), &vec![b'x'; bytes])
 }
 
 fn wait_for_compaction(connection: &mut Connection, name: &str, layout: &Layout) -> Result<()> {
-    let deadline = Instant::now() + COMPACTION_TIMEOUT;
-    loop {
+    wait_while(COMPACTION_TIMEOUT, Duration::from_millis(100), || {
         let found = topic::offsets(connection, name, 0).context("while the cleaner runs")?;
-        if found == layout.remaining_offsets {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "timed out waiting for the compaction of {name}, which has the offsets {found:?}"
-        );
-        thread::sleep(Duration::from_millis(100));
-    }
+        Ok((found != layout.remaining_offsets)
+            .then(|| format!("timed out waiting for the compaction of {name}, which has the offsets {found:?}")))
+    })
 }

@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use klamm_builders::batches;
 use klamm_records::Batches;
-use klamm_testkit::{Connection, Process};
+use klamm_testkit::{Connection, Process, retry_with_backoff};
 use klamm_types::Timestamp;
 use serde_json::json;
 
 use crate::case::CaseContext;
+use crate::external_tools::klamm;
 use crate::external_tools::object_stores::{azurite, seaweedfs};
 use crate::node::{Implementation, Node, Properties, free_ports};
 use crate::program::Program;
@@ -105,8 +106,7 @@ pub(crate) fn s3(context: &CaseContext<'_>) -> Result<()> {
     let store = S3Server::start(context.directory)?;
     let [others @ .., secret] = store.properties();
     let url = Properties::default().with("klamm.remote.storage.url", "s3://bucket/cluster");
-    let properties = others.into_iter().fold(url, |all, (key, value)| all.with(key, value));
-    check(context, properties, secret)
+    check(context, url.with_all(&others), secret)
 }
 
 pub(crate) fn azure(context: &CaseContext<'_>) -> Result<()> {
@@ -179,8 +179,7 @@ fn check(context: &CaseContext<'_>, properties: Properties, secret: (&str, &str)
     run_remote(&node, &["verify", "--deep"])?;
     node.kill()?;
 
-    let mut node = Node::format(Implementation::Klamm, &context.directory.join("new"), &properties)?;
-    node.start()?;
+    let mut node = Node::create_with(Implementation::Klamm, &context.directory.join("new"), &properties)?;
     run_remote(&node, &["restore", "--execute"])?;
     let gc = format!("gc --topic-id {id} --original-destroyed --min-age-hours 0 --execute");
     run_remote(&node, &Vec::from_iter(gc.split(' ')))?;
@@ -188,15 +187,7 @@ fn check(context: &CaseContext<'_>, properties: Properties, secret: (&str, &str)
         read_checksums(&mut node.connect()?, "t", 0, RECORDS.into())? == checksums,
         "the restored records differ"
     );
-    let delete = [
-        "topics",
-        "--bootstrap-server",
-        &node.bootstrap(),
-        "--delete",
-        "--topic",
-        "t",
-    ];
-    Program::new(layout::klamm(), &delete).run_checked()?;
+    klamm::tool(&node.bootstrap(), "topics --delete --topic t").run_checked()?;
     wait_for("an empty bucket", || {
         let listed = run_remote(&node, &["restore"])
             .err()
@@ -237,14 +228,7 @@ fn run_remote(node: &Node, arguments: &[&str]) -> Result<()> {
 }
 
 pub(crate) fn list_offset(connection: &mut Connection, topic: &str, partition: i32, timestamp: i64) -> Result<i64> {
-    let partitions = [json!({"partitionIndex": partition, "currentLeaderEpoch": -1, "timestamp": timestamp})];
-    let request = json!({"replicaId": -1, "isolationLevel": 0, "topics": [{"name": topic, "partitions": partitions}]});
-    let response = connection.call_json("ListOffsets", 8, &request)?;
-    let result = &response["topics"][0]["partitions"][0];
-    result["offset"]
-        .as_i64()
-        .filter(|_| result["errorCode"] == 0)
-        .with_context(|| format!("ListOffsets: {response}"))
+    topic::list_offset(connection, 8, topic, partition.into(), timestamp)
 }
 
 /// Returns the checksums of the batches below `end`, which must be valid and consecutive from offset 0 on.
@@ -270,12 +254,7 @@ pub(crate) fn read_checksums(connection: &mut Connection, topic: &str, partition
 }
 
 /// Repeats `attempt` until it succeeds.
-fn wait_for<T>(description: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(500)),
-            outcome => return outcome.with_context(|| format!("timed out waiting for {description}")),
-        }
-    }
+fn wait_for<T>(description: &str, attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    retry_with_backoff(TIMEOUT, Duration::from_millis(500), attempt)
+        .with_context(|| format!("timed out waiting for {description}"))
 }

@@ -7,8 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
-use klamm_testkit::{Connection, ConnectionOptions};
+use klamm_builders::{batches, requests};
+use klamm_records::{Batches, DecompressionLimits};
+use klamm_testkit::{Connection, ConnectionOptions, wait_while};
 use klamm_types::Timestamp;
 
 use super::injector::{BROKER_PORT, NODES, REPLICAS, TOPIC};
@@ -73,13 +74,9 @@ impl Probe {
             received: Vec::new(),
         };
         let started = Instant::now();
-        while !probe.is_steady(started, warm_up) {
-            ensure!(
-                started.elapsed() < WARM_UP_TIMEOUT,
-                "writes are not steady before the fault"
-            );
-            thread::sleep(WRITE_INTERVAL);
-        }
+        wait_while(WARM_UP_TIMEOUT, WRITE_INTERVAL, || {
+            Ok((!probe.is_steady(started, warm_up)).then(|| "writes are not steady before the fault".to_owned()))
+        })?;
         Ok(probe)
     }
 
@@ -133,11 +130,9 @@ fn write(idle: &mut Option<Connection>, broker: i32, partition: i32, key: &str) 
         Some(connection) => connection,
         None => CONNECTION.connect_to(address(broker), BROKER_PORT)?,
     };
-    let mut batch = BatchBuilder::new(BatchSpec::default());
     let now = Timestamp(UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
-    batch.push(now, Some(key.as_bytes()), Some(VALUE));
-    let mut request = topic::request(TOPIC, partition, batch.build(), -1);
-    request.timeout_ms = PRODUCE_TIMEOUT_MS;
+    let batch = batches::keyed(now, key.as_bytes(), VALUE);
+    let request = requests::produce(TOPIC, partition, batch, -1, PRODUCE_TIMEOUT_MS);
     let response = connection.call(topic::PRODUCE_VERSION, &request)?;
     *idle = Some(connection);
     let result = response

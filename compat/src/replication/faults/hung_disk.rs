@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_builders::batches;
 use klamm_testkit::ConnectionOptions;
 use klamm_types::Timestamp;
 
@@ -28,11 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let injector = FaultInjector::build(context.directory)?;
     let mut cluster = ReplicatedCluster::start(injector.nodes(context.directory, 2)?, &[("log.retention.ms", "-1")])?;
-    let victim = cluster
-        .nodes
-        .iter_mut()
-        .find(|node| node.id == VICTIM)
-        .context("the faulty node is missing")?;
+    let victim = cluster.node_mut(VICTIM)?;
     let directories: Vec<PathBuf> = victim.log_directories().collect();
     let [metrics_port] = free_ports::<1>()?;
     victim.stop()?;
@@ -100,9 +96,8 @@ pub(super) fn write_to_all(ports: &[u16], partitions: &[Partition], earliest: Du
 }
 
 pub(super) fn produce(port: u16, partition: &Partition) -> Result<()> {
-    let mut batch = BatchBuilder::new(BatchSpec::default());
-    batch.push(Timestamp(1_700_000_000_000), None, Some(partition.topic.as_bytes()));
-    let request = topic::request(&partition.topic, partition.number.try_into()?, batch.build(), -1);
+    let batch = batches::keyless(Timestamp(1_700_000_000_000), partition.topic.as_bytes());
+    let request = topic::request(&partition.topic, partition.number.try_into()?, batch, -1);
     let options = ConnectionOptions {
         request_timeout: REQUEST_TIMEOUT,
         ..WIRE

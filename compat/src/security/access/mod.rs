@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use klamm_protocol::messages::DeleteTopicsRequest;
-use klamm_testkit::{Connection, Reply, decode_json_response};
+use klamm_testkit::{Connection, Reply, decode_json_response, wait_while};
 use klamm_types::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -55,17 +55,12 @@ const SHARE_STATE_FIELDS: &[&str] = &["errorMessage", "partition"];
 type Outcomes = BTreeMap<i16, Vec<(&'static str, String)>>;
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
-    let (node, ids) = start(context)?;
-    let mut node = node;
+    let (mut node, ids) = start(context)?;
     let outcomes_by_api = send_all(&node, &ids)?;
     let apis: Vec<&str> = outcomes_by_api.keys().map(String::as_str).collect();
     let scenario = Scenario::read("access")?.with_steps(apis.into_iter());
     let run_step = |api: &str| outcomes_by_api.get(api).map(format_outcomes).context("no such API")?;
-    if context.options.record {
-        scenario.record_with(context.implementation, run_step)?
-    } else {
-        scenario.check_with(context.implementation, run_step)?
-    }
+    scenario.run_with(context.implementation, context.options.record, run_step)?;
     node.stop()
 }
 
@@ -79,8 +74,7 @@ fn start(context: &CaseContext<'_>) -> Result<(Node, AssignedIds)> {
         .with("transaction.state.log.num.partitions", "1")
         .with("group.initial.rebalance.delay.ms", "0");
     let with_super_user = properties.clone().with("super.users", "User:ANONYMOUS");
-    let mut node = Node::format(context.implementation, context.directory, &with_super_user)?;
-    node.start()?;
+    let mut node = Node::create_with(context.implementation, context.directory, &with_super_user)?;
     let topic_id = topic::create(&node, grants::TOPIC, 1, &[])?;
     let mut administrator = node.connect()?;
     for (key_type, key) in [(0, grants::GROUP), (1, grants::TRANSACTIONAL_ID)] {
@@ -104,17 +98,13 @@ fn start(context: &CaseContext<'_>) -> Result<(Node, AssignedIds)> {
 
 fn wait_for_coordinator(connection: &mut Connection, key_type: i8, key: &str) -> Result<()> {
     let started = Instant::now();
-    loop {
+    wait_while(TIMEOUT, POLL_INTERVAL, || {
         let request = json!({"keyType": key_type, "coordinatorKeys": [key]});
         let response = connection.call_json("FindCoordinator", 4, &request)?;
-        if response["coordinators"][0]["errorCode"] == 0 {
-            break;
-        }
-        ensure!(started.elapsed() < TIMEOUT, "no coordinator for {key}: {response}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok((response["coordinators"][0]["errorCode"] != 0).then(|| format!("no coordinator for {key}: {response}")))
+    })?;
     // Retry, because the coordinator may still be loading its log.
-    loop {
+    wait_while(TIMEOUT.saturating_sub(started.elapsed()), POLL_INTERVAL, || {
         let (api, version, request) = match key_type {
             0 => (
                 "DescribeGroups",
@@ -127,27 +117,18 @@ fn wait_for_coordinator(connection: &mut Connection, key_type: i8, key: &str) ->
         let is_loading = [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, ErrorCode::NOT_COORDINATOR]
             .iter()
             .any(|code| response.contains(&format!("\"errorCode\":{},", code.0)));
-        if !is_loading {
-            return Ok(());
-        }
-        ensure!(
-            started.elapsed() < TIMEOUT,
-            "the coordinator of {key} is still loading: {response}"
-        );
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok(is_loading.then(|| format!("the coordinator of {key} is still loading: {response}")))
+    })
 }
 
 /// Waits until the broker can issue producer IDs. The broker returns an error until it has received its first block of IDs
 /// from the controller.
 fn wait_for_producer_ids(connection: &mut Connection) -> Result<()> {
-    let started = Instant::now();
     let request = json!({"transactionalId": null, "transactionTimeoutMs": 1000, "producerId": -1, "producerEpoch": -1});
-    while connection.call_json("InitProducerId", 4, &request)?["errorCode"] != 0 {
-        ensure!(started.elapsed() < TIMEOUT, "timed out waiting for a producer ID");
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
+    wait_while(TIMEOUT, POLL_INTERVAL, || {
+        let response = connection.call_json("InitProducerId", 4, &request)?;
+        Ok((response["errorCode"] != 0).then(|| "timed out waiting for a producer ID".to_owned()))
+    })
 }
 
 /// Sends every request in every API version, once under each set of ACLs.
