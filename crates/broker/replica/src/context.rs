@@ -36,12 +36,8 @@ impl BrokerContext {
         let open_files = Arc::new(OpenFiles::for_descriptor_limit(io.disk.open_files_max()));
         Arc::new(Self {
             log_env: Arc::new(LogEnv {
-                disk: io.disk.clone(),
-                clock: io.clock.clone(),
-                random: io.random.clone(),
                 files: open_files.clone(),
-                removals: Arc::default(),
-                tail_cache: Arc::default(),
+                ..LogEnv::new(io.disk.clone(), io.clock.clone(), io.random.clone())
             }),
             open_files,
             work: Arc::default(),

@@ -19,8 +19,8 @@ use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    Append, Commit, DirectoryAssignment, Isolation, MultiRead, OffsetQuery, Partition, PartitionError, ReadFrom,
-    ReadLimits, ReadRequest, ReplicaManager,
+    Append, Commit, DirectoryAssignment, Isolation, MultiRead, OffsetQuery, Partition, PartitionError, ReadLimits,
+    ReadRequest, ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
@@ -229,15 +229,7 @@ fn append(partition: &Partition) -> Result<Offset, PartitionError> {
 }
 
 fn fetch_bytes(partition: &Arc<Partition>) -> Result<usize, PartitionError> {
-    let request = ReadRequest {
-        offset: Offset::ZERO,
-        max_bytes: 1000,
-        min_one_message: true,
-        isolation: Isolation::ReadUncommitted,
-        from: ReadFrom::Leader,
-        leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-    };
+    let request = ReadRequest::new(Offset::ZERO, 1000, Isolation::ReadUncommitted);
     let limits = ReadLimits {
         min_bytes: 0,
         max_bytes: 1000,

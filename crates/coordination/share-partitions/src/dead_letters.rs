@@ -20,9 +20,9 @@ use klamm_lifecycle::BrokerChannels;
 use klamm_metadata::{ConfigResource, SHARE_VERSION};
 use klamm_quorum::{MetadataCache, PublishedImage};
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits, RecordHeader};
-use klamm_replica::{Isolation, Partition, ReadFrom, ReadRequest, TieredReplica};
+use klamm_replica::{Isolation, Partition, ReadRequest, TieredReplica};
 use klamm_share::{ArchiveReason, DeadLetters, SharePartitionKey};
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use klamm_types::{ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
 use crate::metrics::GroupMetrics;
 
@@ -299,15 +299,11 @@ fn build_batch(
 /// beyond the first batch.
 fn read_originals(log: &Partition, from: Offset, last: Offset) -> (BTreeMap<Offset, OriginalRecord>, Offset) {
     let mut found = BTreeMap::new();
-    let read = log.read(ReadRequest {
-        offset: from,
-        max_bytes: ORIGINALS_BYTES_MAX as u32,
-        min_one_message: true,
-        isolation: Isolation::ReadUncommitted,
-        from: ReadFrom::Leader,
-        leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-    });
+    let read = log.read(ReadRequest::new(
+        from,
+        ORIGINALS_BYTES_MAX as u32,
+        Isolation::ReadUncommitted,
+    ));
     // If the original records cannot be read, their dead-letter records are written without a key and value.
     let Ok(Some(region)) = read.map(|read| read.region) else {
         return (found, last);

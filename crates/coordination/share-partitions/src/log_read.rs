@@ -6,9 +6,9 @@ use std::path::Path;
 
 use klamm_log::{AbortedTxn, FileRegion, LogError};
 use klamm_records::{BatchHeader, Batches};
-use klamm_replica::{Isolation, Partition, PartitionError, ReadFrom, ReadRequest};
+use klamm_replica::{Isolation, Partition, PartitionError, ReadRequest};
 use klamm_share::{AcquiredRecords, LogRead, OffsetRange};
-use klamm_types::{LeaderEpoch, Offset, ProducerId};
+use klamm_types::{Offset, ProducerId};
 
 /// The limits of one read.
 #[derive(Clone, Copy, Debug)]
@@ -39,13 +39,8 @@ impl BatchesRead {
     /// Locates the batches starting at `from`. Returns `None` if no batch is visible to members yet.
     pub(crate) fn find(log: &Partition, from: Offset, limits: ReadLimits) -> Result<Option<Self>, PartitionError> {
         let read = log.read_unless_hung(ReadRequest {
-            offset: from,
-            max_bytes: limits.bytes,
             min_one_message: limits.min_one_message,
-            isolation: limits.isolation,
-            from: ReadFrom::Leader,
-            leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
+            ..ReadRequest::new(from, limits.bytes, limits.isolation)
         })?;
         let Some(region) = read.region else {
             return Ok(None);

@@ -13,8 +13,8 @@ use klamm_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchP
 use klamm_protocol::messages::*;
 use klamm_protocol::{Records, Request};
 use klamm_records::{BatchBuilder, BatchSpec, Batches, DecompressionLimits};
-use klamm_replica::{Isolation, ReadFrom, ReadRequest};
-use klamm_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, Uuid};
+use klamm_replica::{Isolation, ReadRequest};
+use klamm_types::{ErrorCode, Offset, PartitionId, Timestamp, Uuid};
 
 use super::fetch::id;
 use super::node::{CLIENT_PORT, Node, with_node};
@@ -371,15 +371,7 @@ pub(crate) async fn dead_letters(node: &Node) -> Vec<(String, Option<Vec<u8>>, S
     let Some(log) = node.replicas.partition_by_name("dlq.g", PartitionId(0)) else {
         return Vec::new();
     };
-    let read = log.read(ReadRequest {
-        offset: Offset(0),
-        max_bytes: 1_000_000,
-        min_one_message: true,
-        isolation: Isolation::ReadUncommitted,
-        from: ReadFrom::Leader,
-        leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-    });
+    let read = log.read(ReadRequest::new(Offset(0), 1_000_000, Isolation::ReadUncommitted));
     let Some(region) = read.unwrap().region else {
         return Vec::new();
     };

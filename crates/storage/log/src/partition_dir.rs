@@ -25,6 +25,20 @@ pub struct LogEnv {
     pub tail_cache: Arc<TailCache>,
 }
 
+impl LogEnv {
+    /// Creates an environment with its own open files, removal counts and tail cache.
+    pub fn new(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
+        Self {
+            disk,
+            clock,
+            random,
+            files: Arc::default(),
+            removals: Arc::default(),
+            tail_cache: Arc::default(),
+        }
+    }
+}
+
 /// A handle to a partition directory. Clones are cheap and keep the old path after a rename.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionDir {

@@ -124,14 +124,7 @@ fn open_all(dir: &KafkaDir, is_clean: bool, clock: SimClock) -> BTreeMap<TopicPa
     let log_dir = LogDir::open(Arc::new(RealDisk), &dir.path).unwrap();
     let recovery_points = log_dir.read_checkpoint(OffsetCheckpoint::RecoveryPoint).unwrap();
     let log_starts = log_dir.read_checkpoint(OffsetCheckpoint::LogStartOffset).unwrap();
-    let env = LogEnv {
-        disk: Arc::new(RealDisk),
-        clock: Arc::new(clock),
-        random: Arc::new(OsRandom),
-        files: Arc::default(),
-        removals: Arc::default(),
-        tail_cache: Arc::default(),
-    };
+    let env = LogEnv::new(Arc::new(RealDisk), Arc::new(clock), Arc::new(OsRandom));
     let config = Arc::new(LogConfig::default());
     let mut logs = BTreeMap::new();
     for entry in log_dir.entries().unwrap() {

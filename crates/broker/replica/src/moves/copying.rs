@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use klamm_io::{Clock, LogRateLimiter, TaskKind, Tasks, time};
 use klamm_log::{LogError, PartitionLog, RemoteState, TruncationReason};
-use klamm_types::LeaderEpoch;
 
 use super::DirectoryMoves;
 use crate::directory_removal::DeletionReason;
@@ -117,13 +116,9 @@ impl DirectoryMoves {
             return Ok(false);
         };
         let request = ReadRequest {
-            offset: at.offset,
-            max_bytes: CHUNK_BYTES,
-            min_one_message: true,
-            isolation: Isolation::Replica,
             from: ReadFrom::AnyReplica,
-            leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: at.last_epoch,
+            ..ReadRequest::new(at.offset, CHUNK_BYTES, Isolation::Replica)
         };
         let changed = match replica.read(request) {
             Ok(read) => {

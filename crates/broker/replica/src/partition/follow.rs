@@ -437,14 +437,11 @@ mod tests {
     fn empty_follower() -> Arc<Partition> {
         let disk = Arc::new(SimDisk::new(1));
         let log_dir = LogDir::open(disk.clone(), Path::new("/logs")).unwrap();
-        let env = LogEnv {
+        let env = LogEnv::new(
             disk,
-            clock: Arc::new(SimClock::manual(Timestamp(0))),
-            random: Arc::new(SimRandom::new(1)),
-            files: Arc::default(),
-            removals: Arc::default(),
-            tail_cache: Arc::default(),
-        };
+            Arc::new(SimClock::manual(Timestamp(0))),
+            Arc::new(SimRandom::new(1)),
+        );
         let log = PartitionLog::open(env, Path::new("/logs/t-0"), Arc::default(), OpenState::default()).unwrap();
         let config = PartitionConfig {
             in_sync_min: 1,

@@ -39,6 +39,21 @@ pub struct ReadRequest {
     pub last_fetched_epoch: LeaderEpoch,
 }
 
+impl ReadRequest {
+    /// Creates a read from the leader that checks no epoch, and returns the first batch even if it exceeds `max_bytes`.
+    pub fn new(offset: Offset, max_bytes: u32, isolation: Isolation) -> Self {
+        Self {
+            offset,
+            max_bytes,
+            min_one_message: true,
+            isolation,
+            from: ReadFrom::Leader,
+            leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+        }
+    }
+}
+
 /// The result of a read, with the partition's offsets.
 #[derive(Debug)]
 pub struct Read {
@@ -112,15 +127,7 @@ impl Partition {
 
     /// Returns how many bytes a consumer could read at `offset`, up to `max_bytes`, or 0 if the read would fail.
     pub fn visible_bytes(&self, offset: Offset, max_bytes: u32, isolation: Isolation) -> usize {
-        let read = self.read_unless_hung(ReadRequest {
-            offset,
-            max_bytes,
-            min_one_message: true,
-            isolation,
-            from: ReadFrom::Leader,
-            leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-        });
+        let read = self.read_unless_hung(ReadRequest::new(offset, max_bytes, isolation));
         read.map_or(0, |read| read.available_bytes as usize)
     }
 

@@ -118,13 +118,9 @@ impl TieredReplica {
     /// Waits until a read at `offset` no longer depends on a download, but no longer than `timeout`.
     pub async fn wait_for_download(&self, offset: Offset, timeout: Duration) {
         let request = ReadRequest {
-            offset,
-            max_bytes: 0,
             min_one_message: false,
-            isolation: Isolation::ReadUncommitted,
             from: ReadFrom::AnyReplica,
-            leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
+            ..ReadRequest::new(offset, 0, Isolation::ReadUncommitted)
         };
         let wake = Wake::new();
         let _parked = self.0.park(&wake, Events::OF_CONSUMER);

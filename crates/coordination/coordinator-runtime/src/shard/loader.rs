@@ -11,8 +11,8 @@ use klamm_log::LogError;
 use klamm_protocol::DecodeError;
 use klamm_records::control::{ControlError, ControlRecord};
 use klamm_records::{Batch, BatchError, Batches, DecompressionLimits, RecordError};
-use klamm_replica::{Isolation, Partition, PartitionError, ReadFrom, ReadRequest};
-use klamm_types::{LeaderEpoch, Offset, ProducerId};
+use klamm_replica::{Isolation, Partition, PartitionError, ReadRequest};
+use klamm_types::{Offset, ProducerId};
 
 use super::contract::{ShardMachine, TransactionEnd};
 
@@ -129,15 +129,7 @@ fn load_step<M: ShardMachine>(
 }
 
 fn read<M: ShardMachine>(partition: &Partition, from: Offset, max_bytes: u32) -> Result<Chunk<M::Record>, LoadError> {
-    let read = partition.read(ReadRequest {
-        offset: from,
-        max_bytes,
-        min_one_message: true,
-        isolation: Isolation::Replica,
-        from: ReadFrom::Leader,
-        leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-    })?;
+    let read = partition.read(ReadRequest::new(from, max_bytes, Isolation::Replica))?;
     let mut chunk = Chunk {
         records: Vec::new(),
         next_offset: from,

@@ -110,14 +110,7 @@ impl MetadataLog {
         if may_vote {
             recovery_point.check(latest_snapshot_end(&*io.disk, &dir)?, commit_file.synced_end())?;
         }
-        let env = LogEnv {
-            removals: Arc::default(),
-            tail_cache: Arc::default(),
-            disk: io.disk.clone(),
-            clock: io.clock.clone(),
-            random: io.random.clone(),
-            files: Arc::default(),
-        };
+        let env = LogEnv::new(io.disk.clone(), io.clock.clone(), io.random.clone());
         let state = OpenState {
             topic_id: Some(Uuid::METADATA_TOPIC),
             ..OpenState::default()

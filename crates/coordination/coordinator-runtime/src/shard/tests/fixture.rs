@@ -18,8 +18,8 @@ use klamm_protocol::messages::partition_record::PartitionRecord;
 use klamm_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use klamm_protocol::messages::topic_record::TopicRecord;
 use klamm_records::{BatchHeader, Batches, Compression};
-use klamm_replica::{Append, Directory, Isolation, Partition, ReadFrom, ReadRequest, ReplicaManager, Submission};
-use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Uuid};
+use klamm_replica::{Append, Directory, Isolation, Partition, ReadRequest, ReplicaManager, Submission};
+use klamm_types::{NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Uuid};
 use parking_lot::Mutex;
 
 use super::sum_machine::{Call, Response, SumMachine};
@@ -189,15 +189,9 @@ impl Fixture {
 
     /// Returns the record count of each batch in the log.
     pub(super) fn batches(&self) -> Vec<i32> {
-        let read = self.partition().read(ReadRequest {
-            offset: Offset::ZERO,
-            max_bytes: 1 << 24,
-            min_one_message: true,
-            isolation: Isolation::Replica,
-            from: ReadFrom::Leader,
-            leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-        });
+        let read = self
+            .partition()
+            .read(ReadRequest::new(Offset::ZERO, 1 << 24, Isolation::Replica));
         let Some(region) = read.unwrap().region else {
             return Vec::new();
         };
