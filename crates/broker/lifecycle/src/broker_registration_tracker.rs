@@ -45,7 +45,6 @@ pub(crate) fn has_entered_controlled_shutdown(delta: &MetadataDelta) -> bool {
 mod tests {
     use klamm_metadata::{METADATA_VERSION, MetadataImage, MetadataVersion};
     use klamm_protocol::MetadataRecord;
-    use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
     use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
     use klamm_types::Uuid;
 
@@ -53,11 +52,7 @@ mod tests {
 
     fn version(text: &str) -> MetadataRecord {
         let version = MetadataVersion::from_version_string(text).map(MetadataVersion::level);
-        MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: METADATA_VERSION.to_owned(),
-            feature_level: version.unwrap(),
-            ..Default::default()
-        })
+        MetadataRecord::feature_level(METADATA_VERSION, version.unwrap())
     }
 
     fn broker(id: i32, directories: &[Uuid]) -> MetadataRecord {

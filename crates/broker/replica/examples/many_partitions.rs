@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use klamm_builders::metadata_records;
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::{Clock, Io, Monotonic};
 use klamm_log::{AppendOrigin, LogDir};
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::partition_record::PartitionRecord;
-use klamm_protocol::messages::topic_record::TopicRecord;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_replica::{Append, Directory, ReplicaManager};
 use klamm_types::{BrokerEpoch, NodeId, Timestamp, Uuid};
@@ -108,11 +108,7 @@ fn build_deltas(topics: i32, partitions: i32) -> AnyResult<Vec<MetadataDelta>> {
     for topic in 0..topics {
         let topic_id = Uuid::from_u64_pair(1, u64::from(topic.unsigned_abs()));
         let mut delta = MetadataDelta::new(image);
-        delta.replay(&MetadataRecord::Topic(TopicRecord {
-            name: format!("topic-{topic}"),
-            topic_id,
-            ..TopicRecord::default()
-        }))?;
+        delta.replay(&metadata_records::topic(&format!("topic-{topic}"), topic_id))?;
         for partition_id in 0..partitions {
             delta.replay(&MetadataRecord::Partition(PartitionRecord {
                 partition_id,

@@ -194,9 +194,8 @@ const MOVES: Keys = Keys {
 
 #[cfg(test)]
 mod tests {
+    use klamm_builders::metadata_records;
     use klamm_config::Properties;
-    use klamm_protocol::MetadataRecord;
-    use klamm_protocol::messages::ConfigRecord;
 
     use super::*;
 
@@ -223,15 +222,9 @@ mod tests {
         }
 
         fn set(&mut self, resource_type: i8, resource: &str, key: &str, value: Option<&str>) {
-            let record = ConfigRecord {
-                resource_type,
-                resource_name: resource.to_owned(),
-                name: key.to_owned(),
-                value: value.map(str::to_owned),
-                ..Default::default()
-            };
+            let record = metadata_records::config(resource_type, resource, key, value);
             let mut delta = MetadataDelta::new(self.image.clone());
-            delta.replay(&MetadataRecord::Config(record)).unwrap();
+            delta.replay(&record).unwrap();
             self.image = delta.image().clone();
             self.throttles.apply_metadata(&delta, &self.image, NodeId(1));
         }

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use klamm_builders::metadata_records;
 use klamm_config::{NodeConfig, Properties};
 use klamm_coordinator::{
     GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupRequest, GroupResponse, RequestContext,
 };
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
-use klamm_protocol::MetadataRecord;
+use klamm_protocol::messages::ConsumerGroupHeartbeatResponse;
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
-use klamm_protocol::messages::{ConsumerGroupHeartbeatResponse, PartitionRecord, TopicRecord};
 use klamm_types::{Offset, Timestamp, Uuid};
 
 const TOPIC: Uuid = Uuid::from_u64_pair(7, 7);
@@ -105,24 +105,11 @@ impl Shard {
             record_bytes: 0,
         };
         let mut delta = MetadataDelta::new(MetadataImage::default());
-        let topic = TopicRecord {
-            name: "foo".to_owned(),
-            topic_id: TOPIC,
-            ..Default::default()
-        };
-        delta.replay(&MetadataRecord::Topic(topic)).expect("a new topic");
+        let topic = metadata_records::topic("foo", TOPIC);
+        delta.replay(&topic).expect("a new topic");
         for partition_id in 0..partitions as i32 {
-            let partition = PartitionRecord {
-                partition_id,
-                topic_id: TOPIC,
-                replicas: vec![1],
-                isr: vec![1],
-                leader: 1,
-                ..Default::default()
-            };
-            delta
-                .replay(&MetadataRecord::Partition(partition))
-                .expect("a new partition");
+            let partition = metadata_records::unreplicated_partition(TOPIC, partition_id);
+            delta.replay(&partition).expect("a new partition");
         }
         let image = Arc::new(delta.into_image());
         shard.decide(GroupCall::Activate {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use klamm_builders::metadata_records;
 use klamm_machine::Machine;
 use klamm_metadata::MetadataDelta;
-use klamm_protocol::messages::{PartitionRecord, TopicRecord};
-use klamm_protocol::{Encoder, MetadataRecord};
+use klamm_protocol::Encoder;
 use klamm_share::{
     Prune, ShareCall, ShareCoordinator, ShareCoordinatorConfig, ShareMetadata, SharePartitionKey, ShareRecord,
     ShareResponse, ShareState, ShareStateUpdate, StateBatch,
@@ -135,21 +135,10 @@ fn key(topic: u64) -> SharePartitionKey {
 fn topics(numbers: &[u64], has_deletions: bool) -> ShareMetadata {
     let mut delta = MetadataDelta::new(klamm_metadata::MetadataImage::default());
     for number in numbers {
-        let topic = TopicRecord {
-            name: format!("topic-{number}"),
-            topic_id: id(*number),
-            ..Default::default()
-        };
-        let partition = PartitionRecord {
-            topic_id: id(*number),
-            partition_id: 0,
-            replicas: vec![1],
-            isr: vec![1],
-            leader: 1,
-            ..Default::default()
-        };
-        delta.replay(&MetadataRecord::Topic(topic)).unwrap();
-        delta.replay(&MetadataRecord::Partition(partition)).unwrap();
+        let topic = metadata_records::topic(&format!("topic-{number}"), id(*number));
+        let partition = metadata_records::unreplicated_partition(id(*number), 0);
+        delta.replay(&topic).unwrap();
+        delta.replay(&partition).unwrap();
     }
     ShareMetadata {
         image: Arc::new(delta.image().clone()),

@@ -15,7 +15,7 @@ use klamm_metadata::{
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
-use klamm_protocol::messages::{ConfigRecord, FeatureLevelRecord, NoOpRecord};
+use klamm_protocol::messages::{ConfigRecord, NoOpRecord};
 use klamm_types::{ErrorCode, NodeId};
 
 use crate::alter_configs::clear_elr_record;
@@ -146,11 +146,7 @@ impl<'a> FeatureUpdates<'a> {
             KRAFT_VERSION => return Ok(None),
             _ => check_dependencies(name, level, &self.proposed).map_err(|reason| invalid(&reason))?,
         }
-        Ok(Some(MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: name.to_owned(),
-            feature_level: level,
-            ..Default::default()
-        })))
+        Ok(Some(MetadataRecord::feature_level(name, level)))
     }
 
     fn check_metadata_version(&self, level: i16, upgrade_type: UpgradeType) -> Result<(), ApiError> {

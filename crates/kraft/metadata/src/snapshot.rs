@@ -8,8 +8,7 @@ use klamm_authorizer::Acl;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
 use klamm_protocol::messages::{
-    AccessControlEntryRecord, ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, TopicRecord,
-    UserScramCredentialRecord,
+    AccessControlEntryRecord, ConfigRecord, ProducerIdsRecord, TopicRecord, UserScramCredentialRecord,
 };
 use klamm_sasl::ScramCredential;
 use klamm_types::Uuid;
@@ -57,13 +56,7 @@ impl MetadataImage {
     }
 
     fn write_features(&self, version: MetadataVersion, records: &mut Vec<MetadataRecord>) {
-        let feature = |name: &str, level: i16| {
-            MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                name: name.to_owned(),
-                feature_level: level,
-                ..Default::default()
-            })
-        };
+        let feature = MetadataRecord::feature_level;
         records.push(feature(METADATA_VERSION, version.level()));
         let levels = self.features.levels.iter();
         records.extend(levels.map(|(name, level)| feature(name, *level)));

@@ -6,8 +6,8 @@ use klamm_builders::metadata_records;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataLoader};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::{
-    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, PartitionRecord,
-    RemoveTopicRecord, TopicRecord,
+    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, PartitionRecord, RemoveTopicRecord,
+    TopicRecord,
 };
 use klamm_types::{Offset, PartitionId, Uuid};
 use proptest::prelude::*;
@@ -17,11 +17,7 @@ fn topic_id(n: u64) -> Uuid {
 }
 
 fn metadata_version(level: i16) -> MetadataRecord {
-    MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: "metadata.version".to_owned(),
-        feature_level: level,
-        ..Default::default()
-    })
+    MetadataRecord::feature_level("metadata.version", level)
 }
 
 fn topic(n: u64) -> MetadataRecord {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use klamm_io::Disk;
 use klamm_metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
 use klamm_raft::{KRaftVersion, OffsetAndEpoch};
 use klamm_types::{LeaderEpoch, Timestamp};
 
@@ -34,10 +33,10 @@ impl BootstrapMetadata {
         levels: impl IntoIterator<Item = (&'a String, &'a i16)>,
         source: &str,
     ) -> Self {
-        let mut records = vec![feature_level(METADATA_VERSION, version.level())];
+        let mut records = vec![MetadataRecord::feature_level(METADATA_VERSION, version.level())];
         for (name, level) in levels {
             if *level > 0 && name != METADATA_VERSION && name != KRAFT_VERSION {
-                records.push(feature_level(name, *level));
+                records.push(MetadataRecord::feature_level(name, *level));
             }
         }
         Self {
@@ -82,14 +81,6 @@ impl BootstrapMetadata {
         writer.freeze(now)?;
         Ok(())
     }
-}
-
-fn feature_level(name: &str, level: i16) -> MetadataRecord {
-    MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: name.to_owned(),
-        feature_level: level,
-        ..Default::default()
-    })
 }
 
 const FILE_NAME: &str = "bootstrap.checkpoint";

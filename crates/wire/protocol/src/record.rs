@@ -6,6 +6,7 @@
 //! value of a coordinator record version (i16), body; the type comes from the key; a null value is a tombstone
 //! ```
 
+use crate::messages::FeatureLevelRecord;
 use crate::messages::coordinator_record::{
     GroupRecordKey, GroupRecordValue, ShareRecordKey, ShareRecordValue, TransactionRecordKey, TransactionRecordValue,
 };
@@ -15,6 +16,15 @@ use crate::{DecodeError, Decoder, EncodeError, Encoder, MetadataRecord};
 const METADATA_FRAME_VERSION: u32 = 1;
 
 impl MetadataRecord {
+    /// Builds the record that finalizes a feature at a level.
+    pub fn feature_level(name: &str, feature_level: i16) -> Self {
+        Self::FeatureLevel(FeatureLevelRecord {
+            name: name.to_owned(),
+            feature_level,
+            ..Default::default()
+        })
+    }
+
     /// Encodes the record as a value for the metadata log.
     pub fn encode(&self, version: i16) -> Result<Vec<u8>, EncodeError> {
         let mut e = Encoder::new();
@@ -111,7 +121,7 @@ coordinator_record!(ShareRecordKey, ShareRecordValue);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messages::{FeatureLevelRecord, OffsetCommitKey, OffsetCommitValue};
+    use crate::messages::{OffsetCommitKey, OffsetCommitValue};
 
     #[test]
     fn metadata_records_are_framed() {

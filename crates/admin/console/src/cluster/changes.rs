@@ -418,22 +418,15 @@ const SENTENCE_BYTES_MAX: usize = 1000;
 
 #[cfg(test)]
 mod tests {
+    use klamm_builders::metadata_records;
     use klamm_metadata::MetadataImage;
-    use klamm_protocol::MetadataRecord;
-    use klamm_protocol::messages::ConfigRecord;
 
     use super::*;
 
     fn set(log: &ChangeLog, image: &mut MetadataImage, at: i64, name: &str, value: Option<&str>) {
         let mut delta = MetadataDelta::new(image.clone());
-        let record = ConfigRecord {
-            resource_type: ResourceType::Broker.id(),
-            resource_name: "1".to_owned(),
-            name: name.to_owned(),
-            value: value.map(str::to_owned),
-            ..Default::default()
-        };
-        delta.replay(&MetadataRecord::Config(record)).unwrap();
+        let record = metadata_records::config(ResourceType::Broker.id(), "1", name, value);
+        delta.replay(&record).unwrap();
         log.record(changes_of(&delta, at));
         *image = delta.into_image();
     }

@@ -201,9 +201,10 @@ fn replica_fault(image: &MetadataImage, registration: &PartitionRegistration, re
 
 #[cfg(test)]
 mod tests {
+    use klamm_builders::metadata_records;
     use klamm_metadata::MetadataDelta;
     use klamm_protocol::MetadataRecord;
-    use klamm_protocol::messages::{ConfigRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
+    use klamm_protocol::messages::{PartitionRecord, RegisterBrokerRecord};
     use klamm_types::Uuid;
 
     use super::*;
@@ -219,18 +220,8 @@ mod tests {
         };
         let mut records: Vec<MetadataRecord> = (1..=3).map(broker).map(MetadataRecord::RegisterBroker).collect();
         records.extend([
-            MetadataRecord::Topic(TopicRecord {
-                name: "t".to_owned(),
-                topic_id,
-                ..Default::default()
-            }),
-            MetadataRecord::Config(ConfigRecord {
-                resource_type: 2,
-                resource_name: "t".to_owned(),
-                name: "min.insync.replicas".to_owned(),
-                value: Some(min_isr.to_owned()),
-                ..Default::default()
-            }),
+            metadata_records::topic("t", topic_id),
+            metadata_records::config(2, "t", "min.insync.replicas", Some(min_isr)),
         ]);
         for (partition_id, (replicas, isr)) in (0..).zip(partitions) {
             records.push(MetadataRecord::Partition(PartitionRecord {

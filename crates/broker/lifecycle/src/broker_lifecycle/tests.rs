@@ -4,14 +4,14 @@ mod scripted_controller;
 
 use std::sync::Arc;
 
+use klamm_builders::metadata_records;
 use klamm_client::ConnectionConfig;
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_metadata::{FORCE_FENCING_TAG, METADATA_VERSION, MetadataDelta, MetadataImage, MetadataVersion};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
+use klamm_protocol::messages::PartitionRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_protocol::messages::unregister_broker_record::UnregisterBrokerRecord;
-use klamm_protocol::messages::{PartitionRecord, TopicRecord};
 use klamm_quorum::{PublishedImage, QuorumStatus};
 use klamm_raft::VoterSet;
 use klamm_types::{NodeId, Offset};
@@ -130,11 +130,7 @@ fn config() -> BrokerLifecycleConfig {
 }
 
 fn latest_metadata_version() -> MetadataRecord {
-    MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: METADATA_VERSION.to_owned(),
-        feature_level: MetadataVersion::LATEST_PRODUCTION.level(),
-        ..FeatureLevelRecord::default()
-    })
+    MetadataRecord::feature_level(METADATA_VERSION, MetadataVersion::LATEST_PRODUCTION.level())
 }
 
 #[test]
@@ -392,12 +388,8 @@ fn a_failed_directory_stops_the_node_without_directory_assignment() {
         sim::run(6, |simulation| async move {
             let (fixture, _hosts) = Fixture::start(&simulation, &[]);
             let mut delta = MetadataDelta::new(MetadataImage::default());
-            let level = FeatureLevelRecord {
-                name: METADATA_VERSION.to_owned(),
-                feature_level: version.level(),
-                ..FeatureLevelRecord::default()
-            };
-            delta.replay(&MetadataRecord::FeatureLevel(level)).unwrap();
+            let level = MetadataRecord::feature_level(METADATA_VERSION, version.level());
+            delta.replay(&level).unwrap();
             fixture.publish(delta, EPOCH).await;
             assert!(fixture.lifecycle.unfence().await);
             fixture.offline.send_replace(vec![Uuid::from_u64_pair(3, 3)]);
@@ -500,13 +492,10 @@ fn a_hung_broker_is_fenced_until_it_recovers() {
 
 /// Returns the creation of a partition that broker 1 leads.
 fn led_partition(isr: Vec<i32>) -> MetadataDelta {
-    let topic = TopicRecord {
-        name: "orders".to_owned(),
-        topic_id: Uuid::from_u64_pair(5, 5),
-        ..TopicRecord::default()
-    };
+    let topic_id = Uuid::from_u64_pair(5, 5);
+    let topic = metadata_records::topic("orders", topic_id);
     let partition = PartitionRecord {
-        topic_id: topic.topic_id,
+        topic_id,
         partition_id: 0,
         replicas: vec![1, 2],
         isr,
@@ -517,7 +506,7 @@ fn led_partition(isr: Vec<i32>) -> MetadataDelta {
         ..PartitionRecord::default()
     };
     let mut delta = MetadataDelta::new(MetadataImage::default());
-    delta.replay(&MetadataRecord::Topic(topic)).unwrap();
+    delta.replay(&topic).unwrap();
     delta.replay(&MetadataRecord::Partition(partition)).unwrap();
     delta
 }

@@ -1,5 +1,6 @@
 //! Tests of which assignments are sent and when. Most tests supply the responses, without a controller.
 
+use klamm_builders::metadata_records;
 use klamm_client::ConnectionConfig;
 use klamm_io::sim::{self, Simulation};
 use klamm_io::watch;
@@ -7,7 +8,6 @@ use klamm_metadata::MetadataDelta;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::assign_replicas_to_dirs_response as response;
 use klamm_protocol::messages::partition_record::PartitionRecord;
-use klamm_protocol::messages::topic_record::TopicRecord;
 use klamm_quorum::PublishedImage;
 
 use super::*;
@@ -22,12 +22,8 @@ const TOPIC: Uuid = Uuid::from_u64_pair(8, 8);
 /// Returns a manager on a node that holds partitions 0 to 2,999 of a topic, but not partition 3,000.
 fn manager(simulation: &Simulation) -> AssignmentsManager {
     let mut delta = MetadataDelta::new(MetadataImage::default());
-    let topic = TopicRecord {
-        name: "orders".to_owned(),
-        topic_id: TOPIC,
-        ..TopicRecord::default()
-    };
-    delta.replay(&MetadataRecord::Topic(topic)).unwrap();
+    let topic = metadata_records::topic("orders", TOPIC);
+    delta.replay(&topic).unwrap();
     for partition_id in 0..=3_000 {
         let replica = if partition_id == 3_000 { 2 } else { LOCAL_NODE.0 };
         let partition = PartitionRecord {

@@ -14,7 +14,7 @@ use klamm_lifecycle::BrokerSession;
 use klamm_log::LogDir;
 use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::{FeatureLevelRecord, PartitionRecord};
+use klamm_protocol::messages::PartitionRecord;
 use klamm_records::Compression;
 use klamm_replica::{Directory, ReplicaManager};
 use klamm_types::{NodeId, PartitionId, Uuid};
@@ -67,11 +67,7 @@ impl<M: ShardMachine> Broker<M> {
             image: MetadataImage::default(),
             outbox,
         };
-        let mut records = vec![MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: METADATA_VERSION.to_owned(),
-            feature_level: 25,
-            ..Default::default()
-        })];
+        let mut records = vec![MetadataRecord::feature_level(METADATA_VERSION, 25)];
         records.extend(topic(M::TOPIC, STATE_TOPIC_ID, &[LOCAL, REMOTE]));
         records.extend(topic("data", DATA_TOPIC_ID, &[REMOTE]));
         let delta = broker.apply_to_replicas(&records).await;

@@ -14,7 +14,7 @@ use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopi
 use klamm_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse, CreateTopicsResponse,
-    FeatureLevelRecord, UpdateFeaturesResponse,
+    UpdateFeaturesResponse,
 };
 use klamm_types::{BrokerEpoch, NodeId, Offset, Timestamp, Uuid};
 
@@ -37,13 +37,7 @@ impl Cluster {
     /// Creates the active controller of a cluster formatted at `version`, without brokers.
     pub(crate) fn formatted(version: MetadataVersion, properties: &str) -> Self {
         let mut cluster = Self::empty(properties);
-        let feature = |name: &str, feature_level: i16| {
-            MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                name: name.to_owned(),
-                feature_level,
-                ..Default::default()
-            })
-        };
+        let feature = MetadataRecord::feature_level;
         let mut bootstrap_records = vec![feature(METADATA_VERSION, version.level())];
         let others = FEATURES.iter().filter(|feature| feature.name != KRAFT_VERSION);
         let others = others.map(|other| (other.name, other.default_level(version)));

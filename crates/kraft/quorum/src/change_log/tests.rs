@@ -1,5 +1,6 @@
 //! Tests the text and the rate limits of the lines that metadata records produce.
 
+use klamm_builders::metadata_records;
 use klamm_metadata::MetadataLoader;
 use klamm_protocol::messages::client_quota_record::EntityData;
 use klamm_protocol::messages::register_broker_record::BrokerEndpoint;
@@ -43,11 +44,7 @@ impl Fixture {
 
     /// Creates the topic `orders` with replicas on the brokers 1 and 2.
     fn create_topic(&mut self, partitions: i32, configs: Vec<MetadataRecord>) -> Vec<String> {
-        let topic = MetadataRecord::Topic(TopicRecord {
-            name: "orders".to_owned(),
-            topic_id: id(),
-            ..Default::default()
-        });
+        let topic = metadata_records::topic("orders", id());
         self.apply([topic].into_iter().chain(configs).chain((0..partitions).map(partition)))
     }
 }
@@ -80,13 +77,7 @@ fn change(partition_id: i32, edit: impl FnOnce(&mut PartitionChangeRecord)) -> M
 }
 
 fn config(kind: ResourceType, resource: &str, key: &str, value: Option<&str>) -> MetadataRecord {
-    MetadataRecord::Config(ConfigRecord {
-        resource_type: kind.id(),
-        resource_name: resource.to_owned(),
-        name: key.to_owned(),
-        value: value.map(str::to_owned),
-        ..Default::default()
-    })
+    metadata_records::config(kind.id(), resource, key, value)
 }
 
 fn removal() -> MetadataRecord {
@@ -297,15 +288,8 @@ fn quotas_and_features_are_logged() {
         "INFO Set quota producer_byte_rate=1024 for [user=<default>]",
     );
     for (name, feature_level, expected) in [("metadata.version", 25, "4.0-IV3"), ("share.version", 1, "1")] {
-        let feature = FeatureLevelRecord {
-            name: name.to_owned(),
-            feature_level,
-            ..Default::default()
-        };
-        fixture.check(
-            MetadataRecord::FeatureLevel(feature),
-            &format!("INFO Set feature {name} to {expected} (was 0)"),
-        );
+        let feature = MetadataRecord::feature_level(name, feature_level);
+        fixture.check(feature, &format!("INFO Set feature {name} to {expected} (was 0)"));
     }
 }
 

@@ -139,10 +139,9 @@ const ATTEMPTS_MAX: usize = 3;
 
 #[cfg(test)]
 mod tests {
+    use klamm_builders::metadata_records;
     use klamm_io::RealDisk;
     use klamm_metadata::ConfigResource;
-    use klamm_protocol::messages::config_record::ConfigRecord;
-    use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
     use klamm_raft::{KRaftVersion, OffsetAndEpoch};
     use klamm_types::{LeaderEpoch, Timestamp};
 
@@ -151,13 +150,7 @@ mod tests {
     use crate::snapshot::{SnapshotHeaderSpec, SnapshotStage, SnapshotWriter, snapshot_file_name};
 
     fn config(name: &str, value: &str) -> MetadataRecord {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: 4,
-            resource_name: String::new(),
-            name: name.to_owned(),
-            value: Some(value.to_owned()),
-            ..Default::default()
-        })
+        metadata_records::config(4, "", name, Some(value))
     }
 
     fn batch(offset: i64, value: Vec<u8>) -> Vec<u8> {
@@ -178,11 +171,7 @@ mod tests {
         };
         let name = snapshot_file_name(OffsetAndEpoch { offset, epoch }, SnapshotStage::Complete);
         let mut writer = SnapshotWriter::create(disk.clone(), dir.join("part"), dir.join(name), header, now).unwrap();
-        let future_version = MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: METADATA_VERSION.to_owned(),
-            feature_level: 999,
-            ..Default::default()
-        });
+        let future_version = MetadataRecord::feature_level(METADATA_VERSION, 999);
         let records = [future_version, config("a", "snapshot")].map(|record| VersionedRecord { record, version: 0 });
         writer.append(now, records).unwrap();
         writer.freeze(now).unwrap();

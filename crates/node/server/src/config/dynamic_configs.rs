@@ -126,21 +126,15 @@ fn overrides(image: &MetadataImage, resource: &ConfigResource) -> Overrides {
 
 #[cfg(test)]
 mod tests {
+    use klamm_builders::metadata_records;
     use klamm_config::kafka_3::{LOG_TIMESTAMP_DIFFERENCE, TIMESTAMP_DIFFERENCE};
     use klamm_config::{Properties, TopicConfig};
     use klamm_protocol::MetadataRecord;
-    use klamm_protocol::messages::{ConfigRecord, FeatureLevelRecord};
 
     use super::*;
 
     fn set(name: &str, key: &str, value: Option<&str>) -> MetadataRecord {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: 4,
-            resource_name: name.to_owned(),
-            name: key.to_owned(),
-            value: value.map(str::to_owned),
-            ..Default::default()
-        })
+        metadata_records::config(4, name, key, value)
     }
 
     #[test]
@@ -173,13 +167,7 @@ mod tests {
                     controller.listener.names=CONTROLLER\n";
         let properties = Properties::parse(text.as_bytes()).unwrap();
         let configs = DynamicConfigs::new(Arc::new(NodeConfig::from_properties(&properties, &[]).unwrap()));
-        let level = |feature_level: i16| {
-            MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                name: "metadata.version".to_owned(),
-                feature_level,
-                ..Default::default()
-            })
-        };
+        let level = |feature_level: i16| MetadataRecord::feature_level("metadata.version", feature_level);
         let topics = [
             Overrides::new(),
             Overrides::from([(TIMESTAMP_DIFFERENCE.to_owned(), "5".to_owned())]),

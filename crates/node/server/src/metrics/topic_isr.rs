@@ -101,10 +101,10 @@ fn count(topic: &TopicImage, leader: NodeId, min_isr: usize) -> Counts {
 
 #[cfg(test)]
 mod tests {
+    use klamm_builders::metadata_records;
     use klamm_metadata::{MetadataDelta, MetadataImage};
     use klamm_protocol::MetadataRecord;
     use klamm_protocol::messages::partition_record::PartitionRecord;
-    use klamm_protocol::messages::topic_record::TopicRecord;
 
     use super::*;
 
@@ -112,12 +112,8 @@ mod tests {
     fn only_the_partitions_that_the_broker_leads_are_counted() {
         let topic_id = Uuid([7; 16]);
         let mut delta = MetadataDelta::new(MetadataImage::default());
-        let topic = TopicRecord {
-            name: "t".to_owned(),
-            topic_id,
-            ..Default::default()
-        };
-        delta.replay(&MetadataRecord::Topic(topic)).unwrap();
+        let topic = metadata_records::topic("t", topic_id);
+        delta.replay(&topic).unwrap();
         for (partition_id, isr) in (0..).zip([vec![1, 2, 3], vec![1, 2], vec![1], vec![2]]) {
             let partition = PartitionRecord {
                 partition_id,

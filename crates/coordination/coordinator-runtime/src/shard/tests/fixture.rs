@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_builders::metadata_records;
 use klamm_config::{NodeConfig, Properties};
 use klamm_io::sim::{SimDisk, SimHost, Simulation};
 use klamm_io::{Io, Monotonic, time};
@@ -11,12 +12,9 @@ use klamm_lifecycle::BrokerSession;
 use klamm_log::{AppendOrigin, LogDir, VerificationGuard};
 use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::config_record::ConfigRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::partition_record::PartitionRecord;
 use klamm_protocol::messages::remove_topic_record::RemoveTopicRecord;
-use klamm_protocol::messages::topic_record::TopicRecord;
 use klamm_records::{BatchHeader, Batches, Compression};
 use klamm_replica::{Append, Directory, Isolation, Partition, ReadRequest, ReplicaManager, Submission};
 use klamm_types::{NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Uuid};
@@ -73,12 +71,8 @@ impl Fixture {
         let log_dir = LogDir::open(host.io().disk, Path::new("/logs")).unwrap();
         let directory = Directory::open(Arc::new(log_dir), Uuid::from_u64_pair(7, 1)).unwrap();
         let mut delta = MetadataDelta::new(MetadataImage::default());
-        let level = FeatureLevelRecord {
-            name: METADATA_VERSION.to_owned(),
-            feature_level: 25,
-            ..Default::default()
-        };
-        delta.replay(&MetadataRecord::FeatureLevel(level)).unwrap();
+        let level = MetadataRecord::feature_level(METADATA_VERSION, 25);
+        delta.replay(&level).unwrap();
         let outbox = Arc::<RecordingOutbox>::default();
         let session = BrokerSession::new(Duration::from_secs(9));
         Self {
@@ -113,14 +107,8 @@ impl Fixture {
     }
 
     pub(super) async fn configure(&mut self, name: &str, value: &str) {
-        self.apply(&[MetadataRecord::Config(ConfigRecord {
-            resource_type: 2,
-            resource_name: TOPIC.to_owned(),
-            name: name.to_owned(),
-            value: Some(value.to_owned()),
-            ..Default::default()
-        })])
-        .await;
+        self.apply(&[metadata_records::config(2, TOPIC, name, Some(value))])
+            .await;
     }
 
     pub(super) async fn delete(&mut self) {
@@ -250,11 +238,7 @@ pub(super) fn election(leader: NodeId, isr: &[NodeId]) -> MetadataRecord {
 /// Returns the metadata records of a topic with one partition. The first replica is the leader, and all replicas are in
 /// sync.
 pub(super) fn topic(replicas: &[NodeId]) -> Vec<MetadataRecord> {
-    let topic = TopicRecord {
-        name: TOPIC.to_owned(),
-        topic_id: TOPIC_ID,
-        ..Default::default()
-    };
+    let topic = metadata_records::topic(TOPIC, TOPIC_ID);
     let ids: Vec<i32> = replicas.iter().map(|node| node.0).collect();
     let partition = PartitionRecord {
         partition_id: 0,
@@ -267,7 +251,7 @@ pub(super) fn topic(replicas: &[NodeId]) -> Vec<MetadataRecord> {
         replicas: ids,
         ..Default::default()
     };
-    vec![MetadataRecord::Topic(topic), MetadataRecord::Partition(partition)]
+    vec![topic, MetadataRecord::Partition(partition)]
 }
 
 const PROPERTIES: &str = "process.roles=broker,controller

@@ -92,10 +92,11 @@ const TOPIC_HASH_MAGIC: u8 = 0;
 
 #[cfg(test)]
 mod tests {
+    use klamm_builders::metadata_records;
     use klamm_metadata::MetadataDelta;
     use klamm_protocol::MetadataRecord;
+    use klamm_protocol::messages::PartitionRecord;
     use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
-    use klamm_protocol::messages::{PartitionRecord, TopicRecord};
     use klamm_types::Uuid;
 
     use super::*;
@@ -111,14 +112,9 @@ mod tests {
                 ..Default::default()
             }));
         }
-        for (name, topic_id, partitions) in topics {
-            let (name, topic_id) = ((*name).to_owned(), *topic_id);
-            replay(MetadataRecord::Topic(TopicRecord {
-                name,
-                topic_id,
-                ..Default::default()
-            }));
-            for (partition_id, replicas) in (0..).zip(*partitions) {
+        for &(name, topic_id, partitions) in topics {
+            replay(metadata_records::topic(name, topic_id));
+            for (partition_id, replicas) in (0..).zip(partitions) {
                 replay(MetadataRecord::Partition(PartitionRecord {
                     partition_id,
                     topic_id,
