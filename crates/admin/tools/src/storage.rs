@@ -10,7 +10,7 @@ use klamm_log::MetaProperties;
 use klamm_metadata::{METADATA_VERSION, MetadataVersion};
 use klamm_protocol::MetadataRecord;
 use klamm_quorum::{BootstrapMetadata, FormatOptions, FormatStep, format_with_progress};
-use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
+use klamm_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
 use klamm_types::NodeId;
 use serde_json::json;
 
@@ -213,16 +213,8 @@ fn standalone_voters(config: &NodeConfig, terminal: &Terminal<'_>) -> Result<Vot
     let advertised = advertised.ok_or_else(|| Failure::message("No controller listeners found."))?;
     let host = advertised.host.clone().unwrap_or_else(|| "localhost".to_owned());
     let key = ReplicaKey::new(config.node_id(), terminal.io.random.uuid());
-    let endpoint = Endpoint {
-        listener: advertised.listener.clone(),
-        host,
-        port: advertised.port,
-    };
-    Ok(VoterSet::new([Voter {
-        key,
-        endpoints: vec![endpoint],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    }]))
+    let endpoint = Endpoint::new(advertised.listener.clone(), host, advertised.port);
+    Ok(VoterSet::new([Voter::new(key, vec![endpoint])]))
 }
 
 /// Parses a comma-separated list of `id@host:port:directory-id`.
@@ -238,15 +230,10 @@ fn parse_initial_controllers(list: &str, config: &NodeConfig) -> Result<VoterSet
         let (endpoint, directory) = rest.rsplit_once(':')?;
         let endpoint = klamm_client::Endpoint::parse(endpoint).ok()?;
         let id: i32 = id.parse().ok().filter(|id| *id >= 0)?;
-        Some(Voter {
-            key: ReplicaKey::new(NodeId(id), directory.parse().ok()?),
-            endpoints: vec![Endpoint {
-                listener: listener.clone(),
-                host: endpoint.host,
-                port: endpoint.port,
-            }],
-            kraft_versions: KRaftVersion::SUPPORTED,
-        })
+        Some(Voter::new(
+            ReplicaKey::new(NodeId(id), directory.parse().ok()?),
+            vec![Endpoint::new(listener.clone(), endpoint.host, endpoint.port)],
+        ))
     };
     let mut voters: Vec<Voter> = Vec::new();
     for text in list.split(',').filter(|text| !text.trim().is_empty()) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use klamm_io::Disk;
 use klamm_metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use klamm_protocol::MetadataRecord;
-use klamm_raft::{KRaftVersion, OffsetAndEpoch};
+use klamm_raft::OffsetAndEpoch;
 use klamm_types::{LeaderEpoch, Timestamp};
 
 use crate::error::QuorumError;
@@ -67,12 +67,7 @@ impl BootstrapMetadata {
     }
 
     pub(crate) fn write(&self, disk: &Arc<dyn Disk>, dir: &Path, now: Timestamp) -> Result<(), QuorumError> {
-        let content = SnapshotHeaderSpec {
-            epoch: LeaderEpoch(0),
-            last_contained_log_timestamp: Timestamp(0),
-            kraft_version: KRaftVersion::V0,
-            voters: None,
-        };
+        let content = SnapshotHeaderSpec::without_voters(LeaderEpoch(0), Timestamp(0));
         let partial = dir.join(format!("{FILE_NAME}.tmp"));
         let mut writer = SnapshotWriter::create(disk.clone(), partial, dir.join(FILE_NAME), content, now)?;
         // All bootstrap record types have only version 0.

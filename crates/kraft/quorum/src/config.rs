@@ -37,11 +37,7 @@ impl QuorumConfig {
         Self {
             metadata_dir: node.metadata_log_dir().into(),
             raft: RaftConfig {
-                local: Voter {
-                    key: ReplicaKey::new(node.node_id(), directory_id),
-                    endpoints,
-                    kraft_versions: KRaftVersion::SUPPORTED,
-                },
+                local: Voter::new(ReplicaKey::new(node.node_id(), directory_id), endpoints),
                 cluster_id: cluster_id.to_owned(),
                 listener: listener.to_owned(),
                 static_voters: VoterSet::from_static_voters(listener, voters),
@@ -67,15 +63,13 @@ impl QuorumConfig {
 
 /// Returns the voter set entry of a controller that is not running.
 pub(crate) fn local_voter(io: &Io, node: &NodeConfig, directory_id: Uuid) -> Voter {
-    let endpoints = node
-        .listeners()
-        .advertised_for_controllers()
-        .iter()
-        .map(|endpoint| Endpoint {
-            listener: endpoint.listener.clone(),
-            host: endpoint.host.clone().unwrap_or_else(|| io.net.local_host_name()),
-            port: endpoint.port,
-        });
+    let endpoints = node.listeners().advertised_for_controllers().iter().map(|endpoint| {
+        Endpoint::new(
+            endpoint.listener.clone(),
+            endpoint.host.clone().unwrap_or_else(|| io.net.local_host_name()),
+            endpoint.port,
+        )
+    });
     Voter {
         key: ReplicaKey::new(node.node_id(), directory_id),
         endpoints: endpoints.collect(),

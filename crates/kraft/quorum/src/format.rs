@@ -143,21 +143,31 @@ pub enum FormatError {
 }
 
 impl FormatOptions {
+    /// Returns the options that format one directory for a static quorum, with the default feature levels.
+    pub fn new(node_id: NodeId, cluster_id: &str, metadata_dir: PathBuf) -> Self {
+        Self {
+            node_id,
+            cluster_id: cluster_id.to_owned(),
+            directories: vec![metadata_dir.clone()],
+            metadata_dir,
+            release_version: None,
+            features: BTreeMap::new(),
+            ignore_formatted: false,
+            scram: Vec::new(),
+            initial_voters: None,
+            has_dynamic_quorum: false,
+        }
+    }
+
     /// Returns the options that format a node's unformatted directories, without initial voters.
     pub fn for_node(config: &NodeConfig, cluster_id: &str) -> Self {
         let metadata_dir = PathBuf::from(config.metadata_log_dir());
         let log_dirs = config.log_dirs().into_iter().map(PathBuf::from);
         Self {
-            node_id: config.node_id(),
-            cluster_id: cluster_id.to_owned(),
             directories: log_dirs.chain([metadata_dir.clone()]).collect(),
-            metadata_dir,
-            release_version: None,
-            features: BTreeMap::new(),
             ignore_formatted: true,
-            scram: Vec::new(),
-            initial_voters: None,
             has_dynamic_quorum: config.voters().is_empty(),
+            ..Self::new(config.node_id(), cluster_id, metadata_dir)
         }
     }
 }

@@ -159,15 +159,14 @@ impl Founding<'_> {
             .cloned()
             .unwrap_or_default();
         let others = peers.iter().filter_map(|(peer, directory_id, _)| {
-            Some(Voter {
-                key: ReplicaKey::new(peer.id, *directory_id),
-                endpoints: vec![Endpoint {
-                    listener: listener.clone(),
-                    host: peer.host.clone(),
-                    port: peer.controller_port?,
-                }],
-                kraft_versions: KRaftVersion::SUPPORTED,
-            })
+            Some(Voter::new(
+                ReplicaKey::new(peer.id, *directory_id),
+                vec![Endpoint::new(
+                    listener.clone(),
+                    peer.host.clone(),
+                    peer.controller_port?,
+                )],
+            ))
         });
         VoterSet::new(others.chain([local_voter(io, self.config, io.random.uuid())]))
     }

@@ -7,7 +7,7 @@ use klamm_io::{Io, RealDisk};
 use klamm_log::MetaProperties;
 use klamm_metadata::MetadataVersion;
 use klamm_quorum::{BootstrapMetadata, DirectoryKind, FormatOptions, format};
-use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
+use klamm_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
 use klamm_types::{NodeId, Uuid};
 
 const CLUSTER_ID: &str = "NRKYJUxCS0SPNH2sUVRQLg";
@@ -29,11 +29,10 @@ fn options(root: &Path, dirs: &[&str]) -> FormatOptions {
 }
 
 fn standalone(mut options: FormatOptions, directory_id: Uuid) -> FormatOptions {
-    options.initial_voters = Some(VoterSet::new([Voter {
-        key: ReplicaKey::new(NodeId(1), directory_id),
-        endpoints: vec![Endpoint::new("CONTROLLER", "localhost", 21101)],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    }]));
+    options.initial_voters = Some(VoterSet::new([Voter::new(
+        ReplicaKey::new(NodeId(1), directory_id),
+        vec![Endpoint::new("CONTROLLER", "localhost", 21101)],
+    )]));
     options.has_dynamic_quorum = true;
     options
 }

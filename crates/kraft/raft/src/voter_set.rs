@@ -33,6 +33,17 @@ pub struct Voter {
     pub kraft_versions: VersionRange,
 }
 
+impl Voter {
+    /// Creates a voter that supports the same `kraft.version` levels as this node.
+    pub fn new(key: ReplicaKey, endpoints: Vec<Endpoint>) -> Self {
+        Self {
+            key,
+            endpoints,
+            kraft_versions: KRaftVersion::SUPPORTED,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// The listener name, such as `CONTROLLER`.
@@ -206,11 +217,7 @@ mod tests {
     #[test]
     fn a_directory_id_distinguishes_replicas_with_the_same_node_id() {
         let key = |directory: u64| ReplicaKey::new(NodeId(1), Uuid::from_u64_pair(9, directory));
-        let voter = |key| Voter {
-            key,
-            endpoints: vec![],
-            kraft_versions: KRaftVersion::SUPPORTED,
-        };
+        let voter = |key| Voter::new(key, vec![]);
         let dynamic = VoterSet::new([voter(key(7))]);
         assert!(dynamic.is_only_voter(key(7)));
         assert!(!dynamic.is_voter(key(8)));
@@ -221,12 +228,13 @@ mod tests {
 
     #[test]
     fn endpoint_order_does_not_make_an_entry_outdated() {
-        let voter = |listeners: [&str; 2]| Voter {
-            key: ReplicaKey::new(NodeId(1), Uuid::from_u64_pair(9, 7)),
-            endpoints: listeners
-                .map(|listener| Endpoint::new(listener, "localhost", 9093))
-                .to_vec(),
-            kraft_versions: KRaftVersion::SUPPORTED,
+        let voter = |listeners: [&str; 2]| {
+            Voter::new(
+                ReplicaKey::new(NodeId(1), Uuid::from_u64_pair(9, 7)),
+                listeners
+                    .map(|listener| Endpoint::new(listener, "localhost", 9093))
+                    .to_vec(),
+            )
         };
         let known = VoterSet::new([voter(["CONTROLLER", "CONTROLLER_SSL"])]);
         assert!(!known.is_outdated(&voter(["CONTROLLER_SSL", "CONTROLLER"])));

@@ -23,7 +23,7 @@ use klamm_quorum::{
     BootstrapMetadata, ControllerHandle, FormatOptions, MetadataCache, MetadataPublisher, Quorum, QuorumConfig,
     QuorumHandle, SnapshotConfig, format,
 };
-use klamm_raft::{KRaftVersion, ReplicaKey, Voter, VoterSet};
+use klamm_raft::{ReplicaKey, Voter, VoterSet};
 use klamm_replica::{Directory, ReplicaManager};
 use klamm_server::{
     Apis, Audit, Authorization, BoundListener, Broker, BrokerParts, ControllerNode, ControllerParts, DynamicConfigs,
@@ -103,22 +103,12 @@ fn controller_endpoint() -> klamm_raft::Endpoint {
 
 /// Formats the disk with a dynamic quorum (a voters record) or a static one (kraft.version 0).
 fn format_disk(io: &Io, has_dynamic_quorum: bool) {
-    let voter = Voter {
-        key: ReplicaKey::new(NodeId(1), directory_id()),
-        endpoints: vec![controller_endpoint()],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    };
+    let voter = Voter::new(ReplicaKey::new(NodeId(1), directory_id()), vec![controller_endpoint()]);
     let options = FormatOptions {
-        node_id: NodeId(1),
-        cluster_id: CLUSTER_ID.to_owned(),
-        directories: vec![LOG_DIR.into()],
-        metadata_dir: LOG_DIR.into(),
         release_version: Some(MetadataVersion::LATEST_PRODUCTION),
-        features: Default::default(),
-        ignore_formatted: false,
-        scram: Vec::new(),
         initial_voters: has_dynamic_quorum.then(|| VoterSet::new([voter])),
         has_dynamic_quorum,
+        ..FormatOptions::new(NodeId(1), CLUSTER_ID, LOG_DIR.into())
     };
     format(io, &options).unwrap();
 }

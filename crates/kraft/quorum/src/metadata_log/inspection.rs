@@ -142,7 +142,7 @@ mod tests {
     use klamm_builders::metadata_records;
     use klamm_io::RealDisk;
     use klamm_metadata::ConfigResource;
-    use klamm_raft::{KRaftVersion, OffsetAndEpoch};
+    use klamm_raft::OffsetAndEpoch;
     use klamm_types::{LeaderEpoch, Timestamp};
 
     use super::*;
@@ -163,12 +163,7 @@ mod tests {
         let dir = root.path().join(METADATA_LOG_DIR);
         disk.create_dir_all(&dir).unwrap();
         let (offset, epoch, now) = (Offset(1), LeaderEpoch(1), Timestamp(0));
-        let header = SnapshotHeaderSpec {
-            epoch,
-            last_contained_log_timestamp: now,
-            kraft_version: KRaftVersion::V0,
-            voters: None,
-        };
+        let header = SnapshotHeaderSpec::without_voters(epoch, now);
         let name = snapshot_file_name(OffsetAndEpoch { offset, epoch }, SnapshotStage::Complete);
         let mut writer = SnapshotWriter::create(disk.clone(), dir.join("part"), dir.join(name), header, now).unwrap();
         let future_version = MetadataRecord::feature_level(METADATA_VERSION, 999);

@@ -51,12 +51,7 @@ fn at(offset: i64, epoch: i32) -> OffsetAndEpoch {
 }
 
 fn write_snapshot(io: &Io, path: &Path, epoch: LeaderEpoch) {
-    let content = SnapshotHeaderSpec {
-        epoch,
-        last_contained_log_timestamp: Timestamp(5),
-        kraft_version: Default::default(),
-        voters: None,
-    };
+    let content = SnapshotHeaderSpec::without_voters(epoch, Timestamp(5));
     let partial = path.with_extension("part");
     let writer = SnapshotWriter::create(io.disk.clone(), partial, path.to_owned(), content, Timestamp(7)).unwrap();
     writer.freeze(Timestamp(7)).unwrap();

@@ -91,12 +91,7 @@ fn an_incomplete_or_corrupt_snapshot_is_rejected() {
 fn an_unfinished_snapshot_keeps_its_temporary_name() {
     let dir = tempfile::tempdir().unwrap();
     let (partial, complete) = (dir.path().join("part"), dir.path().join("complete"));
-    let content = SnapshotHeaderSpec {
-        epoch: LeaderEpoch(1),
-        last_contained_log_timestamp: Timestamp(5),
-        kraft_version: Default::default(),
-        voters: None,
-    };
+    let content = SnapshotHeaderSpec::without_voters(LeaderEpoch(1), Timestamp(5));
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     drop(SnapshotWriter::create(disk, partial.clone(), complete.clone(), content, Timestamp(7)).unwrap());
     assert!(partial.exists() && !complete.exists());

@@ -21,6 +21,17 @@ pub(crate) struct SnapshotHeaderSpec {
     pub(crate) voters: Option<VoterSet>,
 }
 
+impl SnapshotHeaderSpec {
+    pub(crate) fn without_voters(epoch: LeaderEpoch, last_contained_log_timestamp: Timestamp) -> Self {
+        Self {
+            epoch,
+            last_contained_log_timestamp,
+            kraft_version: KRaftVersion::V0,
+            voters: None,
+        }
+    }
+}
+
 /// Writes a snapshot under a temporary name. If it is dropped before `freeze`, the next startup removes the file.
 #[derive(Debug)]
 pub(crate) struct SnapshotWriter {

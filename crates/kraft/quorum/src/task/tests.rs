@@ -29,11 +29,10 @@ fn config(dir: &Path) -> QuorumConfig {
         has_state_backup: false,
         metadata_dir: dir.to_owned(),
         raft: RaftConfig {
-            local: Voter {
-                key: ReplicaKey::new(NodeId(1), DIRECTORY_ID.parse::<Uuid>().unwrap()),
-                endpoints: vec![Endpoint::new("CONTROLLER", "localhost", 21101)],
-                kraft_versions: KRaftVersion::SUPPORTED,
-            },
+            local: Voter::new(
+                ReplicaKey::new(NodeId(1), DIRECTORY_ID.parse::<Uuid>().unwrap()),
+                vec![Endpoint::new("CONTROLLER", "localhost", 21101)],
+            ),
             cluster_id: "cluster".to_owned(),
             listener: "CONTROLLER".to_owned(),
             static_voters: VoterSet::default(),

@@ -19,7 +19,7 @@ use klamm_quorum::{
     BootstrapMetadata, ControllerError, ControllerHandle, FormatOptions, MetadataCache, MetadataPublisher, Quorum,
     QuorumConfig, QuorumHandle, SnapshotConfig, format,
 };
-use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
+use klamm_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
 use klamm_types::{ErrorCode, NodeId, Uuid};
 
 pub(crate) const CLUSTER_ID: &str = "NRKYJUxCS0SPNH2sUVRQLg";
@@ -40,22 +40,12 @@ fn directory_id() -> Uuid {
 }
 
 pub(crate) fn format_standalone(io: &Io, dir: &Path) {
-    let voter = Voter {
-        key: ReplicaKey::new(NodeId(1), directory_id()),
-        endpoints: vec![controller_endpoint()],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    };
+    let voter = Voter::new(ReplicaKey::new(NodeId(1), directory_id()), vec![controller_endpoint()]);
     let options = FormatOptions {
-        node_id: NodeId(1),
-        cluster_id: CLUSTER_ID.to_owned(),
-        directories: vec![dir.to_owned()],
-        metadata_dir: dir.to_owned(),
         release_version: Some(MetadataVersion::V4_3_IV0),
-        features: Default::default(),
-        ignore_formatted: false,
-        scram: Vec::new(),
         initial_voters: Some(VoterSet::new([voter])),
         has_dynamic_quorum: true,
+        ..FormatOptions::new(NodeId(1), CLUSTER_ID, dir.to_owned())
     };
     format(io, &options).unwrap();
 }

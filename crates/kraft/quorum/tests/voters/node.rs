@@ -59,16 +59,8 @@ fn config(id: i32, voters: i32) -> Arc<NodeConfig> {
 
 pub(crate) fn format_disk(io: &Io, id: i32) {
     let options = FormatOptions {
-        node_id: NodeId(id),
-        cluster_id: CLUSTER_ID.to_owned(),
-        directories: vec![DIR.into()],
-        metadata_dir: DIR.into(),
         release_version: Some(MetadataVersion::V4_3_IV0),
-        features: Default::default(),
-        ignore_formatted: false,
-        scram: Vec::new(),
-        initial_voters: None,
-        has_dynamic_quorum: false,
+        ..FormatOptions::new(NodeId(id), CLUSTER_ID, DIR.into())
     };
     format(io, &options).unwrap();
 }
