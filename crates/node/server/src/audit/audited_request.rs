@@ -155,7 +155,7 @@ mod tests {
 
     use super::super::tests::{events, start};
     use super::*;
-    use crate::request::{Call, Client, HandlerOutcome, ReplyTo, RequestError};
+    use crate::request::{Call, Client, HandlerOutcome, RequestError};
 
     /// The controller may already have applied the change when the client disconnects.
     #[test]
@@ -165,15 +165,8 @@ mod tests {
             let audit = start(&io);
             let client = Client::new("CONTROLLER".into(), ([10, 0, 0, 7], 5000).into(), None);
             let call = Call {
-                api: ApiKey::UnregisterBroker,
-                version: 0,
-                to: ReplyTo {
-                    correlation_id: 1,
-                    header_version: 1,
-                    version: 0,
-                },
-                client: &client,
                 client_id: Some(b"tool"),
+                ..Call::for_test(ApiKey::UnregisterBroker, 0, &client)
             };
             let body = UnregisterBrokerRequest {
                 broker_id: 7,

@@ -213,11 +213,7 @@ fn wrap_in_envelope(
     request: &CreateTopicsRequest,
 ) -> Result<(EnvelopeRequest, ReplyTo), EncodeError> {
     let (api, version) = (ApiKey::CreateTopics, *CreateTopicsRequest::VALID_VERSIONS.end());
-    let to = ReplyTo {
-        correlation_id: client.to.correlation_id,
-        header_version: api.response_header_version(version),
-        version,
-    };
+    let to = ReplyTo::new(api, version, client.to.correlation_id);
     let inner = Call {
         api,
         version,

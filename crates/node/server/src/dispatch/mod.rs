@@ -364,11 +364,7 @@ impl Apis {
         let body_at = frame.len() - d.remaining();
         let client_id = header.client_id.and_then(|id| range_within(frame, id));
         let version = header.request_api_version;
-        let to = ReplyTo {
-            correlation_id: header.correlation_id,
-            header_version: api.response_header_version(version),
-            version,
-        };
+        let to = ReplyTo::new(api, version, header.correlation_id);
         let is_offered = match self {
             Self::Broker(_) => api_table::broker_supports(api, version),
             Self::Controller(_) => api_table::controller_supports(api, version),

@@ -34,3 +34,23 @@ impl CurrentLeader {
         })
     }
 }
+
+/// Writes a [`CurrentLeader`] to a partition's result, and adds its address to the response's endpoints unless they have
+/// it. This is a macro because each API has its own types for both.
+macro_rules! report_leader {
+    ($leader:ident, $result:ident, $endpoints:expr, $endpoint:ident) => {
+        $result.current_leader.leader_id = $leader.id.0;
+        $result.current_leader.leader_epoch = $leader.epoch.0;
+        let is_known = $endpoints.iter().any(|known| known.node_id == $leader.id.0);
+        if let Some(address) = $leader.address.filter(|_| !is_known) {
+            $endpoints.push($endpoint {
+                node_id: $leader.id.0,
+                host: address.host,
+                port: i32::from(address.port),
+                rack: address.rack,
+                ..Default::default()
+            });
+        }
+    };
+}
+pub(super) use report_leader;

@@ -66,11 +66,7 @@ fn dispatch_inner(
     let inner = Call {
         api,
         version,
-        to: ReplyTo {
-            correlation_id: header.correlation_id,
-            header_version: api.response_header_version(version),
-            version,
-        },
+        to: ReplyTo::new(api, version, header.correlation_id),
         client: &client,
         client_id: header.client_id,
     };
@@ -136,17 +132,7 @@ mod tests {
                 principal: Arc::new(Principal::from_bytes(b"\0\0\x05User\x06alice\x01\0").unwrap()),
                 ..Client::new("CLIENTS".into(), address.parse().unwrap(), None)
             };
-            let call = Call {
-                api: ApiKey::CreateTopics,
-                version: 7,
-                to: ReplyTo {
-                    correlation_id: 1,
-                    header_version: 1,
-                    version: 7,
-                },
-                client: &original,
-                client_id: None,
-            };
+            let call = Call::for_test(ApiKey::CreateTopics, 7, &original);
             let envelope = forwarder::envelope(call, |_| Ok(())).unwrap();
             let restored = original_client(&envelope, "CONTROLLER".into(), None).unwrap();
             assert_eq!(

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use klamm_protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use klamm_protocol::messages::share_acknowledge_response::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeResponse, ShareAcknowledgeTopicResponse,
+    NodeEndpoint, PartitionData, ShareAcknowledgeResponse, ShareAcknowledgeTopicResponse,
 };
 use klamm_share::{AcknowledgeType, AcknowledgementBatch};
 use klamm_share_partitions::{PendingAcknowledgement, SharePartitionError};
@@ -17,7 +17,7 @@ use crate::authorization::Operation;
 use crate::broker::{FINAL_EPOCH, ShareMember};
 use crate::error_code::{Failure, map_share_partition_error};
 use crate::fetch_session::TopicRef;
-use crate::handlers::current_leader::CurrentLeader;
+use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::session::{Session, ShareGroup};
 
 /// A member's acknowledgements for one partition.
@@ -229,23 +229,7 @@ fn add_partition_result(
         ..Default::default()
     };
     if let Some(leader) = find_moved_leader(session, partition, failure.code) {
-        data.current_leader = LeaderIdAndEpoch {
-            leader_id: leader.id.0,
-            leader_epoch: leader.epoch.0,
-            ..Default::default()
-        };
-        let endpoints = &mut response.node_endpoints;
-        if let Some(address) = leader.address
-            && !endpoints.iter().any(|endpoint| endpoint.node_id == leader.id.0)
-        {
-            endpoints.push(NodeEndpoint {
-                node_id: leader.id.0,
-                host: address.host,
-                port: i32::from(address.port),
-                rack: address.rack,
-                ..Default::default()
-            });
-        }
+        report_leader!(leader, data, response.node_endpoints, NodeEndpoint);
     }
     let topics = &mut response.responses;
     let position = *positions.entry(partition.topic_id).or_insert(topics.len());

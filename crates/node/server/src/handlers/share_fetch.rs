@@ -13,7 +13,7 @@ use klamm_authorizer::Acls;
 use klamm_protocol::Records;
 use klamm_protocol::messages::share_fetch_request::ShareFetchRequest;
 use klamm_protocol::messages::share_fetch_response::{
-    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
+    AcquiredRecords, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
 };
 use klamm_replica::{Partition, PartitionError, ReadyQueue};
 use klamm_share::AcquireMode;
@@ -23,6 +23,7 @@ use klamm_types::{ErrorCode, TopicIdPartition};
 use crate::authorization::Operation;
 use crate::broker::{FINAL_EPOCH, INITIAL_EPOCH, PartitionSummary, ShareMember};
 use crate::error_code::{Failure, map_share_partition_error};
+use crate::handlers::current_leader::report_leader;
 use crate::handlers::share_acknowledge::{
     Outcomes, PartitionAcknowledgements, RawAcknowledgementBatch, acknowledge, authorize_member, find_moved_leader,
     wait_until_persisted,
@@ -432,22 +433,7 @@ fn partition_data(
             data.error_code = failure.code.0;
             data.error_message = failure.message;
             if let Some(leader) = find_moved_leader(session, result.partition, failure.code) {
-                data.current_leader = LeaderIdAndEpoch {
-                    leader_id: leader.id.0,
-                    leader_epoch: leader.epoch.0,
-                    ..Default::default()
-                };
-                if let Some(address) = leader.address
-                    && !endpoints.iter().any(|endpoint| endpoint.node_id == leader.id.0)
-                {
-                    endpoints.push(NodeEndpoint {
-                        node_id: leader.id.0,
-                        host: address.host,
-                        port: i32::from(address.port),
-                        rack: address.rack,
-                        ..Default::default()
-                    });
-                }
+                report_leader!(leader, data, endpoints, NodeEndpoint);
             }
         }
     }

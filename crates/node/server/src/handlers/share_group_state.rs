@@ -28,6 +28,16 @@ type PendingCalls = Vec<(Uuid, Vec<(i32, PendingCall<ShareCoordinator>)>)>;
 /// One partition's result: its state, if requested, or an error code and message.
 type PartitionOutcome = Result<Option<Arc<ShareState>>, (ErrorCode, String)>;
 
+/// Submits the coordinator call that `$call` builds for each partition of a request.
+macro_rules! submit {
+    ($session:ident, $access:ident, $request:ident, $call:expr) => {{
+        let group = &$request.group_id;
+        let topics = $request.topics.into_iter();
+        let topics = topics.map(|topic| (topic.topic_id, topic.partitions));
+        submit_all($session, &$access, group, topics, |data| data.partition, $call)
+    }};
+}
+
 /// Builds a response by applying `$per_partition` to each result. The five APIs' responses share a shape but not a type.
 macro_rules! response {
     ($module:ident::$response:ident { $result:ident } of $outcomes:expr, $per_partition:expr) => {{
@@ -66,22 +76,11 @@ pub(crate) fn initialize(
     access: ClusterAccess,
     request: InitializeShareGroupStateRequest,
 ) -> impl Future<Output = initialized::InitializeShareGroupStateResponse> + use<> {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| (topic.topic_id, topic.partitions));
-    let pending = submit_all(
-        session,
-        &access,
-        &request.group_id,
-        topics,
-        |data| data.partition,
-        |key, data| ShareCall::Initialize {
-            key,
-            state_epoch: data.state_epoch,
-            start: Offset(data.start_offset),
-        },
-    );
+    let pending = submit!(session, access, request, |key, data| ShareCall::Initialize {
+        key,
+        state_epoch: data.state_epoch,
+        start: Offset(data.start_offset),
+    });
     async move {
         let outcomes = collect_outcomes(pending, "initialize share group state").await;
         response!(initialized::InitializeShareGroupStateResponse { InitializeStateResult } of outcomes, status_result!(initialized))
@@ -93,21 +92,10 @@ pub(crate) fn read(
     access: ClusterAccess,
     request: ReadShareGroupStateRequest,
 ) -> impl Future<Output = read_response::ReadShareGroupStateResponse> + use<> {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| (topic.topic_id, topic.partitions));
-    let pending = submit_all(
-        session,
-        &access,
-        &request.group_id,
-        topics,
-        |data| data.partition,
-        |key, data| ShareCall::Read {
-            key,
-            leader_epoch: LeaderEpoch(data.leader_epoch),
-        },
-    );
+    let pending = submit!(session, access, request, |key, data| ShareCall::Read {
+        key,
+        leader_epoch: LeaderEpoch(data.leader_epoch),
+    });
     async move {
         let outcomes = collect_outcomes(pending, "read share group state").await;
         response!(read_response::ReadShareGroupStateResponse { ReadStateResult } of outcomes, to_read_result)
@@ -148,22 +136,11 @@ pub(crate) fn write(
     access: ClusterAccess,
     request: WriteShareGroupStateRequest,
 ) -> impl Future<Output = written::WriteShareGroupStateResponse> + use<> {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| (topic.topic_id, topic.partitions));
-    let pending = submit_all(
-        session,
-        &access,
-        &request.group_id,
-        topics,
-        |data| data.partition,
-        |key, data| ShareCall::Write {
-            key,
-            state_epoch: data.state_epoch,
-            change: to_change(&data),
-        },
-    );
+    let pending = submit!(session, access, request, |key, data| ShareCall::Write {
+        key,
+        state_epoch: data.state_epoch,
+        change: to_change(&data),
+    });
     async move {
         let outcomes = collect_outcomes(pending, "write share group state").await;
         response!(written::WriteShareGroupStateResponse { WriteStateResult } of outcomes, status_result!(written))
@@ -190,18 +167,7 @@ pub(crate) fn delete(
     access: ClusterAccess,
     request: DeleteShareGroupStateRequest,
 ) -> impl Future<Output = deleted::DeleteShareGroupStateResponse> + use<> {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| (topic.topic_id, topic.partitions));
-    let pending = submit_all(
-        session,
-        &access,
-        &request.group_id,
-        topics,
-        |data| data.partition,
-        |key, _| ShareCall::Delete(key),
-    );
+    let pending = submit!(session, access, request, |key, _| ShareCall::Delete(key));
     async move {
         let outcomes = collect_outcomes(pending, "delete share group state").await;
         response!(deleted::DeleteShareGroupStateResponse { DeleteStateResult } of outcomes, status_result!(deleted))
@@ -213,18 +179,7 @@ pub(crate) fn summarize(
     access: ClusterAccess,
     request: ReadShareGroupStateSummaryRequest,
 ) -> impl Future<Output = summary::ReadShareGroupStateSummaryResponse> + use<> {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| (topic.topic_id, topic.partitions));
-    let pending = submit_all(
-        session,
-        &access,
-        &request.group_id,
-        topics,
-        |data| data.partition,
-        |key, _| ShareCall::Summarize(key),
-    );
+    let pending = submit!(session, access, request, |key, _| ShareCall::Summarize(key));
     async move {
         let outcomes = collect_outcomes(pending, "read share group state summary").await;
         response!(summary::ReadShareGroupStateSummaryResponse { ReadStateSummaryResult } of outcomes, to_summary_result)

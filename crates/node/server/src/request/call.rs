@@ -90,6 +90,19 @@ impl Call<'_> {
     }
 }
 
+#[cfg(test)]
+impl<'a> Call<'a> {
+    pub(crate) fn for_test(api: ApiKey, version: i16, client: &'a Client) -> Self {
+        Self {
+            api,
+            version,
+            to: ReplyTo::new(api, version, 1),
+            client,
+            client_id: None,
+        }
+    }
+}
+
 impl OwnedCall {
     pub(crate) fn as_call(&self) -> Call<'_> {
         Call {

@@ -67,7 +67,6 @@ mod tests {
     use super::*;
     use crate::authorization::Access;
     use crate::request::client::Client;
-    use crate::request::response_buffer::ReplyTo;
 
     #[test]
     fn a_denied_request_gets_an_error_response_of_its_version() {
@@ -84,17 +83,7 @@ mod tests {
                 access,
                 ..Client::new("PLAINTEXT".into(), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None)
             };
-            let call = Call {
-                api: ApiKey::ElectLeaders,
-                version,
-                to: ReplyTo {
-                    correlation_id: 1,
-                    header_version: 0,
-                    version,
-                },
-                client: &client,
-                client_id: None,
-            };
+            let call = Call::for_test(ApiKey::ElectLeaders, version, &client);
             let body = request.to_bytes(version).unwrap();
             let gate = ClusterGate(Operation::Alter);
             let result = Gate::<ElectLeadersRequest>::check(gate, call, &body).unwrap();

@@ -64,11 +64,7 @@ impl LoggedRequest {
         });
         Some(Box::new(Self {
             api,
-            to: ReplyTo {
-                correlation_id: header.correlation_id,
-                header_version: api.response_header_version(version),
-                version,
-            },
+            to: ReplyTo::new(api, version, header.correlation_id),
             fields,
             clock: clock.clone(),
             started_at: clock.monotonic(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use klamm_io::{FileHandle, FileReadError, Part};
 use klamm_log::FileRegion;
-use klamm_protocol::{EncodeError, Encoder, Message};
+use klamm_protocol::{ApiKey, EncodeError, Encoder, Message};
 use klamm_types::Uuid;
 
 use super::response_errors::ResponseErrors;
@@ -24,6 +24,14 @@ pub(crate) struct ReplyTo {
 }
 
 impl ReplyTo {
+    pub(crate) fn new(api: ApiKey, version: i16, correlation_id: i32) -> Self {
+        Self {
+            correlation_id,
+            header_version: api.response_header_version(version),
+            version,
+        }
+    }
+
     /// Returns the size of the size prefix plus the response header.
     pub(crate) fn header_bytes(&self) -> usize {
         LENGTH_BYTES + 4 + usize::from(self.header_version >= 1)

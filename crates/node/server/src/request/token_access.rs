@@ -79,7 +79,6 @@ mod tests {
     use crate::authentication::TokenCredentials;
     use crate::authorization::Principal;
     use crate::request::client::Client;
-    use crate::request::response_buffer::ReplyTo;
 
     #[test]
     fn only_clients_authenticated_without_a_token_may_request_tokens() {
@@ -93,17 +92,7 @@ mod tests {
                 principal: Arc::new(principal.clone()),
                 ..Client::new(listener.into(), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None)
             };
-            let call = Call {
-                api: ApiKey::RenewDelegationToken,
-                version: 2,
-                to: ReplyTo {
-                    correlation_id: 1,
-                    header_version: 1,
-                    version: 2,
-                },
-                client: &client,
-                client_id: None,
-            };
+            let call = Call::for_test(ApiKey::RenewDelegationToken, 2, &client);
             let allowed = TokenAccess::check(call, &node, origin).is_ok();
             assert_eq!(allowed, expected, "{principal} by {listener}, {origin:?}");
         };

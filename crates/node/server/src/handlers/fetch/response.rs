@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use klamm_log::FileRegion;
 use klamm_protocol::messages::fetch_response::{
-    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
-    PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
 };
 use klamm_protocol::{EncodeError, Records};
 use klamm_replica::{Partition, Read};
@@ -14,7 +13,7 @@ use klamm_types::{ErrorCode, PartitionId, Uuid};
 use crate::authorization::Operation;
 use crate::error_code::Failure;
 use crate::fetch_session::{FetchContext, PartitionRequest, ReportedState, Subscription, TopicRef};
-use crate::handlers::current_leader::CurrentLeader;
+use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{RecordsSlot, ReplyTo, ResponseBuffer};
 use crate::session::Session;
 
@@ -292,21 +291,7 @@ fn add_current_leader(
     let Some(leader) = CurrentLeader::find(session, topic, index, Operation::Read) else {
         return;
     };
-    data.current_leader = LeaderIdAndEpoch {
-        leader_id: leader.id.0,
-        leader_epoch: leader.epoch.0,
-        ..Default::default()
-    };
-    let is_known = endpoints.iter().any(|known| known.node_id == leader.id.0);
-    if let Some(address) = leader.address.filter(|_| !is_known) {
-        endpoints.push(NodeEndpoint {
-            node_id: leader.id.0,
-            host: address.host,
-            port: i32::from(address.port),
-            rack: address.rack,
-            ..Default::default()
-        });
-    }
+    report_leader!(leader, data, endpoints, NodeEndpoint);
 }
 
 const FIRST_VERSION_WITH_LEADERS: i16 = 16;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use klamm_protocol::messages::produce_response::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+    NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
 use klamm_types::{ErrorCode, PartitionId, TopicName, Uuid};
 
@@ -13,7 +13,7 @@ use super::state::{PartitionAppend, PendingRequest, RequestedTopic};
 use crate::authorization::Operation;
 use crate::broker::Broker;
 use crate::fetch_session::TopicRef;
-use crate::handlers::current_leader::CurrentLeader;
+use crate::handlers::current_leader::{CurrentLeader, report_leader};
 use crate::request::{Client, RequestError, ResponseBuffer};
 use crate::session::Session;
 
@@ -86,21 +86,7 @@ fn add_current_leader(
     let Some(leader) = CurrentLeader::find(&session, &topic, index, Operation::Write) else {
         return;
     };
-    reply.current_leader = LeaderIdAndEpoch {
-        leader_id: leader.id.0,
-        leader_epoch: leader.epoch.0,
-        ..Default::default()
-    };
-    let is_known = endpoints.iter().any(|endpoint| endpoint.node_id == leader.id.0);
-    if let Some(address) = leader.address.filter(|_| !is_known) {
-        endpoints.push(NodeEndpoint {
-            node_id: leader.id.0,
-            host: address.host,
-            port: i32::from(address.port),
-            rack: address.rack,
-            ..Default::default()
-        });
-    }
+    report_leader!(leader, reply, endpoints, NodeEndpoint);
 }
 
 const FIRST_VERSION_WITH_LEADERS: i16 = 10;
