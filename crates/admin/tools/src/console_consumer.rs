@@ -367,10 +367,7 @@ async fn assign(client: &Client, consumer: &mut PartitionConsumer, settings: &Se
                 continue;
             }
             if topic.error_code != 0 {
-                topic_error = Some(ClientError::Code {
-                    code: ErrorCode(topic.error_code),
-                    message: None,
-                });
+                topic_error = Some(ClientError::from_code(ErrorCode(topic.error_code)));
             }
             for partition in &topic.partitions {
                 let tp = TopicPartition::new(name, partition.partition_index);

@@ -68,10 +68,7 @@ fn report(
         | ErrorCode::GROUP_ID_NOT_FOUND
         | ErrorCode::GROUP_AUTHORIZATION_FAILED
         | ErrorCode::NON_EMPTY_GROUP => {
-            let error = ClientError::Code {
-                code: first_error,
-                message: None,
-            };
+            let error = ClientError::from_code(first_error);
             print_error(terminal, &java::error_message(&error))?;
         }
         ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC

@@ -277,10 +277,7 @@ async fn group_by_leader(
         let message = (error == ErrorCode::INVALID_TOPIC_EXCEPTION).then(invalid);
         ClientError::check(error.0, message.as_deref())?;
         let leader = leaders.leader(&tp.topic, tp.partition.0);
-        let leader = leader.ok_or(ClientError::Code {
-            code: ErrorCode::LEADER_NOT_AVAILABLE,
-            message: None,
-        })?;
+        let leader = leader.ok_or(ClientError::from_code(ErrorCode::LEADER_NOT_AVAILABLE))?;
         by_leader.entry(leader.node).or_default().push(tp.clone());
     }
     Ok(by_leader)

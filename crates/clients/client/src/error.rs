@@ -60,6 +60,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Creates the error for a protocol error code that has no message.
+    pub fn from_code(code: ErrorCode) -> Self {
+        Self::Code { code, message: None }
+    }
+
     /// Converts a protocol error code into a result. Code 0 is `Ok`.
     pub fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
         match code {

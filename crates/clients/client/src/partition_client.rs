@@ -74,10 +74,7 @@ impl<B: BrokerSender> PartitionClient<'_, B> {
         ClientError::check(response.error_code, None)?;
         // The partition may be missing from the response, because a broker returns no partitions when it throttles the
         // client.
-        let data = fetched_partition(response).ok_or(ClientError::Code {
-            code: ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-            message: None,
-        })?;
+        let data = fetched_partition(response).ok_or(ClientError::from_code(ErrorCode::THROTTLING_QUOTA_EXCEEDED))?;
         ClientError::check(data.error_code, None)?;
         Ok(data)
     }

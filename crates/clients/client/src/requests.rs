@@ -10,6 +10,7 @@ use klamm_protocol::messages::elect_leaders_request::TopicPartitions;
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use klamm_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
 use klamm_protocol::messages::{
@@ -29,6 +30,28 @@ pub fn metadata(names: Option<impl IntoIterator<Item = impl AsRef<str>>>, create
     MetadataRequest {
         topics: names.map(|names| names.into_iter().map(|name| topic(name.as_ref())).collect()),
         allow_auto_topic_creation: creates_topics,
+        ..Default::default()
+    }
+}
+
+/// Requests offsets in one topic, including those of uncommitted transactions.
+pub fn list_offsets(replica_id: i32, topic: &str, partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest {
+    ListOffsetsRequest {
+        replica_id,
+        topics: vec![ListOffsetsTopic {
+            name: topic.to_owned(),
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+/// Returns a partition of a ListOffsets request, without a leader epoch to check.
+pub fn offset_query(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
+    ListOffsetsPartition {
+        partition_index,
+        timestamp,
         ..Default::default()
     }
 }

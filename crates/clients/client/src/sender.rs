@@ -172,10 +172,7 @@ impl Sender {
             },
         };
         if partition < 0 || partition as usize >= leaders.len() {
-            return Err(ClientError::Code {
-                code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                message: None,
-            });
+            return Err(ClientError::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         }
         Ok(TopicPartition::new(topic, partition))
     }
@@ -510,10 +507,7 @@ impl Sender {
             .flat_map(|topic| &topic.partition_responses)
             .find(|partition| partition.index == tp.partition.0);
         let Some(partition) = partition else {
-            return Err(ClientError::Code {
-                code: ErrorCode::UNKNOWN_SERVER_ERROR,
-                message: None,
-            });
+            return Err(ClientError::from_code(ErrorCode::UNKNOWN_SERVER_ERROR));
         };
         let code = ErrorCode(partition.error_code);
         // DUPLICATE_SEQUENCE_NUMBER counts as success: an earlier attempt was written and its response was lost.

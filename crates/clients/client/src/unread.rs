@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use klamm_protocol::Request;
 use klamm_protocol::messages::fetch_request::FetchRequest;
 use klamm_protocol::messages::fetch_response::{FetchResponse, PartitionData};
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use klamm_protocol::messages::list_offsets_request::{ListOffsetsRequest, ListOffsetsTopic};
 use klamm_records::{Batch, Batches, DecompressionLimits, TimestampType};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use crate::fetch::{fetch_partition, fetch_topic, fetched_bytes};
 use crate::leader_cache::LeaderCache;
 use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
-use crate::{Client, ClientError, IsolationLevel, Target};
+use crate::{Client, ClientError, IsolationLevel, Target, requests};
 
 /// A client that can send requests to any broker of a cluster.
 pub trait BrokerSender: Sync {
@@ -385,11 +385,7 @@ pub async fn list_at_leader<B: BrokerSender>(
         name: partitions[0].topic.to_string(),
         partitions: partitions
             .iter()
-            .map(|partition| ListOffsetsPartition {
-                partition_index: partition.partition.0,
-                timestamp,
-                ..ListOffsetsPartition::default()
-            })
+            .map(|partition| requests::offset_query(partition.partition.0, timestamp))
             .collect(),
         ..ListOffsetsTopic::default()
     });

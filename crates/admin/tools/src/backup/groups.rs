@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Admin, ClientError, EARLIEST_TIMESTAMP, Target};
+use klamm_client::{Admin, ClientError, EARLIEST_TIMESTAMP, Target, requests};
 use klamm_protocol::messages::list_groups_response::ListedGroup;
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use klamm_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest, ListOffsetsRequest};
+use klamm_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use klamm_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
 use klamm_types::ErrorCode;
 
 use crate::java;
@@ -76,15 +76,7 @@ async fn list_on(admin: &Admin, coordinators: &Coordinators) -> Result<Vec<Liste
 }
 
 async fn confirm_leadership(admin: &Admin, node: i32, partitions: &[ListOffsetsPartition]) -> Result<(), ClientError> {
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: OFFSETS_TOPIC.to_owned(),
-            partitions: partitions.to_vec(),
-            ..ListOffsetsTopic::default()
-        }],
-        ..ListOffsetsRequest::default()
-    };
+    let request = requests::list_offsets(-1, OFFSETS_TOPIC, partitions.to_vec());
     let response = admin.client.send_once(Target::Node(node), &request).await?;
     let message = format!("broker {node} does not confirm that it coordinates its groups");
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use klamm_client::{Client, EARLIEST_TIMESTAMP, IsolationLevel, Target};
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use klamm_client::{Client, EARLIEST_TIMESTAMP, IsolationLevel, Target, requests};
 use klamm_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -81,19 +80,8 @@ pub(super) async fn check_logs(
 async fn highest_log_start(client: &Client, name: &TopicPartition, log: &LeaderLog) -> Offset {
     /// The replica ID to which followers also respond.
     const DEBUGGING_REPLICA_ID: i32 = -2;
-    let request = ListOffsetsRequest {
-        replica_id: DEBUGGING_REPLICA_ID,
-        topics: vec![ListOffsetsTopic {
-            name: name.topic.to_string(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: name.partition.0,
-                timestamp: EARLIEST_TIMESTAMP,
-                ..ListOffsetsPartition::default()
-            }],
-            ..ListOffsetsTopic::default()
-        }],
-        ..ListOffsetsRequest::default()
-    };
+    let query = requests::offset_query(name.partition.0, EARLIEST_TIMESTAMP);
+    let request = requests::list_offsets(DEBUGGING_REPLICA_ID, &name.topic, vec![query]);
     let mut highest = Offset::ZERO;
     for replica in &log.isr {
         let response = client.send_once(Target::Node(*replica), &request).await;

@@ -14,11 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use klamm_client::{Admin, Client, ClientError, Target, create_topics_request, new_topic, resource_type};
+use klamm_client::{Admin, Client, ClientError, Target, create_topics_request, new_topic, requests, resource_type};
 use klamm_config::keys::topic as keys;
 use klamm_io::time;
 use klamm_protocol::messages::CreateTopicsResponse;
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
 use klamm_types::{ErrorCode, Offset, PartitionId, Timestamp, TopicIdPartition, TopicName, Uuid};
 
@@ -345,19 +344,8 @@ async fn wait_for_replicas(client: &Client, attempt: &Attempt, restored: &[Resto
 
 async fn lagging_replica(client: &Client, attempt: &Attempt, restored: &RestoredPartition) -> Result<Option<i32>> {
     let partition_index = restored.partition.0;
-    let request = ListOffsetsRequest {
-        replica_id: ANY_REPLICA,
-        topics: vec![ListOffsetsTopic {
-            name: attempt.intent.target_name.to_string(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index,
-                timestamp: klamm_client::LATEST_TIMESTAMP,
-                ..ListOffsetsPartition::default()
-            }],
-            ..ListOffsetsTopic::default()
-        }],
-        ..ListOffsetsRequest::default()
-    };
+    let query = requests::offset_query(partition_index, klamm_client::LATEST_TIMESTAMP);
+    let request = requests::list_offsets(ANY_REPLICA, &attempt.intent.target_name, vec![query]);
     let partitions = describe(client, attempt).await?.partitions.into_iter();
     for broker in partitions
         .filter(|one| one.partition_index == partition_index)

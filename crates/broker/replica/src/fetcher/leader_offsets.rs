@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use klamm_client::Connection;
+use klamm_client::{Connection, requests};
 use klamm_log::RemoteState;
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use klamm_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use klamm_types::{LeaderEpoch, NodeId, Offset};
 
 use crate::epoch_query::EpochQuery;
@@ -101,20 +101,11 @@ impl LeaderOffsets<'_> {
 
     async fn list(&self, timestamp: i64) -> Option<(Offset, LeaderEpoch)> {
         let name = self.partition.name();
-        let request = ListOffsetsRequest {
-            replica_id: self.node_id.0,
-            topics: vec![ListOffsetsTopic {
-                name: name.topic.to_string(),
-                partitions: vec![ListOffsetsPartition {
-                    partition_index: name.partition.0,
-                    current_leader_epoch: self.leader_epoch.0,
-                    timestamp,
-                    ..ListOffsetsPartition::default()
-                }],
-                ..ListOffsetsTopic::default()
-            }],
-            ..ListOffsetsRequest::default()
+        let query = ListOffsetsPartition {
+            current_leader_epoch: self.leader_epoch.0,
+            ..requests::offset_query(name.partition.0, timestamp)
         };
+        let request = requests::list_offsets(self.node_id.0, &name.topic, vec![query]);
         let response = self.connection?.send(&request).await.ok()?;
         let response = response.topics.first()?.partitions.first()?;
         let found = (Offset(response.offset), LeaderEpoch(response.leader_epoch));

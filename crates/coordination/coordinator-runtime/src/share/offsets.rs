@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use klamm_client::requests;
 use klamm_lifecycle::BrokerChannels;
-use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use klamm_protocol::messages::list_offsets_request::{ListOffsetsRequest, ListOffsetsTopic};
 use klamm_quorum::MetadataCache;
 use klamm_replica::{Isolation, OffsetQuery, ReplicaManager};
 use klamm_share::{ShareCall, SharePartitionKey, ShareResponse, ShareState};
@@ -172,11 +173,9 @@ impl ShareOffsets {
             .chunk_by(|a, b| a.topic_id == b.topic_id)
             .filter_map(|partitions| {
                 let topic = published.image.topics.get(partitions.first()?.topic_id)?;
-                let partitions = partitions.iter().map(|partition| ListOffsetsPartition {
-                    partition_index: partition.partition.0,
-                    timestamp,
-                    ..Default::default()
-                });
+                let partitions = partitions
+                    .iter()
+                    .map(|partition| requests::offset_query(partition.partition.0, timestamp));
                 Some(ListOffsetsTopic {
                     name: topic.name.to_string(),
                     partitions: partitions.collect(),
