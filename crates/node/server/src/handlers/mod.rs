@@ -47,6 +47,7 @@ pub(crate) mod fetch;
 pub(crate) mod fetch_metadata_log;
 pub(crate) mod find_coordinator;
 pub(crate) mod get_telemetry_subscriptions;
+mod group_describe;
 pub(crate) mod heartbeat;
 pub(crate) mod init_producer_id;
 pub(crate) mod join_group;

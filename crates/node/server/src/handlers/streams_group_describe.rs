@@ -2,57 +2,25 @@
 //!
 //! Version 1 adds the assignor and the topology description.
 
-use klamm_coordinator::{GroupCall, GroupResponse};
-use klamm_protocol::ErrorResponder;
+use klamm_coordinator::GroupCall;
 use klamm_protocol::messages::StreamsGroupDescribeRequest;
 use klamm_protocol::messages::streams_group_describe_response::{
     DescribedGroup, StreamsGroupDescribeResponse, TopologyDescription,
 };
 use klamm_types::ErrorCode;
 
-use crate::authorization::{Access, Operation, Resource, authorized_operations};
-use crate::request::EntryBudget;
+use crate::authorization::{Access, Operation, Resource};
+use crate::handlers::group_describe::describe_groups;
 use crate::session::Session;
 
 pub(crate) fn handle(
     session: &Session<'_>,
     mut request: StreamsGroupDescribeRequest,
 ) -> impl Future<Output = StreamsGroupDescribeResponse> + use<> {
-    let (mut response, mut pending) = (StreamsGroupDescribeResponse::default(), Vec::new());
-    if session.serves_streams_groups() {
-        let (invalid, valid): (Vec<_>, Vec<_>) = request.group_ids.drain(..).partition(String::is_empty);
-        let invalid = invalid.into_iter().map(|group_id| DescribedGroup {
-            group_id,
-            error_code: ErrorCode::INVALID_GROUP_ID.0,
-            ..Default::default()
-        });
-        response.groups = invalid.collect();
-        let with_description = request.include_topology_description;
-        let call = |ids| GroupCall::StreamsGroupDescribe { ids, with_description };
-        pending = session.call_groups(valid, Operation::Describe, call);
-    } else {
-        response = request.error_response(session.call.version, ErrorCode::UNSUPPORTED_VERSION);
-    }
-    let access = session.call.access();
-    async move {
-        for pending in pending {
-            if let GroupResponse::StreamsGroupDescribe(groups) = pending.response().await {
-                response.groups.extend(groups);
-            }
-        }
-        let mut budget = EntryBudget::default();
-        for group in &mut response.groups {
-            budget.spend(1 + group.members.len()).await;
-            if !access.is_unrestricted() {
-                hide_topics(&access, group);
-            }
-            if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations =
-                    authorized_operations::for_resource(&access, Resource::Group(&group.group_id));
-            }
-        }
-        response
-    }
+    let is_served = session.serves_streams_groups();
+    let with_description = request.include_topology_description;
+    let call = |ids| GroupCall::StreamsGroupDescribe { ids, with_description };
+    describe_groups!(session, request, is_served, call, StreamsGroupDescribe => StreamsGroupDescribeResponse)
 }
 
 /// Replaces a group's description with an error if the group uses a topic that the client may not describe.
