@@ -9,4 +9,4 @@ mod undo_log;
 
 pub use contract::{Machine, Outcome, OutcomeOf};
 pub use timeline::{TimelineMap, TimelineValue};
-pub use undo_log::UndoLog;
+pub use undo_log::{UndoLog, replace_entry};

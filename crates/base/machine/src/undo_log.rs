@@ -4,7 +4,7 @@
 //! in one queue, to which each replayed record adds its inverse changes. The cost of commit and rollback is therefore
 //! proportional to the number of changes, not to the number of maps.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use klamm_types::Offset;
 
@@ -60,6 +60,14 @@ impl<C> UndoLog<C> {
 
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
+    }
+}
+
+/// Sets the entry of `key`, or removes it if `value` is `None`. Returns the previous value, which undoes the change.
+pub fn replace_entry<K: Ord + Clone, V>(map: &mut BTreeMap<K, V>, key: &K, value: Option<V>) -> Option<V> {
+    match value {
+        Some(value) => map.insert(key.clone(), value),
+        None => map.remove(key),
     }
 }
 

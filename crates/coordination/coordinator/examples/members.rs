@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use klamm_builders::metadata_records;
+use klamm_builders::{metadata_records, requests};
 use klamm_config::{NodeConfig, Properties};
 use klamm_coordinator::{
     GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupRequest, GroupResponse, RequestContext,
@@ -147,13 +147,10 @@ impl Shard {
         };
         let owned = if client.owned.is_empty() { vec![] } else { vec![owned] };
         let request = ConsumerGroupHeartbeatRequest {
-            group_id: "group".to_owned(),
-            member_id: client.id.clone(),
-            member_epoch: client.epoch,
             rebalance_timeout_ms: if is_joining { 60_000 } else { -1 },
             subscribed_topic_names: is_joining.then(|| vec!["foo".to_owned()]),
             topic_partitions: client.must_send_partitions.then_some(owned),
-            ..Default::default()
+            ..requests::consumer_heartbeat("group", &client.id, client.epoch)
         };
         let GroupResponse::ConsumerGroupHeartbeat(response) =
             self.decide(GroupCall::ConsumerGroupHeartbeat(request.into()))

@@ -100,6 +100,16 @@ group_records! {
 }
 
 impl GroupRecord {
+    /// Builds the record of a committed offset, or its tombstone if `value` is `None`.
+    pub fn offset_commit(group: &str, topic: &str, partition: i32, value: Option<OffsetCommitValue>) -> Self {
+        let key = OffsetCommitKey {
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            partition,
+        };
+        Self::OffsetCommit { key, value }
+    }
+
     /// Returns the encoded key and value. The value is `None` for a tombstone.
     pub fn encode(&self) -> Result<(Vec<u8>, Option<Vec<u8>>), EncodeError> {
         let (mut key, mut value) = (Encoder::new(), Encoder::new());

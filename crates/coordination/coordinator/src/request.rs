@@ -192,6 +192,19 @@ pub struct MetadataChange {
     pub config: Option<Arc<NodeConfig>>,
 }
 
+impl MetadataChange {
+    /// Creates a change that lists no topics and keeps the configuration.
+    pub fn new(image: Arc<MetadataImage>, version: i64) -> Self {
+        Self {
+            image,
+            version,
+            changed_topics: Vec::new(),
+            deleted_topics: Vec::new(),
+            config: None,
+        }
+    }
+}
+
 /// The response to a [`GroupCall`]. A response variant is named after its call variant, and large variants are boxed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {

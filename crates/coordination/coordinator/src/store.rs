@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use klamm_machine::UndoLog;
+use klamm_machine::{UndoLog, replace_entry};
 use klamm_protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, LegacyOffsetCommitValue, OffsetCommitKey,
     OffsetCommitValue,
@@ -236,10 +236,7 @@ impl GroupStore {
 
     /// Inserts or replaces a group, or removes it if `group` is `None`.
     pub(crate) fn put(&mut self, offset: Offset, id: Arc<str>, group: Option<Group>) {
-        let before = match group {
-            Some(group) => self.groups.insert(id.clone(), group),
-            None => self.groups.remove(&id),
-        };
+        let before = replace_entry(&mut self.groups, &id, group);
         self.undo.push(offset, Undo::Group { id, before });
     }
 

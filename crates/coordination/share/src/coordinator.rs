@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use klamm_machine::{Machine, Outcome, UndoLog};
+use klamm_machine::{Machine, Outcome, UndoLog, replace_entry};
 use klamm_metadata::MetadataImage;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 
@@ -248,10 +248,7 @@ impl ShareCoordinator {
     }
 
     fn put(&mut self, offset: Offset, key: SharePartitionKey, next: Option<Entry>) {
-        let before = match next {
-            Some(next) => self.entries.insert(key.clone(), next),
-            None => self.entries.remove(&key),
-        };
+        let before = replace_entry(&mut self.entries, &key, next);
         self.undo.push(offset, (key, before));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use klamm_machine::{Machine, Outcome, UndoLog};
+use klamm_machine::{Machine, Outcome, UndoLog, replace_entry};
 use klamm_types::{ErrorCode, Offset, Timestamp};
 
 use crate::leadership_check::needs_leadership_check;
@@ -272,10 +272,7 @@ impl TransactionCoordinator {
     /// Sets or removes the state of a transactional ID, and returns the previous state.
     fn put(&mut self, id: Arc<str>, transaction: Option<Arc<Transaction>>) -> Option<Arc<Transaction>> {
         let next = transaction.as_ref().and_then(|transaction| self.deadline(transaction));
-        let before = match transaction {
-            Some(transaction) => self.transactions.insert(id.clone(), transaction),
-            None => self.transactions.remove(&id),
-        };
+        let before = replace_entry(&mut self.transactions, &id, transaction);
         if let Some(at) = before.as_ref().and_then(|before| self.deadline(before)) {
             self.deadlines.remove(&(at, id.clone()));
         }

@@ -292,13 +292,7 @@ mod tests {
         for (version, expected) in [(MetadataVersion::MINIMUM, true), (MetadataVersion::V3_5_IV2, false)] {
             let mut image = MetadataImage::default();
             image.features.metadata_version = Some(version);
-            let update = MetadataChange {
-                image: Arc::new(image),
-                version: 0,
-                changed_topics: Vec::new(),
-                deleted_topics: Vec::new(),
-                config: None,
-            };
+            let update = MetadataChange::new(Arc::new(image), 0);
             assert_eq!(GroupCoordinator::rollback_warning(&update).is_some(), expected);
         }
     }

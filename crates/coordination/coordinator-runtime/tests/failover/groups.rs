@@ -15,13 +15,7 @@ use super::{assert_not_coordinator, assert_timed_out};
 
 async fn start(simulation: &Simulation) -> Broker<GroupCoordinator> {
     let config = GroupCoordinatorConfig::new(node_config());
-    let update = |image| MetadataChange {
-        image,
-        version: 1,
-        changed_topics: Vec::new(),
-        deleted_topics: Vec::new(),
-        config: None,
-    };
+    let update = |image| MetadataChange::new(image, 1);
     Broker::start(simulation, move || GroupCoordinator::new(config.clone()), update).await
 }
 

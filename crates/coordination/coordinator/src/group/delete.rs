@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use klamm_protocol::messages::GroupMetadataKey;
 use klamm_protocol::messages::delete_groups_response::DeletableGroupResult;
-use klamm_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 use klamm_types::ErrorCode;
 
 use crate::decision::DecisionContext;
@@ -105,12 +105,5 @@ fn delete_group_offsets(id: &str, offsets: &OffsetStore, records: &mut Vec<Group
 
 /// Returns the tombstone that removes a committed offset.
 pub(crate) fn offset_tombstone(group: &str, topic: &str, partition: i32) -> GroupRecord {
-    GroupRecord::OffsetCommit {
-        key: OffsetCommitKey {
-            group: group.to_owned(),
-            topic: topic.to_owned(),
-            partition,
-        },
-        value: None,
-    }
+    GroupRecord::offset_commit(group, topic, partition, None)
 }

@@ -5,6 +5,7 @@
 //! request handler looks it up by name. TxnOffsetCommit, versions 0 to 5: from version 3 the request identifies the member.
 
 use klamm_metadata::{MetadataImage, MetadataVersion};
+use klamm_protocol::messages::OffsetCommitValue;
 use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition};
 use klamm_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -13,7 +14,6 @@ use klamm_protocol::messages::txn_offset_commit_request::{TxnOffsetCommitRequest
 use klamm_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use klamm_protocol::messages::{OffsetCommitKey, OffsetCommitValue};
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 
 use crate::decision::DecisionContext;
@@ -265,14 +265,7 @@ impl ClassicGroup {
 }
 
 fn record(group: &str, topic: &str, partition: i32, value: OffsetCommitValue) -> GroupRecord {
-    GroupRecord::OffsetCommit {
-        key: OffsetCommitKey {
-            group: group.to_owned(),
-            topic: topic.to_owned(),
-            partition,
-        },
-        value: Some(value),
-    }
+    GroupRecord::offset_commit(group, topic, partition, Some(value))
 }
 
 fn value(

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use klamm_builders::requests;
 use klamm_coordinator::{GroupCall, GroupRecord, ShareStateOutcome};
 use klamm_protocol::messages::streams_group_heartbeat_request::{
     KeyValue, StreamsGroupHeartbeatRequest, Subtopology, TopicInfo, Topology,
@@ -26,14 +27,11 @@ fn consumer_group_records_and_metadata_hashes_match_kafka() {
         script.now = Timestamp(assigned_at);
         script.create_topic(topic, Uuid::from_str(topic_id).unwrap(), 4);
         let request = ConsumerGroupHeartbeatRequest {
-            group_id: group.to_owned(),
-            member_id: member.to_owned(),
-            member_epoch: 0,
             rebalance_timeout_ms: 60_000,
             subscribed_topic_names: Some(vec![topic.to_owned()]),
             server_assignor: Some("uniform".to_owned()),
             topic_partitions: Some(vec![]),
-            ..Default::default()
+            ..requests::consumer_heartbeat(group, member, 0)
         };
         let leave = ConsumerGroupHeartbeatRequest {
             member_epoch: -1,

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_builders::requests;
 use klamm_coordinator::{
     Completion, GroupCall, GroupCoordinator, GroupRecord, GroupRequest, GroupResponse, RequestContext, Token,
 };
 use klamm_machine::Machine;
-use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use klamm_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
+use klamm_protocol::messages::join_group_request::JoinGroupRequest;
 use klamm_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use klamm_protocol::messages::{HeartbeatRequest, JoinGroupResponse};
 use klamm_types::{ErrorCode, Offset, Timestamp};
@@ -160,10 +160,7 @@ impl Simulation {
             member_id: client.member_id.clone(),
             group_instance_id: instance_id(index, client),
             protocol_type: "consumer".to_owned(),
-            protocols: vec![JoinGroupRequestProtocol {
-                name: "range".to_owned(),
-                ..Default::default()
-            }],
+            protocols: vec![requests::group_protocol("range", Vec::new())],
             ..Default::default()
         }))
     }
@@ -187,15 +184,11 @@ impl Simulation {
 
     fn leave(&self, index: usize) -> GroupCall {
         let client = &self.clients[index];
-        GroupCall::LeaveGroup(Box::new(LeaveGroupRequest {
-            group_id: GROUP.to_owned(),
-            members: vec![MemberIdentity {
-                member_id: client.member_id.clone(),
-                group_instance_id: instance_id(index, client),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }))
+        GroupCall::LeaveGroup(Box::new(requests::leave_group(
+            GROUP,
+            client.member_id.clone(),
+            instance_id(index, client),
+        )))
     }
 
     fn wait(&mut self, ms: i64) {

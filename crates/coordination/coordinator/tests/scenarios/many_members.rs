@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use klamm_builders::metadata_records;
+use klamm_builders::{metadata_records, requests};
 use klamm_coordinator::{GroupCall, GroupCoordinator, GroupRequest, GroupResponse, RequestContext, Token};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
@@ -78,17 +78,7 @@ impl Harness {
     fn join(&mut self, api_version: i16) -> [usize; 3] {
         let mut counts = [0; 3];
         for number in 1..=MEMBERS {
-            let call = GroupCall::JoinGroup(Box::new(JoinGroupRequest {
-                group_id: "g".to_owned(),
-                session_timeout_ms: 10_000,
-                rebalance_timeout_ms: 60_000,
-                protocol_type: "consumer".to_owned(),
-                protocols: vec![JoinGroupRequestProtocol {
-                    name: "range".to_owned(),
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }));
+            let call = join_call(vec![requests::group_protocol("range", Vec::new())]);
             let at = match self.submit(START, number, api_version, call) {
                 GroupResponse::Parked => 0,
                 GroupResponse::JoinGroup(joined) => match ErrorCode(joined.error_code) {
@@ -104,6 +94,17 @@ impl Harness {
     }
 }
 
+fn join_call(protocols: Vec<JoinGroupRequestProtocol>) -> GroupCall {
+    GroupCall::JoinGroup(Box::new(JoinGroupRequest {
+        group_id: "g".to_owned(),
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".to_owned(),
+        protocols,
+        ..Default::default()
+    }))
+}
+
 #[test]
 fn a_classic_group_rejects_members_beyond_its_maximum_size() {
     let mut harness = Harness::new("group.max.size=100");
@@ -113,18 +114,8 @@ fn a_classic_group_rejects_members_beyond_its_maximum_size() {
 /// Comparing each protocol with all other protocols would take quadratic time and block every group for minutes.
 #[test]
 fn a_member_may_support_very_many_protocols() {
-    let protocols = (0..5 * MEMBERS).map(|number| JoinGroupRequestProtocol {
-        name: format!("p{number}"),
-        ..Default::default()
-    });
-    let call = GroupCall::JoinGroup(Box::new(JoinGroupRequest {
-        group_id: "g".to_owned(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 60_000,
-        protocol_type: "consumer".to_owned(),
-        protocols: protocols.collect(),
-        ..Default::default()
-    }));
+    let protocols = (0..5 * MEMBERS).map(|number| requests::group_protocol(&format!("p{number}"), Vec::new()));
+    let call = join_call(protocols.collect());
     assert!(matches!(
         Harness::new("").submit(START, 1, 3, call),
         GroupResponse::Parked
@@ -150,12 +141,10 @@ fn a_consumer_group_rejects_members_beyond_its_maximum_size() {
     let mut rejected = 0;
     for number in 1..=MEMBERS {
         let call = GroupCall::ConsumerGroupHeartbeat(Box::new(ConsumerGroupHeartbeatRequest {
-            group_id: "g".to_owned(),
-            member_id: format!("m{number}"),
             rebalance_timeout_ms: 60_000,
             subscribed_topic_names: Some(vec!["t".to_owned()]),
             topic_partitions: Some(Vec::new()),
-            ..Default::default()
+            ..requests::consumer_heartbeat("g", &format!("m{number}"), 0)
         }));
         match harness.submit(START, number, 1, call) {
             GroupResponse::ConsumerGroupHeartbeat(response) => match ErrorCode(response.error_code) {
@@ -194,13 +183,10 @@ impl Consumer {
     fn heartbeat(&mut self, number: u64) -> ConsumerGroupHeartbeatRequest {
         let is_joining = self.epoch == 0;
         ConsumerGroupHeartbeatRequest {
-            group_id: "g".to_owned(),
-            member_id: format!("m{number}"),
-            member_epoch: self.epoch,
             rebalance_timeout_ms: if is_joining { 60_000 } else { -1 },
             subscribed_topic_names: is_joining.then(|| vec!["t".to_owned()]),
             topic_partitions: self.assigned.take().or(is_joining.then(Vec::new)),
-            ..Default::default()
+            ..requests::consumer_heartbeat("g", &format!("m{number}"), self.epoch)
         }
     }
 

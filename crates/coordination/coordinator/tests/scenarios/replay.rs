@@ -10,8 +10,8 @@ use klamm_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use klamm_protocol::messages::{
-    GroupMetadataKey, GroupMetadataValue, ListGroupsRequest, OffsetCommitKey, OffsetCommitValue,
-    ShareGroupMemberMetadataKey, ShareGroupMetadataKey, StreamsGroupMetadataKey, StreamsGroupMetadataValue,
+    GroupMetadataKey, GroupMetadataValue, ListGroupsRequest, OffsetCommitValue, ShareGroupMemberMetadataKey,
+    ShareGroupMetadataKey, StreamsGroupMetadataKey, StreamsGroupMetadataValue,
 };
 use klamm_types::{Offset, ProducerId, Timestamp, Uuid};
 use proptest::prelude::*;
@@ -48,16 +48,12 @@ fn any_log_entry() -> impl Strategy<Value = LogEntry> {
 
 fn any_offset() -> impl Strategy<Value = GroupRecord> {
     let value = prop_oneof![1 => Just(None), 3 => (0..100_i64).prop_map(Some)];
-    (0..GROUPS, "[tu]", 0..2_i32, value).prop_map(|(group, topic, partition, offset)| GroupRecord::OffsetCommit {
-        key: OffsetCommitKey {
-            group: group_id(group),
-            topic,
-            partition,
-        },
-        value: offset.map(|offset| OffsetCommitValue {
+    (0..GROUPS, "[tu]", 0..2_i32, value).prop_map(|(group, topic, partition, offset)| {
+        let value = offset.map(|offset| OffsetCommitValue {
             offset,
             ..Default::default()
-        }),
+        });
+        GroupRecord::offset_commit(&group_id(group), &topic, partition, value)
     })
 }
 
@@ -197,14 +193,8 @@ fn many_expired_offsets_are_deleted_incrementally() {
     let mut next_offset = Offset(0);
     for group in 0..50 {
         for partition in 0..100 {
-            let record = GroupRecord::OffsetCommit {
-                key: OffsetCommitKey {
-                    group: group_id(group),
-                    topic: "t".to_owned(),
-                    partition,
-                },
-                value: Some(OffsetCommitValue::default()),
-            };
+            let record =
+                GroupRecord::offset_commit(&group_id(group), "t", partition, Some(OffsetCommitValue::default()));
             coordinator.replay(next_offset, &record);
             next_offset += 1;
         }
@@ -234,14 +224,7 @@ fn the_removal_of_the_offsets_of_a_deleted_topic_is_retried_after_a_rollback() {
         coordinator.decide(now, GroupRequest { context, call }).records
     };
     submit(&mut coordinator, activation());
-    let committed = GroupRecord::OffsetCommit {
-        key: OffsetCommitKey {
-            group: "g".to_owned(),
-            topic: "t".to_owned(),
-            partition: 0,
-        },
-        value: Some(OffsetCommitValue::default()),
-    };
+    let committed = GroupRecord::offset_commit("g", "t", 0, Some(OffsetCommitValue::default()));
     coordinator.replay(Offset(0), &committed);
     coordinator.commit(Offset(1));
     submit(&mut coordinator, topic_deletion("t"));

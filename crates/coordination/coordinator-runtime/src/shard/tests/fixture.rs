@@ -12,7 +12,6 @@ use klamm_lifecycle::BrokerSession;
 use klamm_log::{AppendOrigin, LogDir, VerificationGuard};
 use klamm_metadata::{METADATA_VERSION, MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::partition_record::PartitionRecord;
 use klamm_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use klamm_records::{BatchHeader, Batches, Compression};
@@ -226,13 +225,8 @@ fn start(host: &SimHost, outbox: Arc<RecordingOutbox>, session: BrokerSession) -
 }
 
 pub(super) fn election(leader: NodeId, isr: &[NodeId]) -> MetadataRecord {
-    MetadataRecord::PartitionChange(PartitionChangeRecord {
-        partition_id: 0,
-        topic_id: TOPIC_ID,
-        leader: leader.0,
-        isr: Some(isr.iter().map(|node| node.0).collect()),
-        ..Default::default()
-    })
+    let isr: Vec<i32> = isr.iter().map(|node| node.0).collect();
+    metadata_records::leader_and_isr(TOPIC_ID, 0, leader.0, &isr)
 }
 
 /// Returns the metadata records of a topic with one partition. The first replica is the leader, and all replicas are in

@@ -13,12 +13,13 @@ use std::path::Path;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use klamm_builders::batches;
 use klamm_io::sim::{self, DiskOp, Fault, FaultKind};
 use klamm_io::time;
 use klamm_records::control::EndTransactionMarker;
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_replica::PartitionError;
-use klamm_types::{PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{PartitionId, ProducerEpoch, ProducerId, Timestamp};
 
 use self::fixture::{Fixture, NODE, OTHER, election, topic};
 use self::sum_machine::{Call, Response, SumMachine};
@@ -513,13 +514,7 @@ fn loading_applies_only_committed_transactions() {
     sim::run(12, |simulation| async move {
         let mut fixture = Fixture::with_leader(&simulation).await;
         let records = |producer_id: i64, name: &str| {
-            let mut builder = BatchBuilder::new(BatchSpec {
-                producer_id: ProducerId(producer_id),
-                producer_epoch: ProducerEpoch(0),
-                base_sequence: Sequence(0),
-                is_transactional: true,
-                ..Default::default()
-            });
+            let mut builder = BatchBuilder::new(batches::transactional(producer_id, 0, 0));
             builder.push(Timestamp(1), Some(name.as_bytes()), Some(b"5"));
             builder.push(Timestamp(1), Some(b"?unknown"), Some(b"x"));
             builder.build()

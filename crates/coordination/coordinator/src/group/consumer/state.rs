@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use klamm_machine::replace_entry;
 use klamm_types::{Offset, Uuid};
 
 use super::member::{Member, MemberMetadata};
@@ -108,25 +109,16 @@ impl ConsumerGroup {
     pub(crate) fn apply(&mut self, change: Change) -> Change {
         match change {
             Change::Member { id, member } => {
-                let before = match &member {
-                    Some(member) => self.members.insert(id.clone(), member.clone()),
-                    None => self.members.remove(&id),
-                };
+                let before = replace_entry(&mut self.members, &id, member.clone());
                 self.counts.replace(before.as_deref(), member.as_deref());
                 Change::Member { id, member: before }
             }
             Change::Target { id, target } => {
-                let before = match target {
-                    Some(target) => self.targets.insert(id.clone(), target),
-                    None => self.targets.remove(&id),
-                };
+                let before = replace_entry(&mut self.targets, &id, target);
                 Change::Target { id, target: before }
             }
             Change::Regex { regex, resolved } => {
-                let before = match &resolved {
-                    Some(resolved) => self.regexes.insert(regex.clone(), resolved.clone()),
-                    None => self.regexes.remove(&regex),
-                };
+                let before = replace_entry(&mut self.regexes, &regex, resolved.clone());
                 if let Some(before) = &before {
                     self.counts.subscriptions.remove_resolved(&before.topics);
                 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use klamm_machine::replace_entry;
 use klamm_metadata::MetadataImage;
 use klamm_types::TopicIdPartition;
 
@@ -39,10 +40,7 @@ impl ShareGroup {
     pub(crate) fn apply(&mut self, change: Change) -> Change {
         match change {
             Change::Member { id, member } => {
-                let before = match &member {
-                    Some(member) => self.members.insert(id.clone(), member.clone()),
-                    None => self.members.remove(&id),
-                };
+                let before = replace_entry(&mut self.members, &id, member.clone());
                 if let Some(before) = &before {
                     self.subscriptions.remove(&*before.metadata);
                 }
@@ -55,10 +53,7 @@ impl ShareGroup {
                 for (topic_id, partition) in target.iter().flat_map(Assignment::iter) {
                     *self.assignee_counts.entry(key(topic_id, partition)).or_default() += 1;
                 }
-                let before = match target {
-                    Some(target) => self.targets.insert(id.clone(), target),
-                    None => self.targets.remove(&id),
-                };
+                let before = replace_entry(&mut self.targets, &id, target);
                 for (topic_id, partition) in before.iter().flat_map(Assignment::iter) {
                     decrement(&mut self.assignee_counts, &key(topic_id, partition));
                 }

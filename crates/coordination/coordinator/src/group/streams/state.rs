@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use klamm_machine::replace_entry;
 use klamm_protocol::messages::StreamsGroupMetadataValue;
 
 use super::member::Member;
@@ -113,18 +114,12 @@ impl StreamsGroup {
     pub(crate) fn apply(&mut self, change: Change) -> Change {
         match change {
             Change::Member { id, member } => {
-                let before = match &member {
-                    Some(member) => self.members.insert(id.clone(), member.clone()),
-                    None => self.members.remove(&id),
-                };
+                let before = replace_entry(&mut self.members, &id, member.clone());
                 self.counts.replace(before.as_deref(), member.as_deref());
                 Change::Member { id, member: before }
             }
             Change::Target { id, target } => {
-                let before = match target {
-                    Some(target) => self.targets.insert(id.clone(), target),
-                    None => self.targets.remove(&id),
-                };
+                let before = replace_entry(&mut self.targets, &id, target);
                 Change::Target { id, target: before }
             }
             Change::Epochs(epochs) => Change::Epochs(std::mem::replace(&mut self.epochs, epochs)),

@@ -59,13 +59,7 @@ pub(crate) fn check_on(log: Vec<LogEntry>, scenario: &str) {
 pub(crate) fn record_versions(version: MetadataVersion, commands: &[&str]) -> Vec<(u8, u8)> {
     let (mut script, mut image) = (Script::new(""), MetadataImage::default());
     image.features.metadata_version = Some(version);
-    let change = MetadataChange {
-        image: Arc::new(image),
-        version: 1,
-        changed_topics: vec![],
-        deleted_topics: vec![],
-        config: None,
-    };
+    let change = MetadataChange::new(Arc::new(image), 1);
     script.submit(0, "", GroupCall::MetadataChanged(change.into()));
     for command in commands {
         script.run(command);
@@ -293,11 +287,8 @@ pub(crate) fn activation() -> GroupCall {
 
 pub(crate) fn topic_deletion(name: &str) -> GroupCall {
     let change = MetadataChange {
-        image: Arc::default(),
-        version: 1,
-        changed_topics: vec![],
         deleted_topics: vec![(name.to_owned(), klamm_types::Uuid::ZERO)],
-        config: None,
+        ..MetadataChange::new(Arc::default(), 1)
     };
     GroupCall::MetadataChanged(change.into())
 }
