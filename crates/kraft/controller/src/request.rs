@@ -28,6 +28,16 @@ pub struct ControllerRequest {
     pub call: ControllerCall,
 }
 
+impl ControllerRequest {
+    /// Creates a request with the default context for an API version.
+    pub fn new(version: i16, call: impl Into<ControllerCall>) -> Self {
+        Self {
+            context: RequestContext::new(version),
+            call: call.into(),
+        }
+    }
+}
+
 /// The inputs to a decision other than the request and the state.
 #[derive(Clone, Debug)]
 pub struct RequestContext {

@@ -259,29 +259,8 @@ fn replicas_in_a_failed_directory_leave_the_isr() {
     cluster.request(request);
     cluster.heartbeat(2);
     cluster.create("t", 2, 2);
-    let assign = |cluster: &mut Cluster, partition: i32, to: Uuid| {
-        use klamm_protocol::messages::assign_replicas_to_dirs_request as dirs;
-        let partitions = vec![dirs::PartitionData {
-            partition_index: partition,
-            ..Default::default()
-        }];
-        let topics = vec![dirs::TopicData {
-            topic_id: cluster.image().topics.id("t").unwrap(),
-            partitions,
-            ..Default::default()
-        }];
-        let directories = vec![dirs::DirectoryData {
-            id: to,
-            topics,
-            ..Default::default()
-        }];
-        cluster.request(dirs::AssignReplicasToDirsRequest {
-            broker_id: 2,
-            broker_epoch: cluster.epoch(2).0,
-            directories,
-            ..Default::default()
-        })
-    };
+    let assign =
+        |cluster: &mut Cluster, partition: i32, to: Uuid| cluster.request(cluster.assign_request(2, partition, to));
     assert_eq!(assign(&mut cluster, 0, directory(2)).0.len(), 1);
     assert_eq!(assign(&mut cluster, 1, directory(20)).0.len(), 1);
     let failed = BrokerHeartbeatRequest {

@@ -4,13 +4,10 @@
 mod hung_disks;
 
 use klamm_builders::{metadata_records, requests};
-use klamm_controller::{ControllerRequest, RequestContext};
+use klamm_controller::ControllerRequest;
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage, MetadataVersion};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::assign_replicas_to_dirs_request::{
-    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
-};
 use klamm_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use klamm_protocol::messages::clear_elr_record::ClearElrRecord;
 use klamm_protocol::messages::delete_topics_request::DeleteTopicsRequest;
@@ -260,25 +257,7 @@ fn restart_with_a_new_disk(cluster: &mut Cluster) {
 
 /// Reports the log directory of a broker's replica.
 fn assign(cluster: &mut Cluster, broker: i32, directory: Uuid) {
-    cluster.request(assign_request(cluster, broker, directory));
-}
-
-fn assign_request(cluster: &Cluster, broker: i32, directory: Uuid) -> AssignReplicasToDirsRequest {
-    let topic = TopicData {
-        topic_id: cluster.image().topics.id("t").unwrap(),
-        partitions: vec![PartitionData::default()],
-        ..Default::default()
-    };
-    AssignReplicasToDirsRequest {
-        broker_id: broker,
-        broker_epoch: cluster.epoch(broker).0,
-        directories: vec![DirectoryData {
-            id: directory,
-            topics: vec![topic],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
+    cluster.request(cluster.assign_request(broker, 0, directory));
 }
 
 /// Tests that a replica in a failed log directory is not elected. Otherwise the partition would appear to have a leader,
@@ -465,10 +444,7 @@ fn a_lost_replica_candidate_is_removed_when_a_leader_is_elected_or_the_topic_is_
 #[test]
 fn a_lost_replica_candidate_is_removed_when_its_records_are_rolled_back() {
     let mut cluster = with_two_eligible_replicas();
-    let request = ControllerRequest {
-        context: RequestContext::new(0),
-        call: assign_request(&cluster, 2, Uuid::LOST_DIRECTORY).into(),
-    };
+    let request = ControllerRequest::new(0, cluster.assign_request(2, 0, Uuid::LOST_DIRECTORY));
     let records = cluster.controller.decide(cluster.now, request).records;
     for (index, record) in (0_i64..).zip(&records) {
         cluster.controller.replay(cluster.next_offset + index, record);

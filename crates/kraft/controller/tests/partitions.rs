@@ -4,7 +4,6 @@ use klamm_controller::ControllerCall;
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
-use klamm_protocol::messages::assign_replicas_to_dirs_request as dirs;
 use klamm_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use klamm_protocol::messages::{
     AlterPartitionResponse, BrokerHeartbeatRequest, ElectLeadersResponse, PartitionChangeRecord,
@@ -302,21 +301,7 @@ fn a_replica_whose_directory_has_failed_does_not_join_the_isr() {
     request.log_dirs.push(directory(20));
     cluster.request(request);
     assert!(!cluster.heartbeat(2).is_fenced);
-    let topic = dirs::TopicData {
-        topic_id: cluster.image().topics.id("t").unwrap(),
-        partitions: vec![dirs::PartitionData::default()],
-        ..Default::default()
-    };
-    cluster.request(dirs::AssignReplicasToDirsRequest {
-        broker_id: 2,
-        broker_epoch: cluster.epoch(2).0,
-        directories: vec![dirs::DirectoryData {
-            id: directory(20),
-            topics: vec![topic],
-            ..Default::default()
-        }],
-        ..Default::default()
-    });
+    cluster.request(cluster.assign_request(2, 0, directory(20)));
     let failed = BrokerHeartbeatRequest {
         offline_log_dirs: vec![directory(20)],
         ..cluster.heartbeat_request(2)

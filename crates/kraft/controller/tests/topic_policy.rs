@@ -1,9 +1,7 @@
 //! Tests the built-in topic policy on every request that creates or changes a topic.
 
-use klamm_builders::requests::{alter_configs, config_change};
-use klamm_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
+use klamm_builders::requests::{alter_configs, config_change, topic_config};
+use klamm_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_protocol::messages::*;
 use klamm_types::ErrorCode;
 
@@ -40,11 +38,7 @@ fn reasons(name: &str, code: i16, message: Option<String>) -> String {
 /// Builds a topic with space-separated `key=value` pairs as its configuration.
 fn topic(name: &str, partitions: i32, factor: i16, configs: &str) -> CreatableTopic {
     let pairs = configs.split(' ').filter_map(|pair| pair.split_once('='));
-    let configs = pairs.map(|(name, value)| CreatableTopicConfig {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-        ..Default::default()
-    });
+    let configs = pairs.map(|(name, value)| topic_config(name, value));
     CreatableTopic {
         configs: configs.collect(),
         ..requests::topic(name, partitions, factor)

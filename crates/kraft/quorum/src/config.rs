@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_client::ClientSecurity;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::Io;
-use klamm_raft::{Endpoint, KRaftVersion, RaftConfig, ReplicaKey, Timeouts, Voter, VoterSet};
+use klamm_raft::{Endpoint, RaftConfig, ReplicaKey, Timeouts, Voter, VoterSet};
 use klamm_types::Uuid;
 
 use crate::metadata_log::MetadataLogConfig;
@@ -70,11 +70,7 @@ pub(crate) fn local_voter(io: &Io, node: &NodeConfig, directory_id: Uuid) -> Vot
             endpoint.port,
         )
     });
-    Voter {
-        key: ReplicaKey::new(node.node_id(), directory_id),
-        endpoints: endpoints.collect(),
-        kraft_versions: KRaftVersion::SUPPORTED,
-    }
+    Voter::new(ReplicaKey::new(node.node_id(), directory_id), endpoints.collect())
 }
 
 fn timeouts(node: &NodeConfig) -> Timeouts {

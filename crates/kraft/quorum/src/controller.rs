@@ -189,10 +189,7 @@ impl ControllerHandle {
         if change.connectivity == Connectivity::Fetching && self.calls.capacity() < CALLS_MAX / 2 {
             return;
         }
-        let request = ControllerRequest {
-            context: RequestContext::new(0),
-            call: ControllerCall::ConnectivityChange(change),
-        };
+        let request = ControllerRequest::new(0, ControllerCall::ConnectivityChange(change));
         let (reply, _) = oneshot::channel();
         let deadline = None;
         let _ = self.calls.try_send(Call {

@@ -177,10 +177,7 @@ fn a_request_whose_records_cannot_be_encoded_does_not_stop_the_node() {
             resources: vec![metrics("short".to_owned()), metrics("long".repeat(10_000))],
             ..Default::default()
         };
-        let request = ControllerRequest {
-            context: RequestContext::new(1),
-            call: request.into(),
-        };
+        let request = ControllerRequest::new(1, request);
         assert_eq!(
             node.controller.call(request).await,
             Err(ControllerError::InvalidRecords)

@@ -1,6 +1,5 @@
 //! Tests that formatting produces the same files as `kafka-storage format` of Apache Kafka 4.3.1.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use klamm_io::{Io, RealDisk};
@@ -14,17 +13,11 @@ const CLUSTER_ID: &str = "NRKYJUxCS0SPNH2sUVRQLg";
 
 fn options(root: &Path, dirs: &[&str]) -> FormatOptions {
     let directories: Vec<PathBuf> = dirs.iter().map(|dir| root.join(dir)).collect();
+    let metadata_dir = directories.first().cloned().unwrap_or_default();
     FormatOptions {
-        node_id: NodeId(1),
-        cluster_id: CLUSTER_ID.to_owned(),
-        metadata_dir: directories.first().cloned().unwrap_or_default(),
         directories,
         release_version: Some(MetadataVersion::V4_3_IV0),
-        features: BTreeMap::new(),
-        ignore_formatted: false,
-        scram: Vec::new(),
-        initial_voters: None,
-        has_dynamic_quorum: false,
+        ..FormatOptions::new(NodeId(1), CLUSTER_ID, metadata_dir)
     }
 }
 

@@ -12,11 +12,10 @@ fn endpoint(listener: &str) -> Endpoint {
 }
 
 fn voter(id: i32) -> Voter {
-    Voter {
-        key: ReplicaKey::new(NodeId(id), Uuid::from_u64_pair(7, id as u64)),
-        endpoints: vec![endpoint("CONTROLLER")],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    }
+    Voter::new(
+        ReplicaKey::new(NodeId(id), Uuid::from_u64_pair(7, id as u64)),
+        vec![endpoint("CONTROLLER")],
+    )
 }
 
 /// Returns the destination and correlation ID of the next request that the node sends.

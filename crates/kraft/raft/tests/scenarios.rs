@@ -80,14 +80,13 @@ fn parse_key(text: &str) -> ReplicaKey {
 }
 
 fn voter(key: ReplicaKey, port: u16) -> Voter {
-    Voter {
+    Voter::new(
         key,
-        endpoints: vec![Endpoint {
+        vec![Endpoint {
             port,
             ..endpoint(key.id.0)
         }],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    }
+    )
 }
 
 fn error(text: Option<&str>) -> ErrorCode {

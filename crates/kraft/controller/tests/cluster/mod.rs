@@ -9,6 +9,9 @@ use klamm_controller::{
 use klamm_machine::Machine;
 use klamm_metadata::{FEATURES, KRAFT_VERSION, METADATA_VERSION, MetadataImage, MetadataVersion, record_version};
 use klamm_protocol::MetadataRecord;
+use klamm_protocol::messages::assign_replicas_to_dirs_request::{
+    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
+};
 use klamm_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -183,6 +186,28 @@ impl Cluster {
             broker_id: id,
             broker_epoch: self.epoch(id).0,
             current_metadata_offset: self.next_offset.0 - 1,
+            ..Default::default()
+        }
+    }
+
+    /// Builds the request that assigns a broker's replica of a partition of topic `t` to the log directory `id`.
+    pub(crate) fn assign_request(&self, broker: i32, partition_index: i32, id: Uuid) -> AssignReplicasToDirsRequest {
+        let topic = TopicData {
+            topic_id: self.image().topics.id("t").unwrap(),
+            partitions: vec![PartitionData {
+                partition_index,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        AssignReplicasToDirsRequest {
+            broker_id: broker,
+            broker_epoch: self.epoch(broker).0,
+            directories: vec![DirectoryData {
+                id,
+                topics: vec![topic],
+                ..Default::default()
+            }],
             ..Default::default()
         }
     }

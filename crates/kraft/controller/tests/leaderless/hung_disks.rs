@@ -18,10 +18,7 @@ fn followers_on_hung_disks_do_not_take_the_isr_below_its_minimum() {
 fn the_failover_of_a_hung_disk_is_a_self_healing_event() {
     let mut cluster = Cluster::with_brokers(2, "");
     cluster.create("t", 1, 2);
-    let request = ControllerRequest {
-        context: RequestContext::new(0),
-        call: assign_request(&cluster, 1, directory(1).offline_alias()).into(),
-    };
+    let request = ControllerRequest::new(0, cluster.assign_request(1, 0, directory(1).offline_alias()));
     let events = cluster.controller.decide(cluster.now, request).events;
     assert!(events[0].to_string().contains("broker 1 because a disk hangs"));
 }

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use klamm_builders::requests;
 use klamm_config::{NodeConfig, Properties};
-use klamm_controller::{
-    Activation, ControllerCall, ControllerConfig, ControllerRequest, ControllerResponse, RequestContext,
-};
+use klamm_controller::{Activation, ControllerCall, ControllerConfig, ControllerRequest, ControllerResponse};
 use klamm_io::Io;
 use klamm_metadata::{FEATURES, METADATA_VERSION, MetadataVersion, VersionRange};
 use klamm_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
@@ -88,10 +86,7 @@ impl Node {
     }
 
     async fn call<R: TryFrom<ControllerResponse>>(&self, call: impl Into<ControllerCall>) -> R {
-        let request = ControllerRequest {
-            context: RequestContext::new(4),
-            call: call.into(),
-        };
+        let request = ControllerRequest::new(4, call);
         let response = loop {
             // Retry the request, because a controller that has just started must replay the log before it becomes active.
             match self.controller.call(request.clone()).await {
@@ -164,10 +159,7 @@ impl Node {
 
     pub(crate) async fn stop(self) {
         assert_eq!(self.io.tasks.shutdown(Duration::from_secs(10)).await, 0);
-        let request = ControllerRequest {
-            context: RequestContext::new(0),
-            call: ControllerCall::Deadline,
-        };
+        let request = ControllerRequest::new(0, ControllerCall::Deadline);
         assert_eq!(self.controller.call(request).await, Err(ControllerError::NotController));
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_builders::requests;
-use klamm_controller::{ControllerCall, ControllerRequest, ControllerResponse, RequestContext};
+use klamm_controller::{ControllerCall, ControllerRequest, ControllerResponse};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Io, Random, time};
 use klamm_metadata::{ConfigResource, ResourceType};
@@ -158,10 +158,7 @@ pub(crate) fn seed_count() -> u64 {
 pub(crate) async fn change(controller: ControllerHandle, group: String, acknowledged: AcknowledgedGroups) {
     let key = "consumer.session.timeout.ms";
     let request = requests::set_config(ResourceType::Group.id(), &group, key, "50000");
-    let request = ControllerRequest {
-        context: RequestContext::new(1),
-        call: ControllerCall::from(request),
-    };
+    let request = ControllerRequest::new(1, ControllerCall::from(request));
     if let Ok(ControllerResponse::IncrementalAlterConfigs(response)) = controller.call(request).await {
         assert_eq!(response.responses[0].error_message, None);
         acknowledged.lock().insert(group);

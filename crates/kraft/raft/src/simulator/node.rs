@@ -3,7 +3,7 @@
 use klamm_types::{NodeId, Uuid};
 
 use super::disk::Disk;
-use crate::{Effects, Endpoint, KRaftVersion, Raft, RaftConfig, ReplicaKey, StartError, Timeouts, Voter, VoterSet};
+use crate::{Effects, Endpoint, Raft, RaftConfig, ReplicaKey, StartError, Timeouts, Voter, VoterSet};
 
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -102,11 +102,7 @@ impl Node {
 }
 
 pub(crate) fn voter(id: NodeId, directory: Uuid) -> Voter {
-    Voter {
-        key: ReplicaKey::new(id, directory),
-        endpoints: vec![endpoint(id)],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    }
+    Voter::new(ReplicaKey::new(id, directory), vec![endpoint(id)])
 }
 
 /// Returns a node's endpoint, whose port is the node ID.
