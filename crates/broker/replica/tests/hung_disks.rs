@@ -12,15 +12,14 @@ use std::time::Duration;
 use klamm_io::metrics::Reading;
 use klamm_io::sim::{DiskOp, SimDisk};
 use klamm_io::{DirEntry, Disk, DiskSpace, DiskThreads, FileHandle, Io, Lock, OpenMode, time};
-use klamm_log::AppendOrigin;
 use klamm_metadata::{MetadataDelta, MetadataImage};
 use klamm_protocol::MetadataRecord;
 use klamm_protocol::messages::partition_change_record::PartitionChangeRecord;
 use klamm_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use klamm_records::BatchSpec;
 use klamm_replica::{
-    Append, Commit, DirectoryAssignment, Isolation, MultiRead, OffsetQuery, Partition, PartitionError, ReadLimits,
-    ReadRequest, ReplicaManager,
+    Commit, DirectoryAssignment, Isolation, MultiRead, OffsetQuery, Partition, PartitionError, ReadLimits, ReadRequest,
+    ReplicaManager,
 };
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use parking_lot::{Condvar, Mutex};
@@ -219,11 +218,7 @@ impl ThreadedBroker {
 }
 
 fn append(partition: &Partition) -> Result<Offset, PartitionError> {
-    let options = Append {
-        needs_in_sync_min: true,
-        origin: AppendOrigin::Client,
-        transaction_version: 0,
-    };
+    let options = crate::fixture::CLIENT_APPEND;
     let appended = partition.append(&mut fixture::build_batch(BatchSpec::default(), &["a"]), options)?;
     Ok(appended.info.last_offset)
 }

@@ -577,8 +577,7 @@ fn the_cleanable_range_respects_min_and_max_compaction_lag() {
     assert_eq!(cleanable(&fixture), (Offset(3), true, true));
 }
 
-#[test]
-fn a_truncation_aborts_the_round() {
+fn round_before_its_swap() -> (Fixture, CleaningRound, klamm_log::CleanedSegment) {
     let mut fixture = Fixture::new();
     for value in ["a=1", "a=2", "a=3"] {
         fixture.put(&[value]);
@@ -592,6 +591,12 @@ fn a_truncation_aborts_the_round() {
             CleaningStep::Finished(_) => panic!("nothing was cleaned"),
         }
     };
+    (fixture, cleaning, segment)
+}
+
+#[test]
+fn a_truncation_aborts_the_round() {
+    let (mut fixture, _cleaning, segment) = round_before_its_swap();
     fixture.log.truncate_to(Offset(2), LeaderEnd(Offset(2))).unwrap();
     assert!(!fixture.log.replace_segments(segment).unwrap());
     assert_eq!(fixture.records(), ["0 a=1", "1 a=2"]);
@@ -697,19 +702,7 @@ fn a_full_disk_aborts_the_round_and_leaves_no_files() {
 #[test]
 fn a_swap_without_file_descriptors_completes_or_rolls_back() {
     for after in 0..3 {
-        let mut fixture = Fixture::new();
-        for value in ["a=1", "a=2", "a=3"] {
-            fixture.put(&[value]);
-            fixture.log.roll().unwrap();
-        }
-        let mut cleaning = fixture.start(MAP_BYTES);
-        let segment = loop {
-            match cleaning.advance(1 << 20).unwrap() {
-                CleaningStep::Cleaned(segment) => break segment,
-                CleaningStep::Progress(_) => {}
-                CleaningStep::Finished(_) => panic!("nothing was cleaned"),
-            }
-        };
+        let (mut fixture, _cleaning, segment) = round_before_its_swap();
         // Make the operation fail twice, because the log closes idle files and retries once.
         fixture.disk.inject(
             Fault::once(DiskOp::SyncDir, FaultKind::OutOfDescriptors)

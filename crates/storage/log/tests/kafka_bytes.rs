@@ -117,12 +117,5 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 fn env() -> LogEnv {
-    LogEnv {
-        disk: Arc::new(RealDisk),
-        clock: Arc::new(fixture_clock()),
-        random: Arc::new(OsRandom),
-        files: Arc::default(),
-        removals: Arc::default(),
-        tail_cache: Arc::default(),
-    }
+    LogEnv::new(Arc::new(RealDisk), Arc::new(fixture_clock()), Arc::new(OsRandom))
 }

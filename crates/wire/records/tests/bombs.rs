@@ -2,7 +2,7 @@
 //! whole process, so it runs again alone in a child process.
 
 use klamm_records::validate::{AppendOrigin, AppendRules, ValidationContext, ValidationError, check};
-use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionError, DecompressionLimits, TimestampType};
+use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionError, DecompressionLimits};
 use klamm_types::{ErrorCode, Timestamp, TopicPartition};
 
 /// Returns the peak resident memory so far, including that of C libraries.
@@ -29,13 +29,8 @@ fn validate(
 ) -> Result<(), ValidationError> {
     let partition = TopicPartition::new("t", 0);
     let rules = AppendRules {
-        compression,
-        timestamp_type: TimestampType::CreateTime,
-        timestamp_before_max_ms: i64::MAX,
-        timestamp_after_max_ms: i64::MAX,
-        batch_bytes_max: 8 << 20,
-        is_compacted: false,
         limits,
+        ..crate::validate::lenient_rules(compression)
     };
     let context = ValidationContext {
         partition: &partition,

@@ -445,13 +445,17 @@ mod tests {
         Monotonic::default().plus(Duration::from_secs(seconds))
     }
 
-    fn fetch(leader: &mut Leader, replica: i32, offset: i64, own_end: i64, seconds: u64) -> FetchEffect {
-        let fetch = ReplicaFetch {
+    fn replica_fetch(replica: i32, broker_epoch: i64, offset: i64) -> ReplicaFetch {
+        ReplicaFetch {
             replica: NodeId(replica),
-            broker_epoch: BrokerEpoch(i64::from(replica)),
+            broker_epoch: BrokerEpoch(broker_epoch),
             offset: Offset(offset),
             start: Offset(0),
-        };
+        }
+    }
+
+    fn fetch(leader: &mut Leader, replica: i32, offset: i64, own_end: i64, seconds: u64) -> FetchEffect {
+        let fetch = replica_fetch(replica, i64::from(replica), offset);
         leader.fetched(fetch, Offset(own_end), at(seconds))
     }
 
@@ -608,10 +612,8 @@ mod tests {
         assert_eq!(low_watermark(&leader, 0), -1);
         for (replica, start) in [(2, 5), (3, 2)] {
             let fetch = ReplicaFetch {
-                replica: NodeId(replica),
-                broker_epoch: BrokerEpoch(4),
-                offset: Offset(9),
                 start: Offset(start),
+                ..replica_fetch(replica, 4, 9)
             };
             assert_eq!(leader.fetched(fetch, Offset(9), at(1)), FetchEffect::Forward);
         }
@@ -621,12 +623,7 @@ mod tests {
     #[test]
     fn fetches_of_an_earlier_incarnation_are_rejected() {
         let mut leader = leader(&[1, 2], &[1, 2], 9);
-        let fetch = |epoch: i64, offset: i64| ReplicaFetch {
-            replica: NodeId(2),
-            broker_epoch: BrokerEpoch(epoch),
-            offset: Offset(offset),
-            start: Offset(0),
-        };
+        let fetch = |epoch: i64, offset: i64| replica_fetch(2, epoch, offset);
         assert_eq!(leader.fetched(fetch(8, 3), Offset(9), at(1)), FetchEffect::Forward);
         assert_eq!(leader.fetched(fetch(7, 9), Offset(9), at(1)), FetchEffect::Outdated);
         assert_eq!(high_watermark(&leader, 9), Some(3));
@@ -637,12 +634,7 @@ mod tests {
     #[test]
     fn follower_progress_is_reset_after_another_leader() {
         let now = Monotonic::default();
-        let fetch = |replica, offset| ReplicaFetch {
-            replica: NodeId(replica),
-            broker_epoch: BrokerEpoch(1),
-            offset: Offset(offset),
-            start: Offset(0),
-        };
+        let fetch = |replica, offset| replica_fetch(replica, 1, offset);
         for (epoch, expected) in [(6, Some(Offset(9))), (7, None)] {
             let mut leader = Leader::new(
                 NodeId(LEADER_ID),

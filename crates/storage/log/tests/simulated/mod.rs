@@ -21,14 +21,11 @@ pub(crate) fn new_log(dir: &Path, now: Timestamp, config: LogConfig) -> (Partiti
 }
 
 pub(crate) fn env(disk: &SimDisk, clock: &SimClock) -> LogEnv {
-    LogEnv {
-        disk: Arc::new(disk.clone()),
-        clock: Arc::new(clock.clone()),
-        random: Arc::new(SimRandom::new(7)),
-        files: Arc::default(),
-        removals: Arc::default(),
-        tail_cache: Arc::default(),
-    }
+    LogEnv::new(
+        Arc::new(disk.clone()),
+        Arc::new(clock.clone()),
+        Arc::new(SimRandom::new(7)),
+    )
 }
 
 /// Returns the parameters of a leader append in epoch 0.

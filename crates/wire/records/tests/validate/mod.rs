@@ -16,7 +16,7 @@ const CODECS: [Compression; 5] = [
 ];
 
 /// Returns rules that accept any timestamp and all but the largest batches.
-fn lenient_rules(compression: Option<Compression>) -> AppendRules {
+pub(crate) fn lenient_rules(compression: Option<Compression>) -> AppendRules {
     AppendRules {
         compression,
         timestamp_type: TimestampType::CreateTime,
