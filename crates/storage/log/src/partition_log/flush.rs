@@ -118,10 +118,6 @@ impl FlushPlan {
         Ok(())
     }
 
-    pub fn up_to(&self) -> Offset {
-        self.up_to
-    }
-
     fn dir(&self) -> &std::path::Path {
         self.dirs.first().map_or(std::path::Path::new(""), PathBuf::as_path)
     }

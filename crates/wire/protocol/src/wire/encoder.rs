@@ -61,11 +61,6 @@ impl Encoder {
         self.counted.unwrap_or(self.buffer.len())
     }
 
-    /// Returns the insertion points of external records, in ascending order.
-    pub fn splices(&self) -> &[Splice] {
-        &self.splices
-    }
-
     pub fn into_vec(self) -> Vec<u8> {
         self.buffer
     }
