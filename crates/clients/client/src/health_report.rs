@@ -5,6 +5,7 @@
 //! line with the impairment, which may be empty, one with `true` or `false` for a blocked disk, and one for each
 //! hung log directory.
 
+use crate::requests;
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
@@ -19,10 +20,7 @@ pub struct HealthReport {
 
 impl HealthReport {
     pub fn request() -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::new())],
-        }
+        requests::tagged_query(TAG, Bytes::new())
     }
 
     pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {

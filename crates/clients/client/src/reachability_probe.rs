@@ -11,7 +11,7 @@ use klamm_io::{Io, time};
 use klamm_protocol::messages::{ApiVersionsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_types::NodeId;
 
-use crate::{Connection, ConnectionConfig, Endpoint, software_version_request};
+use crate::{Connection, ConnectionConfig, Endpoint, requests, software_version_request};
 
 /// A connection attempt on behalf of the broker at `endpoint`.
 pub struct ReachabilityProbe {
@@ -25,10 +25,7 @@ impl ReachabilityProbe {
     pub fn request(broker: NodeId) -> DescribeLogDirsRequest {
         let mut field = broker.0.to_be_bytes().to_vec();
         field.resize(PADDED_BYTES, 0);
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::from(field))],
-        }
+        requests::tagged_query(TAG, Bytes::from(field))
     }
 
     /// Returns the broker to probe, or `None` for any other request.

@@ -7,6 +7,7 @@
 //! remote problems, one per line │ corrupt segments (8) │ per log directory: path, stray directories (8), stray bytes (8)
 //! ```
 
+use crate::requests;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -31,10 +32,7 @@ pub struct StrayData {
 impl StorageReport {
     /// Builds a request for the report and the log directories. It selects no partition, so the response stays small.
     pub fn request() -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::new())],
-        }
+        requests::tagged_query(TAG, Bytes::new())
     }
 
     pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {

@@ -10,7 +10,7 @@ use klamm_io::{Io, time};
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_types::NodeId;
 
-use crate::{Connection, ConnectionConfig, Endpoint};
+use crate::{Connection, ConnectionConfig, Endpoint, requests};
 
 /// A connection attempt to the voter at `endpoint`.
 pub struct VoterProbe {
@@ -22,10 +22,7 @@ impl VoterProbe {
     pub const TIMEOUT: Duration = Duration::from_secs(3);
 
     pub fn request(voter: NodeId) -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::copy_from_slice(&voter.0.to_be_bytes()))],
-        }
+        requests::tagged_query(TAG, Bytes::copy_from_slice(&voter.0.to_be_bytes()))
     }
 
     /// Returns the voter to probe, or `None` for any other request.

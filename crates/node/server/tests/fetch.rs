@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use klamm_builders::{batches, requests};
-use klamm_client::Connection;
+use klamm_client::{Connection, fetch_partition, fetch_topic};
 use klamm_io::Part;
 use klamm_metadata::{MetadataDelta, MetadataImage};
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use klamm_protocol::messages::fetch_request::{FetchTopic, ReplicaState};
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::{FetchRequest, FetchResponse};
 use klamm_protocol::{Records, frame};
@@ -36,17 +36,10 @@ pub(crate) fn id(node: &Node, topic: &str) -> Uuid {
 
 /// Builds one topic of a Fetch request from pairs of partition and offset.
 pub(crate) fn topic(id: Uuid, partitions: impl IntoIterator<Item = (i32, i64)>) -> FetchTopic {
-    let partitions = partitions.into_iter().map(|(partition, fetch_offset)| FetchPartition {
-        partition,
-        fetch_offset,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    });
-    FetchTopic {
-        topic_id: id,
-        partitions: partitions.collect(),
-        ..Default::default()
-    }
+    let partitions = partitions
+        .into_iter()
+        .map(|(partition, fetch_offset)| fetch_partition(partition, fetch_offset, 1 << 20));
+    fetch_topic("", id, partitions.collect())
 }
 
 /// Builds a fetch request that is sessionless by default.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use klamm_client::fetch_topic;
 use klamm_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use klamm_types::{PartitionId, Uuid};
 
@@ -146,11 +147,7 @@ fn add(topics: &mut Vec<FetchTopic>, (topic_id, partition): Replica, position: F
     };
     match topics.last_mut() {
         Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
-        _ => topics.push(FetchTopic {
-            topic_id,
-            partitions: vec![partition],
-            ..FetchTopic::default()
-        }),
+        _ => topics.push(fetch_topic("", topic_id, vec![partition])),
     }
 }
 

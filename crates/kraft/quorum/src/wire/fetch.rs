@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_client::{ClientError, Connection};
+use klamm_client::{ClientError, Connection, fetch_topic};
 use klamm_io::time;
-use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use klamm_protocol::messages::fetch_request::{FetchPartition, FetchRequest, ReplicaState};
 use klamm_protocol::messages::fetch_response::{
     EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData, SnapshotId,
 };
@@ -101,12 +101,7 @@ fn to_wire(version: i16, sender: &Sender, request: &message::FetchRequest) -> Fe
         },
         max_wait_ms: request.max_wait_ms,
         max_bytes: request.max_bytes,
-        topics: vec![FetchTopic {
-            topic: METADATA_TOPIC.to_owned(),
-            topic_id: Uuid::METADATA_TOPIC,
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: vec![fetch_topic(METADATA_TOPIC, Uuid::METADATA_TOPIC, vec![partition])],
         ..Default::default()
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use klamm_client::requests;
 use klamm_io::{Io, TaskKind, time};
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_replica::{RemoteUsage, ReplicaManager, Traffic};
@@ -60,10 +61,7 @@ type Counters = BTreeMap<TopicName, Traffic>;
 impl Activity {
     /// Builds a DescribeLogDirs request that asks only for the broker's activity and names no partitions.
     pub fn request() -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::new())],
-        }
+        requests::tagged_query(TAG, Bytes::new())
     }
 
     /// Extracts the activity. Returns `None` if the broker is Apache Kafka or has no console, or if the requester lacks

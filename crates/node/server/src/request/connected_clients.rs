@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use klamm_client::requests;
 use klamm_protocol::ApiKey;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use parking_lot::Mutex;
@@ -68,10 +69,7 @@ struct ConnectionUsage {
 impl ClientList {
     /// Builds a DescribeLogDirs request for the broker's clients that names no partitions.
     pub fn request() -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::new())],
-        }
+        requests::tagged_query(TAG, Bytes::new())
     }
 
     /// Extracts the clients. Returns `None` if the broker is Apache Kafka or has no console, or if the requester lacks

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use klamm_client::requests;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use serde::{Deserialize, Serialize};
 
@@ -55,10 +56,7 @@ pub struct ReportedValue {
 impl TelemetryQuery {
     /// Builds a DescribeLogDirs request that carries this query and names no partitions.
     pub fn to_request(&self) -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, serde_json::to_vec(self).unwrap_or_default().into())],
-        }
+        requests::tagged_query(TAG, serde_json::to_vec(self).unwrap_or_default().into())
     }
 
     pub(crate) fn from_request(request: &DescribeLogDirsRequest) -> Option<Self> {
