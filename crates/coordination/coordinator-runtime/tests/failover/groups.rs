@@ -1,14 +1,14 @@
 //! Tests failover of the group coordinator.
 
+use klamm_builders::requests;
 use klamm_coordinator::{
     GroupCall, GroupCoordinator, GroupCoordinatorConfig, GroupRequest, GroupResponse, MetadataChange, RequestContext,
     ShareStateAction,
 };
 use klamm_coordinator_runtime::GroupTask;
 use klamm_io::sim::{self, Simulation};
-use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use klamm_protocol::messages::ShareGroupHeartbeatRequest;
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use klamm_protocol::messages::{OffsetCommitRequest, ShareGroupHeartbeatRequest};
 
 use super::broker::{Broker, DATA_TOPIC_ID, node_config};
 use super::{assert_not_coordinator, assert_timed_out};
@@ -28,20 +28,7 @@ fn task(api_version: i16, call: GroupCall) -> GroupTask {
 }
 
 fn commit_offset(committed_offset: i64) -> GroupTask {
-    let request = OffsetCommitRequest {
-        group_id: "g".to_owned(),
-        generation_id_or_member_epoch: -1,
-        topics: vec![OffsetCommitRequestTopic {
-            name: "data".to_owned(),
-            topic_id: DATA_TOPIC_ID,
-            partitions: vec![OffsetCommitRequestPartition {
-                committed_offset,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::commit_offset("g", ("data", DATA_TOPIC_ID), 0, committed_offset);
     task(9, GroupCall::OffsetCommit(request.into()))
 }
 

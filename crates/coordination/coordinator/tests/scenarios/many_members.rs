@@ -7,13 +7,11 @@ use klamm_builders::{metadata_records, requests};
 use klamm_coordinator::{GroupCall, GroupCoordinator, GroupRequest, GroupResponse, RequestContext, Token};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
-use klamm_protocol::messages::OffsetCommitRequest;
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use klamm_protocol::messages::consumer_group_heartbeat_response::{
     ConsumerGroupHeartbeatResponse, TopicPartitions as Assigned,
 };
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 
@@ -238,18 +236,7 @@ fn listing_many_offsets_or_groups_is_expensive() {
     for (groups, partitions, expected) in [(1, 499, 0), (1, 500, 1), (19, 1, 0), (20, 1, 1)] {
         let mut harness = Harness::new("");
         for index in 0..groups * partitions {
-            let request = OffsetCommitRequest {
-                group_id: format!("g{}", index % groups),
-                topics: vec![OffsetCommitRequestTopic {
-                    name: "t".to_owned(),
-                    partitions: vec![OffsetCommitRequestPartition {
-                        partition_index: index,
-                        ..Default::default()
-                    }],
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
+            let request = requests::commit_offset(&format!("g{}", index % groups), "t", index, 0);
             harness.submit(START, 0, 8, GroupCall::OffsetCommit(Arc::new(request)));
         }
         harness.expensive_calls = 0;
