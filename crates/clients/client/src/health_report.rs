@@ -5,9 +5,10 @@
 //! line with the impairment, which may be empty, one with `true` or `false` for a blocked disk, and one for each
 //! hung log directory.
 
-use crate::requests;
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+
+use crate::requests;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthReport {

@@ -7,11 +7,12 @@
 //! remote problems, one per line │ corrupt segments (8) │ per log directory: path, stray directories (8), stray bytes (8)
 //! ```
 
-use crate::requests;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+
+use crate::requests;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageReport {
