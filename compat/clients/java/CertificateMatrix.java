@@ -32,6 +32,8 @@ public final class CertificateMatrix {
     private final String[] nodeKeys;
     private final String[] rootTrust;
     private int fileCount;
+    /** Whether a server's chain and trusted certificates are also written as PEM files, for the comparison with OpenSSL. */
+    private boolean exportsChains;
 
     private CertificateMatrix(Path output, Path golden) throws Exception {
         this.output = output;
@@ -44,12 +46,14 @@ public final class CertificateMatrix {
         // The minimum, because the default of 200,000 only makes the cases slower.
         System.setProperty("jdk.jceks.iterationCount", "10000");
         CertificateMatrix matrix = new CertificateMatrix(Path.of(arguments[0]), Path.of(arguments[1]));
+        matrix.exportsChains = true;
         matrix.paths();
+        matrix.policies();
+        matrix.nameConstraints();
+        matrix.exportsChains = false;
         matrix.anchors();
         matrix.usages();
         matrix.encodings();
-        matrix.policies();
-        matrix.nameConstraints();
         matrix.algorithms();
         matrix.hostNames();
         matrix.stores();
@@ -399,6 +403,11 @@ public final class CertificateMatrix {
         String[] trust = trustStore(trusted);
         asServer(name, keys, trust).server(more).run(expected);
         asClient(name, keys, trust).server(more).run(expected);
+        if (exportsChains) {
+            Path directory = output.resolve(name + ".as-server");
+            Files.writeString(directory.resolve("chain.pem"), pem(sent));
+            Files.writeString(directory.resolve("trusted.pem"), pem(trusted));
+        }
     }
 
     private void oneRole(String name, boolean isServer, TestCertificate leaf) throws Exception {

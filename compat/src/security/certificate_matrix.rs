@@ -1,7 +1,8 @@
 //! Compares Klamm's TLS with Kafka's on generated certificate chains, host names, stores and protocol settings.
 //!
 //! `CertificateMatrix.java` writes the settings of a client and a server for each case, and reports whether their
-//! handshake succeeds under Kafka's `SslFactory`. The same settings are then loaded with `klamm-tls`.
+//! handshake succeeds under Kafka's `SslFactory`. The same settings are then loaded with `klamm-tls`. The chains
+//! that test path building, policies and name constraints are also compared with `openssl verify`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,6 +22,23 @@ use crate::{external_tools, layout};
 /// The documentation page that lists the groups of test cases that Java accepts but Klamm rejects.
 const MANUAL: &str = "docs/operating/certificates.md";
 const CASES_MIN: usize = 400;
+const OPENSSL_CASES_MIN: usize = 70;
+/// The chains on which OpenSSL 3.0 differs from Java. Klamm follows Java.
+const OPENSSL_DIFFERENCES: &[&str] = &[
+    // Without key identifiers, OpenSSL confuses certificates that have the same subject, and rejects the chain.
+    "leaf-named-like-root",
+    "root-key-rollover",
+    // OpenSSL accepts longer chains.
+    "depth.10",
+    "unordered-depth.6",
+    // OpenSSL accepts qualifiers in a critical policy.
+    "policy.critical-qualifier",
+    "policy.critical-qualifier-in-tree",
+    // OpenSSL applies neither DNS constraints to a common name without a dot, nor IP constraints to any common name.
+    "common-name-constraint.outside",
+    "common-name-constraint.beside-ip",
+    "common-name-constraint.ip",
+];
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let stores = layout::project().join("crates/wire/tls/tests/golden/stores");
@@ -41,6 +59,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let io = Io::real(1)?;
     let mut failures = Vec::new();
     let (mut documented_groups, mut equal_count) = (BTreeSet::new(), 0);
+    let mut openssl_count = 0;
     for line in &lines {
         let [name, host, jvm_options, expected, java] = line.split('\t').collect::<Vec<_>>()[..] else {
             bail!("unexpected line: {line}");
@@ -54,7 +73,13 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         if expected == if is_accepted { "REJECT" } else { "ACCEPT" } {
             failures.push(format!("{name}: the case is designed for {expected}, but Java {java}"));
         }
-        match handshake(&io, &context.directory.join(name), host) {
+        let directory = context.directory.join(name);
+        let result = handshake(&io, &directory, host);
+        if directory.join("chain.pem").exists() && !OPENSSL_DIFFERENCES.contains(&name.trim_end_matches(".as-server")) {
+            openssl_count += 1;
+            failures.extend(compare_with_openssl(name, &directory, result.is_ok())?);
+        }
+        match result {
             Ok(()) if !is_accepted => failures.push(format!("{name}: Klamm accepted, but Java {java}")),
             Err(_) if is_accepted && manual.contains(&format!("| `{group}` |")) => {
                 documented_groups.insert(group);
@@ -74,11 +99,27 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         lines.len(),
         failures.join("\n")
     );
+    ensure!(openssl_count >= OPENSSL_CASES_MIN, "too few chains for OpenSSL");
+    eprintln!("certificate matrix: {openssl_count} chains have OpenSSL's result");
     eprintln!(
         "certificate matrix: {equal_count} of {} cases have Java's result; the others are in {documented_groups:?}",
         lines.len()
     );
     Ok(())
+}
+
+/// Returns a description of the difference if OpenSSL's result for the chain in `directory` is not Klamm's.
+fn compare_with_openssl(name: &str, directory: &Path, is_accepted: bool) -> Result<Option<String>> {
+    // As in Java, an intermediate CA can be trusted, and the initial policy is anyPolicy.
+    let options = ["verify", "-partial_chain", "-policy", "2.5.29.32.0", "-policy_check"];
+    let files = ["-trusted", "trusted.pem", "-untrusted", "chain.pem", "chain.pem"];
+    let output = Program::new("openssl", &options)
+        .arguments(&files)
+        .directory(directory)
+        .run()?;
+    let (verdict, expected_code) = if is_accepted { ("accepted", 0) } else { ("rejected", 2) };
+    let report = output.stdout + &output.stderr;
+    Ok((output.code != Some(expected_code)).then(|| format!("{name}: Klamm {verdict}, but OpenSSL reports {report}")))
 }
 
 fn handshake(io: &Io, directory: &Path, host: &str) -> Result<()> {
