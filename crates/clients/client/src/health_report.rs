@@ -8,6 +8,8 @@
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
+use crate::requests;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthReport {
     /// The reason why the broker should lead no partition, or `None` if there is none.
@@ -19,10 +21,7 @@ pub struct HealthReport {
 
 impl HealthReport {
     pub fn request() -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::new())],
-        }
+        requests::tagged_query(TAG, Bytes::new())
     }
 
     pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {

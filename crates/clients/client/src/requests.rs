@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use klamm_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use klamm_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use klamm_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use klamm_protocol::messages::elect_leaders_request::TopicPartitions;
 use klamm_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use klamm_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use klamm_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 use klamm_protocol::messages::metadata_request::MetadataRequestTopic;
 use klamm_protocol::messages::{
@@ -29,6 +30,28 @@ pub fn metadata(names: Option<impl IntoIterator<Item = impl AsRef<str>>>, create
     MetadataRequest {
         topics: names.map(|names| names.into_iter().map(|name| topic(name.as_ref())).collect()),
         allow_auto_topic_creation: creates_topics,
+        ..Default::default()
+    }
+}
+
+/// Requests offsets in one topic, including those of uncommitted transactions.
+pub fn list_offsets(replica_id: i32, topic: &str, partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest {
+    ListOffsetsRequest {
+        replica_id,
+        topics: vec![ListOffsetsTopic {
+            name: topic.to_owned(),
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+/// Returns a partition of a ListOffsets request, without a leader epoch to check.
+pub fn offset_query(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
+    ListOffsetsPartition {
+        partition_index,
+        timestamp,
         ..Default::default()
     }
 }
@@ -145,6 +168,14 @@ pub fn alter_log_dirs(targets: &BTreeMap<&str, Vec<&TopicPartition>>) -> AlterRe
     AlterReplicaLogDirsRequest {
         dirs: targets.iter().map(directory).collect(),
         ..Default::default()
+    }
+}
+
+/// Builds a DescribeLogDirs request that names no partitions and only carries one of Klamm's tagged fields.
+pub fn tagged_query(tag: u32, value: bytes::Bytes) -> DescribeLogDirsRequest {
+    DescribeLogDirsRequest {
+        topics: Some(Vec::new()),
+        unknown_tagged_fields: vec![(tag, value)],
     }
 }
 

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
+use crate::requests;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageReport {
     /// One line for each current problem of remote storage, such as an outage.
@@ -31,10 +33,7 @@ pub struct StrayData {
 impl StorageReport {
     /// Builds a request for the report and the log directories. It selects no partition, so the response stays small.
     pub fn request() -> DescribeLogDirsRequest {
-        DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            unknown_tagged_fields: vec![(TAG, Bytes::new())],
-        }
+        requests::tagged_query(TAG, Bytes::new())
     }
 
     pub fn is_requested(request: &DescribeLogDirsRequest) -> bool {

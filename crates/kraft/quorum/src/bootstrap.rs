@@ -9,8 +9,7 @@ use std::sync::Arc;
 use klamm_io::Disk;
 use klamm_metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use klamm_protocol::MetadataRecord;
-use klamm_protocol::messages::feature_level_record::FeatureLevelRecord;
-use klamm_raft::{KRaftVersion, OffsetAndEpoch};
+use klamm_raft::OffsetAndEpoch;
 use klamm_types::{LeaderEpoch, Timestamp};
 
 use crate::error::QuorumError;
@@ -34,10 +33,10 @@ impl BootstrapMetadata {
         levels: impl IntoIterator<Item = (&'a String, &'a i16)>,
         source: &str,
     ) -> Self {
-        let mut records = vec![feature_level(METADATA_VERSION, version.level())];
+        let mut records = vec![MetadataRecord::feature_level(METADATA_VERSION, version.level())];
         for (name, level) in levels {
             if *level > 0 && name != METADATA_VERSION && name != KRAFT_VERSION {
-                records.push(feature_level(name, *level));
+                records.push(MetadataRecord::feature_level(name, *level));
             }
         }
         Self {
@@ -68,12 +67,7 @@ impl BootstrapMetadata {
     }
 
     pub(crate) fn write(&self, disk: &Arc<dyn Disk>, dir: &Path, now: Timestamp) -> Result<(), QuorumError> {
-        let content = SnapshotHeaderSpec {
-            epoch: LeaderEpoch(0),
-            last_contained_log_timestamp: Timestamp(0),
-            kraft_version: KRaftVersion::V0,
-            voters: None,
-        };
+        let content = SnapshotHeaderSpec::without_voters(LeaderEpoch(0), Timestamp(0));
         let partial = dir.join(format!("{FILE_NAME}.tmp"));
         let mut writer = SnapshotWriter::create(disk.clone(), partial, dir.join(FILE_NAME), content, now)?;
         // All bootstrap record types have only version 0.
@@ -82,14 +76,6 @@ impl BootstrapMetadata {
         writer.freeze(now)?;
         Ok(())
     }
-}
-
-fn feature_level(name: &str, level: i16) -> MetadataRecord {
-    MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: name.to_owned(),
-        feature_level: level,
-        ..Default::default()
-    })
 }
 
 const FILE_NAME: &str = "bootstrap.checkpoint";

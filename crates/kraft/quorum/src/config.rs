@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_client::ClientSecurity;
 use klamm_config::{NodeConfig, keys};
 use klamm_io::Io;
-use klamm_raft::{Endpoint, KRaftVersion, RaftConfig, ReplicaKey, Timeouts, Voter, VoterSet};
+use klamm_raft::{Endpoint, RaftConfig, ReplicaKey, Timeouts, Voter, VoterSet};
 use klamm_types::Uuid;
 
 use crate::metadata_log::MetadataLogConfig;
@@ -37,11 +37,7 @@ impl QuorumConfig {
         Self {
             metadata_dir: node.metadata_log_dir().into(),
             raft: RaftConfig {
-                local: Voter {
-                    key: ReplicaKey::new(node.node_id(), directory_id),
-                    endpoints,
-                    kraft_versions: KRaftVersion::SUPPORTED,
-                },
+                local: Voter::new(ReplicaKey::new(node.node_id(), directory_id), endpoints),
                 cluster_id: cluster_id.to_owned(),
                 listener: listener.to_owned(),
                 static_voters: VoterSet::from_static_voters(listener, voters),
@@ -67,20 +63,14 @@ impl QuorumConfig {
 
 /// Returns the voter set entry of a controller that is not running.
 pub(crate) fn local_voter(io: &Io, node: &NodeConfig, directory_id: Uuid) -> Voter {
-    let endpoints = node
-        .listeners()
-        .advertised_for_controllers()
-        .iter()
-        .map(|endpoint| Endpoint {
-            listener: endpoint.listener.clone(),
-            host: endpoint.host.clone().unwrap_or_else(|| io.net.local_host_name()),
-            port: endpoint.port,
-        });
-    Voter {
-        key: ReplicaKey::new(node.node_id(), directory_id),
-        endpoints: endpoints.collect(),
-        kraft_versions: KRaftVersion::SUPPORTED,
-    }
+    let endpoints = node.listeners().advertised_for_controllers().iter().map(|endpoint| {
+        Endpoint::new(
+            endpoint.listener.clone(),
+            endpoint.host.clone().unwrap_or_else(|| io.net.local_host_name()),
+            endpoint.port,
+        )
+    });
+    Voter::new(ReplicaKey::new(node.node_id(), directory_id), endpoints.collect())
 }
 
 fn timeouts(node: &NodeConfig) -> Timeouts {

@@ -3,17 +3,15 @@
 
 use std::sync::Arc;
 
-use klamm_builders::metadata_records;
+use klamm_builders::{metadata_records, requests};
 use klamm_coordinator::{GroupCall, GroupCoordinator, GroupRequest, GroupResponse, RequestContext, Token};
 use klamm_machine::Machine;
 use klamm_metadata::{MetadataDelta, MetadataImage};
-use klamm_protocol::messages::OffsetCommitRequest;
 use klamm_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use klamm_protocol::messages::consumer_group_heartbeat_response::{
     ConsumerGroupHeartbeatResponse, TopicPartitions as Assigned,
 };
 use klamm_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use klamm_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use klamm_types::{ErrorCode, Offset, Timestamp, Uuid};
 
@@ -78,17 +76,7 @@ impl Harness {
     fn join(&mut self, api_version: i16) -> [usize; 3] {
         let mut counts = [0; 3];
         for number in 1..=MEMBERS {
-            let call = GroupCall::JoinGroup(Box::new(JoinGroupRequest {
-                group_id: "g".to_owned(),
-                session_timeout_ms: 10_000,
-                rebalance_timeout_ms: 60_000,
-                protocol_type: "consumer".to_owned(),
-                protocols: vec![JoinGroupRequestProtocol {
-                    name: "range".to_owned(),
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }));
+            let call = join_call(vec![requests::group_protocol("range", Vec::new())]);
             let at = match self.submit(START, number, api_version, call) {
                 GroupResponse::Parked => 0,
                 GroupResponse::JoinGroup(joined) => match ErrorCode(joined.error_code) {
@@ -104,6 +92,17 @@ impl Harness {
     }
 }
 
+fn join_call(protocols: Vec<JoinGroupRequestProtocol>) -> GroupCall {
+    GroupCall::JoinGroup(Box::new(JoinGroupRequest {
+        group_id: "g".to_owned(),
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".to_owned(),
+        protocols,
+        ..Default::default()
+    }))
+}
+
 #[test]
 fn a_classic_group_rejects_members_beyond_its_maximum_size() {
     let mut harness = Harness::new("group.max.size=100");
@@ -113,18 +112,8 @@ fn a_classic_group_rejects_members_beyond_its_maximum_size() {
 /// Comparing each protocol with all other protocols would take quadratic time and block every group for minutes.
 #[test]
 fn a_member_may_support_very_many_protocols() {
-    let protocols = (0..5 * MEMBERS).map(|number| JoinGroupRequestProtocol {
-        name: format!("p{number}"),
-        ..Default::default()
-    });
-    let call = GroupCall::JoinGroup(Box::new(JoinGroupRequest {
-        group_id: "g".to_owned(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 60_000,
-        protocol_type: "consumer".to_owned(),
-        protocols: protocols.collect(),
-        ..Default::default()
-    }));
+    let protocols = (0..5 * MEMBERS).map(|number| requests::group_protocol(&format!("p{number}"), Vec::new()));
+    let call = join_call(protocols.collect());
     assert!(matches!(
         Harness::new("").submit(START, 1, 3, call),
         GroupResponse::Parked
@@ -150,12 +139,10 @@ fn a_consumer_group_rejects_members_beyond_its_maximum_size() {
     let mut rejected = 0;
     for number in 1..=MEMBERS {
         let call = GroupCall::ConsumerGroupHeartbeat(Box::new(ConsumerGroupHeartbeatRequest {
-            group_id: "g".to_owned(),
-            member_id: format!("m{number}"),
             rebalance_timeout_ms: 60_000,
             subscribed_topic_names: Some(vec!["t".to_owned()]),
             topic_partitions: Some(Vec::new()),
-            ..Default::default()
+            ..requests::consumer_heartbeat("g", &format!("m{number}"), 0)
         }));
         match harness.submit(START, number, 1, call) {
             GroupResponse::ConsumerGroupHeartbeat(response) => match ErrorCode(response.error_code) {
@@ -194,13 +181,10 @@ impl Consumer {
     fn heartbeat(&mut self, number: u64) -> ConsumerGroupHeartbeatRequest {
         let is_joining = self.epoch == 0;
         ConsumerGroupHeartbeatRequest {
-            group_id: "g".to_owned(),
-            member_id: format!("m{number}"),
-            member_epoch: self.epoch,
             rebalance_timeout_ms: if is_joining { 60_000 } else { -1 },
             subscribed_topic_names: is_joining.then(|| vec!["t".to_owned()]),
             topic_partitions: self.assigned.take().or(is_joining.then(Vec::new)),
-            ..Default::default()
+            ..requests::consumer_heartbeat("g", &format!("m{number}"), self.epoch)
         }
     }
 
@@ -252,18 +236,7 @@ fn listing_many_offsets_or_groups_is_expensive() {
     for (groups, partitions, expected) in [(1, 499, 0), (1, 500, 1), (19, 1, 0), (20, 1, 1)] {
         let mut harness = Harness::new("");
         for index in 0..groups * partitions {
-            let request = OffsetCommitRequest {
-                group_id: format!("g{}", index % groups),
-                topics: vec![OffsetCommitRequestTopic {
-                    name: "t".to_owned(),
-                    partitions: vec![OffsetCommitRequestPartition {
-                        partition_index: index,
-                        ..Default::default()
-                    }],
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
+            let request = requests::commit_offset(&format!("g{}", index % groups), "t", index, 0);
             harness.submit(START, 0, 8, GroupCall::OffsetCommit(Arc::new(request)));
         }
         harness.expensive_calls = 0;

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use klamm_builders::requests;
 use klamm_config::{NodeConfig, Properties};
-use klamm_controller::{
-    Activation, ControllerCall, ControllerConfig, ControllerRequest, ControllerResponse, RequestContext,
-};
+use klamm_controller::{Activation, ControllerCall, ControllerConfig, ControllerRequest, ControllerResponse};
 use klamm_io::Io;
 use klamm_metadata::{FEATURES, METADATA_VERSION, MetadataVersion, VersionRange};
 use klamm_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
@@ -19,7 +17,7 @@ use klamm_quorum::{
     BootstrapMetadata, ControllerError, ControllerHandle, FormatOptions, MetadataCache, MetadataPublisher, Quorum,
     QuorumConfig, QuorumHandle, SnapshotConfig, format,
 };
-use klamm_raft::{Endpoint, KRaftVersion, ReplicaKey, Voter, VoterSet};
+use klamm_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
 use klamm_types::{ErrorCode, NodeId, Uuid};
 
 pub(crate) const CLUSTER_ID: &str = "NRKYJUxCS0SPNH2sUVRQLg";
@@ -40,22 +38,12 @@ fn directory_id() -> Uuid {
 }
 
 pub(crate) fn format_standalone(io: &Io, dir: &Path) {
-    let voter = Voter {
-        key: ReplicaKey::new(NodeId(1), directory_id()),
-        endpoints: vec![controller_endpoint()],
-        kraft_versions: KRaftVersion::SUPPORTED,
-    };
+    let voter = Voter::new(ReplicaKey::new(NodeId(1), directory_id()), vec![controller_endpoint()]);
     let options = FormatOptions {
-        node_id: NodeId(1),
-        cluster_id: CLUSTER_ID.to_owned(),
-        directories: vec![dir.to_owned()],
-        metadata_dir: dir.to_owned(),
         release_version: Some(MetadataVersion::V4_3_IV0),
-        features: Default::default(),
-        ignore_formatted: false,
-        scram: Vec::new(),
         initial_voters: Some(VoterSet::new([voter])),
         has_dynamic_quorum: true,
+        ..FormatOptions::new(NodeId(1), CLUSTER_ID, dir.to_owned())
     };
     format(io, &options).unwrap();
 }
@@ -98,10 +86,7 @@ impl Node {
     }
 
     async fn call<R: TryFrom<ControllerResponse>>(&self, call: impl Into<ControllerCall>) -> R {
-        let request = ControllerRequest {
-            context: RequestContext::new(4),
-            call: call.into(),
-        };
+        let request = ControllerRequest::new(4, call);
         let response = loop {
             // Retry the request, because a controller that has just started must replay the log before it becomes active.
             match self.controller.call(request.clone()).await {
@@ -174,10 +159,7 @@ impl Node {
 
     pub(crate) async fn stop(self) {
         assert_eq!(self.io.tasks.shutdown(Duration::from_secs(10)).await, 0);
-        let request = ControllerRequest {
-            context: RequestContext::new(0),
-            call: ControllerCall::Deadline,
-        };
+        let request = ControllerRequest::new(0, ControllerCall::Deadline);
         assert_eq!(self.controller.call(request).await, Err(ControllerError::NotController));
     }
 }
