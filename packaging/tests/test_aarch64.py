@@ -54,6 +54,7 @@ def test_a_tls_round_trip_uses_the_crc_and_aes_instructions(image_root: Path, ke
     environment = {
         "PATH": os.environ["PATH"],
         "KAFKA_LISTENERS": "SSL://127.0.0.1:9092,PLAINTEXT://127.0.0.1:9094",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "SSL:SSL,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
         "KAFKA_LOG_DIRS": str(tmp_path / "data"),
         "KAFKA_SSL_KEYSTORE_LOCATION": str(key_store / "server.p12"),
         "KAFKA_SSL_KEYSTORE_PASSWORD": "changeit",
