@@ -275,7 +275,7 @@ async fn alter(admin: &Admin, options: &Options, entities: &Entities, terminal: 
         .value("add-config-file")?
         .map(|path| properties::load(path, terminal))
         .transpose()?;
-    let changes = Changes::from_options(options, file)?;
+    let changes = Changes::from_options(options, file, entities)?;
     let name = entities.names.first().map_or("", String::as_str);
     match entities.kind() {
         "users" | "clients" => quotas::alter_users_and_clients(admin, entities, &changes).await?,
@@ -316,7 +316,7 @@ async fn print_json(admin: &Admin, options: &Options, entities: &Entities, termi
 }
 
 impl Changes {
-    fn from_options(options: &Options, file: Option<Properties>) -> Result<Self, Failure> {
+    fn from_options(options: &Options, file: Option<Properties>, entities: &Entities) -> Result<Self, Failure> {
         let mut add: Vec<(String, String)> = Vec::new();
         for property in file.iter().flat_map(Properties::iter) {
             add.push((property.key.clone(), property.value.clone()));
@@ -324,7 +324,9 @@ impl Changes {
         if let Some(list) = options.value("add-config")? {
             add.extend(parse_pairs(list)?);
         }
-        if let Some((key, _)) = add.iter().find(|(key, _)| !key.chars().all(is_key_character)) {
+        // The names of Klamm's loggers are module paths.
+        let is_allowed = |c: char| is_key_character(c) || (c == ':' && entities.has("broker-loggers"));
+        if let Some((key, _)) = add.iter().find(|(key, _)| !key.chars().all(is_allowed)) {
             bail!("Invalid character found for config key: {key}");
         }
         let delete = options.values("delete-config").flat_map(|list| list.split(','));
@@ -427,5 +429,15 @@ mod tests {
         );
         check("--client c --user-defaults", &["clients", "users"], &["c", ""]);
         check("--broker-defaults", &["brokers"], &[""]);
+    }
+
+    #[test]
+    fn only_a_logger_name_may_contain_colons() {
+        for (entity, is_accepted) in [("--broker-logger", true), ("--broker", false)] {
+            let args = [entity, "1", "--add-config", "klamm_replica::fetcher=DEBUG"].map(str::to_owned);
+            let options = Options::parse(OPTIONS, &args).unwrap();
+            let changes = Changes::from_options(&options, None, &Entities::from_options(&options));
+            assert_eq!(changes.is_ok(), is_accepted, "{entity}");
+        }
     }
 }
