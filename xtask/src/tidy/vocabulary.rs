@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::{lint, root, workspace};
+use crate::{command, lint, root};
 
 /// The banned words and phrases in lowercase, each with the suggested replacement.
 const BANNED: &[(&[&str], &str)] = &[
@@ -33,11 +33,27 @@ const THIS_FILE: &str = "xtask/src/tidy/vocabulary.rs";
 pub(crate) fn check() -> Result<Vec<String>> {
     let exempt = lint::exempt_files()?;
     let mut findings = Vec::new();
-    for path in workspace::files()?.iter().filter(|path| is_checked(path, &exempt)) {
+    let candidates = find_candidates()?;
+    for path in candidates
+        .split_terminator('\0')
+        .filter(|path| is_checked(path, &exempt))
+    {
         let bytes = fs::read(root().join(path))?;
         findings.extend(check_file(path, &String::from_utf8_lossy(&bytes)));
     }
     Ok(findings)
+}
+
+/// Returns the NUL-terminated paths of the files that may contain a banned word. Git searches much faster than this unoptimized
+/// program. It never fails for lack of a match, because this file has one.
+fn find_candidates() -> Result<String> {
+    let mut git = command::new("git");
+    git.args(["grep", "-zlE", "--ignore-case", "--untracked", "-e", BANNED_IN_PROSE]);
+    git.env("LC_ALL", "C");
+    for phrase in BANNED.iter().flat_map(|(phrases, _)| *phrases) {
+        git.arg("-e").arg(phrase.replace(' ', "[^a-z]*"));
+    }
+    command::capture(&mut git)
 }
 
 fn is_checked(path: &str, exempt: &BTreeSet<String>) -> bool {
