@@ -70,6 +70,12 @@ func runLoad(brokers []string, topic string, records int, apart bool) {
 	}
 	producers.Go(func() { l.administer(producing) })
 
+	// Wait until the groups have formed, because a new coordinator rejects the members of a group that was not stored yet.
+	for _, group := range l.groups {
+		for len(group.snapshot()) == 0 {
+			time.Sleep(loadTick)
+		}
+	}
 	fmt.Println("running")
 	for steps := bufio.NewScanner(os.Stdin); steps.Scan(); {
 		l.report.begin(steps.Text())
