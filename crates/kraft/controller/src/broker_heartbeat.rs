@@ -79,13 +79,18 @@ impl Controller {
         }
         let health = &self.sessions.health;
         let is_outlier = || health.is_outlier(now, id, &self.image().cluster);
+        let may_have_crashed_peer = || health.may_have_crashed_peer(now, id, &self.image().cluster);
         if !request.want_fence {
             let symptom = health.metadata_stall(id)?;
             if self.prevents_unclean_election(id) || self.is_needed_for_min_isr(id) {
                 // The broker still serves the partitions that it knows.
                 return None;
             }
-            return is_outlier().then_some((Remedy::Fence, symptom));
+            return (is_outlier() && !may_have_crashed_peer()).then_some((Remedy::Fence, symptom));
+        }
+        if may_have_crashed_peer() {
+            // The broker repeats its request until the peer has sent a heartbeat or is fenced.
+            return None;
         }
         let remedy = if !health.can_be_demoted(now, id, context.next_offset) {
             let mut fields = request.unknown_tagged_fields.iter();

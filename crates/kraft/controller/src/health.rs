@@ -209,6 +209,17 @@ impl ClusterHealth {
         2 * impaired <= running && unfenced_ids(cluster).all(|id| self.is_responsive(now, id))
     }
 
+    /// Returns whether another unfenced broker may have crashed. It may then have lost records, and must not replace `broker` as
+    /// a leader. A metadata fetch alone proves nothing, because it can come from a restarted process that has not registered yet.
+    pub(crate) fn may_have_crashed_peer(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
+        let period_ms = HEARTBEAT_GAP_MS_MAX.max(self.session_timeout_ms / 4);
+        let is_running = |id: NodeId| {
+            let heartbeat = self.brokers.get(&id).and_then(|health| health.heartbeat);
+            self.is_responsive(now, id) && is_within(heartbeat.map(|(at, _)| at), period_ms, now)
+        };
+        self.is_enabled && unfenced_ids(cluster).any(|id| id != broker && !is_running(id))
+    }
+
     fn are_most_responsive(&self, now: Timestamp, cluster: &ClusterImage) -> bool {
         let responsive = || unfenced_ids(cluster).filter(|id| self.is_responsive(now, *id));
         2 * responsive().count() >= unfenced_ids(cluster).count() && responsive().any(|id| id != self.own_id)

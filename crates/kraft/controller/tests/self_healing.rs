@@ -146,6 +146,29 @@ fn forced_fencing_spares_the_last_in_sync_replica_of_a_replicated_partition() {
 }
 
 #[test]
+fn a_leader_does_not_hand_over_to_brokers_that_may_have_crashed() {
+    for (is_new_controller, is_stale) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut cluster = start(&[1, 2, 3], "");
+        let stale = cluster.heartbeat_request(1);
+        cluster.create("t", 3, 3);
+        advance(&mut cluster, 4_000);
+        if is_new_controller {
+            cluster.restart();
+        }
+        // The restarted processes fetch the metadata log before they register.
+        for broker in [2, 3] {
+            report_connectivity(&mut cluster, broker, Connectivity::Fetching);
+        }
+        let mut request = if is_stale { stale } else { cluster.heartbeat_request(1) };
+        request.want_fence = true;
+        assert!(cluster.request(request.clone()).0.is_empty());
+        run(&mut cluster, 500, &[2, 3]);
+        cluster.request(request);
+        assert!(!leads(&cluster, 1, "t"), "{is_new_controller} {is_stale}");
+    }
+}
+
+#[test]
 fn a_demoted_broker_keeps_the_partitions_without_a_successor() {
     let mut cluster = start(&[1, 2, 3], "");
     cluster.create("alone", 3, 1);
