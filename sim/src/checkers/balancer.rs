@@ -155,7 +155,10 @@ fn find_leftover(cluster: &Cluster) -> Option<String> {
                 .iter()
                 .any(|word| key.contains(word))
         };
-        let (key, value) = configs.for_resource(&resource).find(|(key, _)| is_leftover(key))?;
+        // Subtracting entries can leave an empty list of throttled replicas, which is the default.
+        let is_empty_list = |key: &str, value: &str| key.ends_with("throttled.replicas") && value.is_empty();
+        let mut entries = configs.for_resource(&resource);
+        let (key, value) = entries.find(|(key, value)| is_leftover(key) && !is_empty_list(key, value))?;
         Some(format!("{resource:?} has {key}={value}"))
     });
     let moving = topics
