@@ -45,12 +45,14 @@ impl Controller {
             Err(error) => return reject(error.code),
         };
         let mut changes = AssignmentChanges::default();
+        let health = &self.sessions.health;
+        let may_suspend = !health.may_have_crashed_peer(now, broker.id, &self.image().cluster);
         let directories = request.directories.iter().map(|directory| DirectoryData {
             id: directory.id,
             topics: directory
                 .topics
                 .iter()
-                .map(|topic| self.assign_topic(broker, directory.id, topic, &mut changes))
+                .map(|topic| self.assign_topic(broker, directory.id, topic, may_suspend, &mut changes))
                 .collect(),
             ..Default::default()
         });
@@ -79,13 +81,14 @@ impl Controller {
         broker: &BrokerRegistration,
         directory: Uuid,
         requested: &request::TopicData,
+        may_suspend: bool,
         changes: &mut AssignmentChanges,
     ) -> TopicData {
         let topic = self.image().topics.get(requested.topic_id);
         let partitions = requested.partitions.iter().map(|partition| {
             let id = PartitionId(partition.partition_index);
             let outcome = match topic {
-                Some(topic) => self.assign(broker, directory, topic, id, changes),
+                Some(topic) => self.assign(broker, directory, topic, id, may_suspend, changes),
                 None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
             };
             PartitionData {
@@ -107,6 +110,7 @@ impl Controller {
         directory: Uuid,
         topic: &TopicImage,
         id: PartitionId,
+        may_suspend: bool,
         changes: &mut AssignmentChanges,
     ) -> Result<(), ErrorCode> {
         let partition = topic.partition(id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
@@ -114,7 +118,10 @@ impl Controller {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         if broker.directories.contains(&directory.offline_alias()) {
-            let record = self.suspend_replica(broker.id, directory, topic, id, partition);
+            // The broker repeats a suspension that has no effect.
+            let record = self
+                .suspend_replica(broker.id, directory, topic, id, partition)
+                .filter(|_| may_suspend);
             changes.starts_hang |= record.is_some();
             changes.leaders.extend(record);
             return Ok(());

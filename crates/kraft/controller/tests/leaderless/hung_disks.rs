@@ -24,6 +24,19 @@ fn the_failover_of_a_hung_disk_is_a_self_healing_event() {
 }
 
 #[test]
+fn a_hung_disk_keeps_its_leadership_while_the_successor_may_have_crashed() {
+    let mut cluster = Cluster::with_brokers(2, "");
+    cluster.create("t", 1, 2);
+    let hung = leader(&cluster).0;
+    cluster.restart();
+    assign(&mut cluster, hung, directory(hung).offline_alias());
+    assert_eq!(leader(&cluster).0, hung);
+    cluster.heartbeat(3 - hung);
+    assign(&mut cluster, hung, directory(hung).offline_alias());
+    assert_eq!(leader(&cluster).0, 3 - hung);
+}
+
+#[test]
 fn leadership_returns_later_after_each_hang() {
     let mut cluster = Cluster::with_brokers(2, "leader.imbalance.check.interval.seconds=1");
     cluster.create("t", 1, 2);
