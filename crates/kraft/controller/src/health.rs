@@ -212,10 +212,9 @@ impl ClusterHealth {
     /// Returns whether another unfenced broker may have crashed. It may then have lost records, and must not replace `broker` as
     /// a leader. A metadata fetch alone proves nothing, because it can come from a restarted process that has not registered yet.
     pub(crate) fn may_have_crashed_peer(&self, now: Timestamp, broker: NodeId, cluster: &ClusterImage) -> bool {
-        let period_ms = HEARTBEAT_GAP_MS_MAX.max(self.session_timeout_ms / 4);
         let is_running = |id: NodeId| {
             let heartbeat = self.brokers.get(&id).and_then(|health| health.heartbeat);
-            self.is_responsive(now, id) && is_within(heartbeat.map(|(at, _)| at), period_ms, now)
+            self.is_responsive(now, id) && is_within(heartbeat.map(|(at, _)| at), HEARTBEAT_GAP_MS_MAX, now)
         };
         self.is_enabled && unfenced_ids(cluster).any(|id| id != broker && !is_running(id))
     }

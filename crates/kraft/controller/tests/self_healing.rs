@@ -148,7 +148,7 @@ fn forced_fencing_spares_the_last_in_sync_replica_of_a_replicated_partition() {
 #[test]
 fn a_leader_does_not_hand_over_to_brokers_that_may_have_crashed() {
     for (is_new_controller, is_stale) in [(true, true), (true, false), (false, true), (false, false)] {
-        let mut cluster = start(&[1, 2, 3], "");
+        let mut cluster = start(&[1, 2, 3], "broker.session.timeout.ms=60000");
         let stale = cluster.heartbeat_request(1);
         cluster.create("t", 3, 3);
         advance(&mut cluster, 4_000);
