@@ -1,0 +1,1 @@
+//! Reads and writes the topic of the schema registry, and validates produced records.

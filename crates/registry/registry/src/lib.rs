@@ -1,0 +1,1 @@
+//! The state, records and rules of the schema registry.
