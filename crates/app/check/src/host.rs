@@ -1,7 +1,7 @@
 //! Checks that the host has the addresses of the listeners, that their ports differ, and that the resource limits of this process suffice.
 
 use klamm_config::strimzi::MetricsReporterConfig;
-use klamm_config::{NodeConfig, keys};
+use klamm_config::{HostPort, NodeConfig, keys};
 use klamm_io::{Io, ListenOptions};
 use rustix::process::{Resource, getrlimit};
 
@@ -13,9 +13,7 @@ pub(super) async fn check_addresses(io: &Io, config: &NodeConfig, report: &mut R
     let kafka_hosts = endpoints.filter_map(|endpoint| Some((keys::LISTENERS.name(), endpoint.host.as_deref()?)));
     let metrics_hosts = config.metrics_listeners().iter();
     let metrics_hosts = metrics_hosts.map(|address| (keys::KLAMM_METRICS_LISTENERS.name(), address.host.as_str()));
-    let console_hosts = config.console_listeners().iter();
-    let console_hosts =
-        console_hosts.map(|listener| (keys::KLAMM_CONSOLE_LISTENERS.name(), listener.address.host.as_str()));
+    let service_hosts = service_addresses(config).map(|(key, address)| (key, address.host.as_str()));
     let reporter_host = config.reporter_listener();
     let reporter_host = reporter_host.map(|address| (MetricsReporterConfig::LISTENER_KEY, address.host.as_str()));
     let agent = config
@@ -31,7 +29,7 @@ pub(super) async fn check_addresses(io: &Io, config: &NodeConfig, report: &mut R
         .chain(reporter_host);
     let hosts = kafka_hosts
         .chain(metrics_hosts)
-        .chain(console_hosts)
+        .chain(service_hosts)
         .chain(strimzi_hosts);
     for (key, host) in hosts.filter(|(_, host)| !host.is_empty()) {
         if let Err(error) = io.net.reserve_host(host, 0, &ListenOptions::default()).await {
@@ -61,9 +59,10 @@ pub(super) fn check_ports(config: &NodeConfig, report: &mut Report) {
         .collect();
     let metrics = config.metrics_listeners().iter();
     let metrics = metrics.map(|address| (keys::KLAMM_METRICS_LISTENERS.name(), address));
-    let console = config.console_listeners().iter();
-    let console = console.map(|listener| (keys::KLAMM_CONSOLE_LISTENERS.name(), &listener.address));
-    for (key, address) in metrics.chain(console).filter(|(_, address)| address.port != 0) {
+    for (key, address) in metrics
+        .chain(service_addresses(config))
+        .filter(|(_, address)| address.port != 0)
+    {
         let conflict = used
             .iter()
             .find(|(_, host, port)| *port == address.port && hosts_overlap(host, &address.host));
@@ -73,6 +72,20 @@ pub(super) fn check_ports(config: &NodeConfig, report: &mut Report) {
         }
         used.push((key, address.host.as_str(), address.port));
     }
+}
+
+/// Returns each address of the console and the schema registry, with its key.
+fn service_addresses(config: &NodeConfig) -> impl Iterator<Item = (&str, &HostPort)> {
+    let services = [
+        (keys::KLAMM_CONSOLE_LISTENERS.name(), config.console_listeners()),
+        (
+            keys::KLAMM_SCHEMA_REGISTRY_LISTENERS.name(),
+            config.registry_listeners(),
+        ),
+    ];
+    services
+        .into_iter()
+        .flat_map(|(key, endpoints)| endpoints.iter().map(move |endpoint| (key, &endpoint.address)))
 }
 
 /// Returns whether two listener hosts have an address in common. Of host names, only `localhost` is resolved.

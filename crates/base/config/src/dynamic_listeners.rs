@@ -80,12 +80,22 @@ pub(crate) fn validate_change(old: &NodeConfig, new: &NodeConfig) -> Result<(), 
     Ok(())
 }
 
-/// Returns a warning for each controller or console listener whose settings in `effective` differ from those in the
+/// Returns a warning for each controller or HTTP listener whose settings in `effective` differ from those in the
 /// properties file. These listeners ignore dynamic configs.
 pub(crate) fn ignored_for_static_listeners(file: &NodeConfig, effective: &NodeConfig) -> Vec<String> {
     let listeners = file.listeners();
     let console = (!file.console_listeners().is_empty()).then_some(crate::CONSOLE_LISTENER);
-    let names = listeners.controller_names().iter().map(String::as_str).chain(console);
+    let registry = file
+        .registry_listeners()
+        .iter()
+        .any(|endpoint| endpoint.has_tls)
+        .then_some(crate::REGISTRY_LISTENER);
+    let names = listeners
+        .controller_names()
+        .iter()
+        .map(String::as_str)
+        .chain(console)
+        .chain(registry);
     let mut warnings = Vec::new();
     for name in names {
         let endpoint = |config: &NodeConfig| {

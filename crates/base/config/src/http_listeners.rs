@@ -1,4 +1,4 @@
-//! Parses `klamm.metrics.listeners` and `klamm.console.listeners`, and checks the console's users and schema registry.
+//! Parses the addresses of the metrics, the console and the schema registry, and checks the console's settings.
 //!
 //! Unlike in Kafka's listeners, an address without a host means the loopback interface, because these endpoints can be
 //! served without authentication.
@@ -11,11 +11,11 @@ use crate::listeners::SecurityProtocol;
 use crate::node::NodeConfig;
 use crate::quorum_voters::{HostPort, parse_host_port};
 
-/// One address of the console.
+/// One address of the console or the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConsoleListener {
+pub struct HttpEndpoint {
     pub address: HostPort,
-    /// Whether to use TLS, with the `ssl.*` keys of the listener [`CONSOLE_LISTENER`].
+    /// Whether to use TLS, with the `ssl.*` keys of the listener [`CONSOLE_LISTENER`] or [`crate::REGISTRY_LISTENER`].
     pub has_tls: bool,
 }
 
@@ -43,8 +43,7 @@ pub(crate) fn parse_metrics_listeners(entries: &[String]) -> Result<Vec<HostPort
     entries.iter().map(parse).collect()
 }
 
-pub(crate) fn parse_console_listeners(entries: &[String]) -> Result<Vec<ConsoleListener>, ConfigError> {
-    let key = keys::KLAMM_CONSOLE_LISTENERS.name();
+pub(crate) fn parse_endpoints(key: &str, entries: &[String]) -> Result<Vec<HttpEndpoint>, ConfigError> {
     let parse = |entry: &String| {
         let scheme = entry.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         let has_tls = match scheme.as_deref() {
@@ -53,7 +52,7 @@ pub(crate) fn parse_console_listeners(entries: &[String]) -> Result<Vec<ConsoleL
             Some(_) => return Err(ConfigError::invalid(key, entry, "The scheme should be http or https")),
         };
         let address = parse_address(key, entry)?;
-        Ok(ConsoleListener { address, has_tls })
+        Ok(HttpEndpoint { address, has_tls })
     };
     entries.iter().map(parse).collect()
 }
@@ -172,7 +171,7 @@ mod tests {
         let outcome = match NodeConfig::from_properties(&Properties::parse_text(&text).unwrap(), &[]) {
             Ok(config) => {
                 let format_listener =
-                    |listener: &ConsoleListener| format!("{} tls={}", listener.address, listener.has_tls);
+                    |listener: &HttpEndpoint| format!("{} tls={}", listener.address, listener.has_tls);
                 let listeners: Vec<String> = config.console_listeners().iter().map(format_listener).collect();
                 format!("{listeners:?} {:?}", config.warnings())
             }

@@ -9,13 +9,14 @@ use crate::classes;
 use crate::cruise_control::CruiseControlConfig;
 use crate::definition::Key;
 use crate::error::{ConfigError, ConfigErrors};
-use crate::http_listeners::{self, ConsoleListener, parse_console_listeners, parse_metrics_listeners};
+use crate::http_listeners::{self, HttpEndpoint, parse_endpoints, parse_metrics_listeners};
 use crate::ignored_keys;
 use crate::keys::{self, Scope};
 use crate::listeners::{Listeners, RawListenerConfig};
 use crate::node_rules;
 use crate::properties::Properties;
 use crate::quorum_voters::{HostPort, parse_bootstrap_servers, parse_voters};
+use crate::registry_listeners;
 use crate::secrets;
 use crate::strimzi::StrimziPlugins;
 use crate::topic_policy::{self, TopicPolicy};
@@ -31,7 +32,8 @@ pub struct NodeConfig {
     voters: BTreeMap<NodeId, HostPort>,
     bootstrap_servers: Vec<HostPort>,
     metrics_listeners: Vec<HostPort>,
-    console_listeners: Vec<ConsoleListener>,
+    console_listeners: Vec<HttpEndpoint>,
+    registry_listeners: Vec<HttpEndpoint>,
     strimzi: StrimziPlugins,
     warnings: Vec<String>,
     has_kafka_3_behavior: bool,
@@ -71,8 +73,9 @@ impl NodeConfig {
             parse_bootstrap_servers(&values.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)).map_err(into_errors)?;
         let metrics_listeners =
             parse_metrics_listeners(&values.get(keys::KLAMM_METRICS_LISTENERS)).map_err(into_errors)?;
-        let console_listeners =
-            parse_console_listeners(&values.get(keys::KLAMM_CONSOLE_LISTENERS)).map_err(into_errors)?;
+        let endpoints = |key: Key<Vec<String>>| parse_endpoints(key.name(), &values.get(key)).map_err(into_errors);
+        let console_listeners = endpoints(keys::KLAMM_CONSOLE_LISTENERS)?;
+        let registry_listeners = endpoints(keys::KLAMM_SCHEMA_REGISTRY_LISTENERS)?;
         let listeners = parse_listeners(&properties, &values, &voters).map_err(into_errors)?;
         let strimzi = StrimziPlugins::parse(&properties).map_err(into_errors)?;
         let mut config = Self {
@@ -83,6 +86,7 @@ impl NodeConfig {
             bootstrap_servers,
             metrics_listeners,
             console_listeners,
+            registry_listeners,
             strimzi,
             warnings: Vec::new(),
             has_kafka_3_behavior: false,
@@ -95,6 +99,7 @@ impl NodeConfig {
         errors.extend(config.strimzi_agent_listeners().err());
         errors.extend(http_listeners::console_login_error(&config));
         errors.extend(http_listeners::schema_registry_error(&config));
+        errors.extend(registry_listeners::error(&config));
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }
@@ -201,8 +206,29 @@ impl NodeConfig {
     }
 
     /// Returns the addresses in `klamm.console.listeners`. Empty unless this node is a broker.
-    pub fn console_listeners(&self) -> &[ConsoleListener] {
+    pub fn console_listeners(&self) -> &[HttpEndpoint] {
         if self.is_broker() { &self.console_listeners } else { &[] }
+    }
+
+    /// Returns the addresses in `klamm.schema.registry.listeners`. Empty unless this node is a broker.
+    pub fn registry_listeners(&self) -> &[HttpEndpoint] {
+        if self.is_broker() {
+            &self.registry_listeners
+        } else {
+            &[]
+        }
+    }
+
+    /// Returns the listener names of the console and the schema registry, if they use TLS.
+    pub fn https_listener_names(&self) -> Vec<&'static str> {
+        let services = [
+            (crate::CONSOLE_LISTENER, self.console_listeners()),
+            (crate::REGISTRY_LISTENER, self.registry_listeners()),
+        ];
+        let with_tls = services
+            .into_iter()
+            .filter(|(_, endpoints)| endpoints.iter().any(|endpoint| endpoint.has_tls));
+        with_tls.map(|(name, _)| name).collect()
     }
 
     pub fn strimzi(&self) -> &StrimziPlugins {
@@ -294,6 +320,7 @@ impl NodeConfig {
         warnings.extend(node_rules::warnings(self));
         warnings.extend(topic_policy::warning(self));
         warnings.extend(http_listeners::warning(self));
+        warnings.extend(registry_listeners::warning(self));
         warnings
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn unused_security_keys(config: &NodeConfig) -> Option<String> {
         .controller_names()
         .first()
         .and_then(|name| listeners.protocol_of(name));
-    let has_https = config.console_listeners().iter().any(|listener| listener.has_tls);
+    let has_https = !config.https_listener_names().is_empty();
     if has_https
         || bound_protocols
             .chain(controller_protocol)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_config::{CONSOLE_LISTENER, NodeConfig, Properties, SecurityProtocol};
+use klamm_config::{NodeConfig, Properties, SecurityProtocol};
 use klamm_io::Io;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -68,9 +68,9 @@ impl NodeTls {
         let kafka_listeners = bound
             .filter(|endpoint| endpoint.security_protocol.has_tls())
             .map(|endpoint| (endpoint.listener.as_str(), endpoint.security_protocol.has_sasl()));
-        // Console users log in with passwords, so the console is treated like a SASL listener.
-        let has_https = config.console_listeners().iter().any(|listener| listener.has_tls);
-        let all = kafka_listeners.chain(has_https.then_some((CONSOLE_LISTENER, true)));
+        // HTTP clients authenticate with passwords or tokens, so their listeners are treated like SASL listeners.
+        let https_names: Vec<&str> = config.https_listener_names();
+        let all = kafka_listeners.chain(https_names.into_iter().map(|name| (name, true)));
         for (listener, has_sasl) in all.filter(|(listener, _)| is_selected(listener)) {
             if has_sasl {
                 inner.with_sasl.insert(listener.to_owned());

@@ -1,4 +1,4 @@
-//! Metrics, client telemetry and quota windows.
+//! Metrics, client telemetry, quota windows, the console and the schema registry.
 
 use crate::definition::{keys, low};
 use crate::value::Password;
@@ -91,4 +91,24 @@ keys! {
     /// Password of the private key in the key store for the schema registry.
     KLAMM_CONSOLE_REGISTRY_KEY_PASSWORD: Option<Password> =
         low("klamm.console.schema.registry.ssl.key.password", "").internal();
+    /// Addresses of the broker's schema registry, as host:port or https://host:port; an empty host binds only the loopback
+    /// interface.
+    KLAMM_SCHEMA_REGISTRY_LISTENERS: Vec<String> = low("klamm.schema.registry.listeners", "").set_of(&[]).internal();
+    /// Topic that stores the schemas, like kafkastore.topic of Confluent Schema Registry.
+    KLAMM_SCHEMA_REGISTRY_TOPIC: String = low("klamm.schema.registry.topic", "_schemas").internal();
+    /// Group ID of any other schema registry that uses the same topic, like its schema.registry.group.id.
+    KLAMM_SCHEMA_REGISTRY_GROUP_ID: String = low("klamm.schema.registry.group.id", "schema-registry").internal();
+    /// Offset before which the records of the schema registry's topic are known to be deleted, and their schemas lost.
+    KLAMM_SCHEMA_REGISTRY_ACCEPTED_START_OFFSET: i64 =
+        low("klamm.schema.registry.accepted.start.offset", "0").at_least(0).internal();
+    /// Whether clients of the schema registry must authenticate; auto requires it if the broker has an authorizer or a
+    /// listener that authenticates clients, and optional treats requests without credentials as User:ANONYMOUS.
+    KLAMM_SCHEMA_REGISTRY_AUTHENTICATION: String =
+        low("klamm.schema.registry.authentication", "auto").one_of(&["auto", "required", "optional"]).internal();
+    /// Names of the listeners whose PLAIN passwords and OAuth tokens the schema registry accepts; if empty, the broker's SASL
+    /// listeners, except the inter-broker listener if there are others.
+    KLAMM_SCHEMA_REGISTRY_SASL_LISTENER_NAMES: Vec<String> =
+        low("klamm.schema.registry.sasl.listener.names", "").set_of(&[]).internal();
+    /// Maximum number of connections to each address of the schema registry.
+    KLAMM_SCHEMA_REGISTRY_MAX_CONNECTIONS: i32 = low("klamm.schema.registry.max.connections", "10000").at_least(1).internal();
 }

@@ -120,10 +120,12 @@ task_kinds! {
     Scrubber "scrubber" Wait Log;
     /// Uploads, expires and reads the segments in remote storage, and replays their metadata.
     RemoteStorage "remote-storage" Abort Log;
-    /// Serves metrics, health and the console over HTTP.
+    /// Serves metrics, health, the console and the schema registry over HTTP.
     Http "http" Abort Log;
     /// Collects the console's data: traffic, lag, sizes, changes.
     Survey "survey" Abort Log;
+    /// Reads and writes the schema registry's topic, and loads schemas for the validation of records.
+    SchemaRegistry "schema-registry" Abort Log;
     /// Runs the continuous balancer while the node is the active controller.
     Balancer "balancer" Abort Log;
     /// Writes the broker's metrics to Cruise Control's topic.

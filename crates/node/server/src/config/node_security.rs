@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::ClientSecurity;
-use klamm_config::{CONSOLE_LISTENER, ConfigError, NodeConfig};
+use klamm_config::{ConfigError, NodeConfig};
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::{Io, TaskKind, Tasks, time};
 use klamm_lifecycle::LocalSource;
-use klamm_oauth::{NodeOAuth, OAuthError};
+use klamm_oauth::{NodeOAuth, OAuthError, TokenValidator};
 use klamm_sasl::{JaasConfiguration, NodeSasl, SaslError};
 use klamm_tls::{ListenerTls, NodeTls, TlsError};
 use parking_lot::Mutex;
@@ -84,9 +84,11 @@ impl NodeSecurity {
         let listeners = file.listeners();
         let mut names: Vec<&str> = listeners.bound().iter().map(|at| at.listener.as_str()).collect();
         let controller = listeners.controller_names().first().map(String::as_str);
+        let https_names: Vec<&str> = file.https_listener_names();
         for name in controller
             .into_iter()
-            .chain([listeners.inter_broker().0, CONSOLE_LISTENER])
+            .chain([listeners.inter_broker().0])
+            .chain(https_names)
         {
             if !names.contains(&name) {
                 names.push(name);
@@ -151,6 +153,11 @@ impl NodeSecurity {
         self.listener(name).map(|loaded| loaded.sasl).unwrap_or_default()
     }
 
+    /// Returns a listener's token validator, or `None` if it does not offer OAUTHBEARER.
+    pub fn token_validator(&self, name: &str) -> Option<TokenValidator> {
+        self.listener(name)?.oauth.listener(name).cloned()
+    }
+
     /// Returns the settings for connections to the listener `name` on other nodes.
     pub fn client(&self, name: &str) -> ClientSecurity {
         let client = |loaded: ListenerSecurity| ClientSecurity {
@@ -184,10 +191,11 @@ impl NodeSecurity {
     /// affected by a config key in `changed` are checked.
     pub(crate) fn check_stores(&self, new: &NodeConfig, changed: &BTreeSet<&str>) -> Result<(), SecurityError> {
         let new = resolve_secrets(&self.0.io, &self.0.file, new)?;
+        let https_names: Vec<&str> = self.0.file.https_listener_names();
         let is_still_bound = |tls: &NodeTls| {
             let is_bound = |name: &str| new.listeners().bound().iter().any(|at| at.listener == name);
             tls.listeners()
-                .all(|(name, _)| name == CONSOLE_LISTENER || is_bound(name))
+                .all(|(name, _)| https_names.contains(&name) || is_bound(name))
         };
         for tls in self.0.all_tls().into_iter().filter(is_still_bound) {
             tls.check(&self.0.io, new.properties(), changed)?;
