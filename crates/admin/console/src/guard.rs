@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
-use klamm_config::is_loopback;
+use klamm_http::{has_remote_host, is_cross_site};
 use klamm_io::{Io, SocketAddr, time};
 
 use crate::console::Console;
@@ -94,33 +94,17 @@ async fn with_request_quota(io: &Io, visitor: &Visitor, page: impl Future<Output
 
 /// Returns the reason to reject a request, if any.
 fn rejection_reason(method: &Method, headers: &HeaderMap, has_login: bool) -> Option<&'static str> {
-    let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let host = header(HOST.as_str());
-    if !has_login && host.is_some_and(|host| !is_loopback(without_port(host))) {
+    if !has_login && has_remote_host(headers) {
         return Some(
             "Without a login, the console accepts only localhost and 127.0.0.1 as host names. To use another host name, \
              list its users in klamm.console.users.",
         );
     }
-    let is_cross_site = match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
-        // Reject `same-site` too, because it includes other programs that listen on other ports of this host.
-        (Some(site), _) => !["same-origin", "none"].contains(&site),
-        (None, Some(origin)) => origin
-            .split_once("://")
-            .is_none_or(|(_, origin_host)| Some(origin_host) != host),
-        // A request without a `Sec-Fetch-Site` or `Origin` header is treated as coming from a non-browser client.
-        (None, None) => false,
-    };
     let is_link = matches!(*method, Method::GET | Method::HEAD)
-        && header("sec-fetch-dest").is_none_or(|destination| destination == "document");
-    (is_cross_site && !is_link).then_some("This request comes from another site. Nothing was changed.")
-}
-
-fn without_port(host: &str) -> &str {
-    match host.strip_prefix('[') {
-        Some(bracketed) => bracketed.split(']').next().unwrap_or_default(),
-        None => host.split(':').next().unwrap_or_default(),
-    }
+        && headers
+            .get("sec-fetch-dest")
+            .is_none_or(|destination| destination == "document");
+    (is_cross_site(headers) && !is_link).then_some("This request comes from another site. Nothing was changed.")
 }
 
 /// Replaces the router's own client error responses with an error page.

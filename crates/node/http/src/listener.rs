@@ -1,13 +1,9 @@
-//! An HTTP/1.1 listener, with optional TLS, for metrics, health checks and the console.
+//! An HTTP/1.1 listener, with optional TLS, for metrics, health checks, the console and the schema registry.
 //!
-//! Each connection serves one request within a time limit. At the connection limit, a new connection evicts the oldest
-//! connection that has not sent a request, so silent peers cannot lock out health probes. If every connection has sent a
-//! request, the oldest connection is evicted. Requests are handled on a thread that serves no Kafka clients.
+//! A [`ConnectionPolicy`] limits the connections. Requests are handled on a thread that serves no Kafka clients.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::body::{Body, Incoming};
@@ -17,11 +13,11 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use klamm_config::HostPort;
 use klamm_io::{
-    AcceptedConnection, Io, ListenOptions, Listener, NetworkThreads, ReservedAddress, SocketAddr, TaskHandle, TaskKind,
-    time,
+    AcceptedConnection, Io, ListenOptions, Listener, NetworkThreads, ReservedAddress, SocketAddr, TaskKind, time,
 };
 use klamm_tls::ListenerTls;
 
+use crate::connections::{Connection, ConnectionPolicy, Connections};
 use crate::metrics::http_connections;
 
 /// A bound listener that starts serving when it is opened.
@@ -31,6 +27,7 @@ pub struct HttpListener {
     listener: Listener,
     address: SocketAddr,
     tls: Option<ListenerTls>,
+    policy: ConnectionPolicy,
 }
 
 /// An error binding an HTTP listener, worded like the error for a Kafka listener.
@@ -44,12 +41,25 @@ pub struct HttpBindError {
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 impl HttpListener {
+    /// Binds a listener whose connections serve one request each.
     pub async fn bind(io: &Io, address: &HostPort, tls: Option<ListenerTls>) -> Result<Self, HttpBindError> {
+        Self::bind_with_policy(io, address, tls, ConnectionPolicy::SINGLE_REQUEST).await
+    }
+
+    pub async fn bind_with_policy(
+        io: &Io,
+        address: &HostPort,
+        tls: Option<ListenerTls>,
+        policy: ConnectionPolicy,
+    ) -> Result<Self, HttpBindError> {
         let bind_error = |source| HttpBindError {
             address: address.to_string(),
             source,
         };
-        let options = ListenOptions::default();
+        let options = ListenOptions {
+            backlog: policy.backlog,
+            ..ListenOptions::default()
+        };
         let reserved = io.net.reserve_host(&address.host, address.port, &options).await;
         let listener = reserved.and_then(ReservedAddress::listen).map_err(bind_error)?;
         Ok(Self {
@@ -57,6 +67,7 @@ impl HttpListener {
             address: listener.local_addr().map_err(bind_error)?,
             listener,
             tls,
+            policy,
         })
     }
 
@@ -88,35 +99,39 @@ impl HttpListener {
         F: Future<Output = Response<B>> + Send + 'static,
         B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
     {
-        let [connections, _limit] = http_connections(&self.io.metrics, &self.address.to_string(), CONNECTIONS_MAX);
-        // Each connection's task, and whether its request has arrived.
-        let mut open: VecDeque<(TaskHandle, Arc<AtomicBool>)> = VecDeque::new();
+        let [gauge, _limit] =
+            http_connections(&self.io.metrics, &self.address.to_string(), self.policy.connections_max);
+        let connections = Connections::new(self.policy, gauge);
         loop {
             let accepted = self.accept().await;
-            open.retain(|(task, _)| !task.is_finished());
-            if open.len() == CONNECTIONS_MAX {
-                let oldest_silent = open
-                    .iter()
-                    .position(|(_, has_request)| !has_request.load(Ordering::Relaxed));
-                open.remove(oldest_silent.unwrap_or(0))
-                    .inspect(|(task, _)| task.abort());
-            }
-            let has_request = Arc::new(AtomicBool::new(false));
+            let (connection, evicted) = connections.admit();
+            let builder = self.builder();
+            let tls = self.tls.clone();
             let handler = handler.clone();
-            let request_flag = has_request.clone();
-            let served = serve(accepted, self.tls.clone(), move |request, peer| {
-                request_flag.store(true, Ordering::Relaxed);
-                handler(request, peer)
-            });
-            let gauge_guard = connections.increment_scoped();
-            let task = threads.spawn(0, TaskKind::Http, |_| async move {
-                if !matches!(time::timeout(CONNECTION_TIME_MAX, served).await, Ok(Ok(()))) {
+            threads.spawn(0, TaskKind::Http, |_| async move {
+                let is_complete = tokio::select! {
+                    biased;
+                    _ = evicted => false,
+                    () = connection.wait_until_expired() => false,
+                    served = serve(builder, accepted, tls, connection.clone(), handler) => served.is_ok(),
+                };
+                if !is_complete {
                     tracing::debug!("an HTTP connection failed or timed out");
                 }
-                drop(gauge_guard);
             });
-            open.push_back((task, has_request));
         }
+    }
+
+    fn builder(&self) -> http1::Builder {
+        let mut builder = http1::Builder::new();
+        builder
+            .keep_alive(self.policy.keeps_alive)
+            .max_buf_size(self.policy.head_bytes_max);
+        // Allow half-closed connections, because a client script may close its sending side after the request.
+        builder.half_close(true);
+        // The `Date` header comes from the real clock, which would make a simulation nondeterministic.
+        builder.auto_date_header(self.io.net.is_real());
+        builder
     }
 
     async fn accept(&self) -> AcceptedConnection {
@@ -133,7 +148,13 @@ impl HttpListener {
     }
 }
 
-async fn serve<A, F, B>(accepted: AcceptedConnection, tls: Option<ListenerTls>, handler: A) -> Result<(), BoxError>
+async fn serve<A, F, B>(
+    builder: http1::Builder,
+    accepted: AcceptedConnection,
+    tls: Option<ListenerTls>,
+    connection: Arc<Connection>,
+    handler: A,
+) -> Result<(), BoxError>
 where
     A: Fn(Request<Incoming>, SocketAddr) -> F,
     F: Future<Output = Response<B>>,
@@ -145,19 +166,16 @@ where
         stream = stream.accept_tls(tls.config()).await?;
     }
     let service = service_fn(move |request| {
+        connection.start_request();
         let response = handler(request, peer);
-        async move { Ok::<_, Infallible>(response.await) }
+        let connection = connection.clone();
+        async move {
+            let response = response.await;
+            connection.finish_request();
+            Ok::<_, Infallible>(response)
+        }
     });
-    let mut builder = http1::Builder::new();
-    // Allow half-closed connections, because a client script may close its sending side after the request.
-    builder.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
     Ok(builder.serve_connection(TokioIo::new(stream), service).await?)
 }
 
-/// Maximum number of open connections. A single browser opens six at a time.
-const CONNECTIONS_MAX: usize = 64;
-/// Time limit from accept to close, after which a slow peer is disconnected.
-const CONNECTION_TIME_MAX: Duration = Duration::from_secs(30);
-/// Maximum size of a request's headers. It is large because browsers also send the cookies of other programs on localhost.
-const HEAD_BYTES_MAX: usize = 128 * 1024;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);

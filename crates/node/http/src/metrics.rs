@@ -18,7 +18,7 @@ macro_rules! metrics {
 }
 
 metrics! {
-    HTTP_CONNECTIONS "klamm_http_connections" "Number of open HTTP connections for metrics or the console";
+    HTTP_CONNECTIONS "klamm_http_connections" "Number of open HTTP connections for metrics, the console or the schema registry";
     HTTP_CONNECTIONS_MAX "klamm_http_connections_max"
         "Maximum number of HTTP connections; at the limit, a new one closes the oldest";
     BUILD_INFO "klamm_build_info" "Always 1; the labels are the version of Klamm and the Apache Kafka version that it implements";
