@@ -2,23 +2,19 @@
 //! define the roles: administrators, read-only users, and users who are limited by their own ACLs.
 //!
 //! A session is identified by a random cookie. It ends after [`LIFETIME`], on logout, on restart, or when the user's
-//! password is changed or removed. Login attempts are rate-limited by address and user before the password is checked, so
-//! an attacker cannot guess faster by abandoning requests early.
+//! password is changed or removed.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Weak;
 use std::time::Duration;
 
 use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, StatusCode};
-use klamm_config::keys;
+use klamm_config::{CONSOLE_LISTENER, keys};
 use klamm_io::metrics::{Gauge, Metric};
-use klamm_io::{Io, Monotonic, time};
-use klamm_quorum::MetadataCache;
-use klamm_sasl::{ScramCredential, ScramMechanism};
-use klamm_server::{Audit, Authorization, Broker, ConsoleClient, ConsoleUserAccess};
+use klamm_io::{Io, Monotonic};
+use klamm_server::{Audit, Authorization, Broker, ConsoleClient, ConsoleUserAccess, PasswordVerifier, StoredPassword};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
@@ -30,7 +26,7 @@ use crate::visitor::Visitor;
 
 pub(crate) struct Sessions {
     io: Io,
-    metadata: MetadataCache,
+    passwords: PasswordVerifier,
     audit: Audit,
     authorization: Option<Authorization>,
     broker: Weak<Broker>,
@@ -40,8 +36,6 @@ pub(crate) struct Sessions {
     cookie_name: String,
     /// The active sessions, oldest first.
     active: Mutex<VecDeque<Session>>,
-    /// The earliest time at which the next login attempt is allowed, for each hash bucket of client address and user name.
-    next_attempts: Mutex<[Monotonic; RATE_LIMIT_BUCKETS]>,
     gauges: [Gauge; 2],
 }
 
@@ -58,11 +52,9 @@ struct Roles {
 struct Session {
     token: String,
     user: String,
-    password: Password,
+    password: StoredPassword,
     started_at: Monotonic,
 }
-
-type Password = (ScramMechanism, ScramCredential);
 
 impl Sessions {
     pub(crate) fn new(parts: &ConsoleParts) -> Self {
@@ -71,7 +63,7 @@ impl Sessions {
         gauges[1].set(SESSIONS_MAX as i64);
         Self {
             io: parts.io.clone(),
-            metadata: parts.metadata.clone(),
+            passwords: PasswordVerifier::new(&parts.io, parts.metadata.clone()),
             audit: parts.audit.clone(),
             authorization: parts.authorization.clone(),
             broker: parts.broker.clone(),
@@ -86,7 +78,6 @@ impl Sessions {
                 config.node_id()
             ),
             active: Mutex::default(),
-            next_attempts: Mutex::new([Monotonic::default(); RATE_LIMIT_BUCKETS]),
             gauges,
         }
     }
@@ -118,23 +109,21 @@ impl Sessions {
         let active = self.active.lock();
         let session = active.iter().find(|session| session.has_token(token))?;
         let is_valid = self.io.clock.monotonic().since(session.started_at) < LIFETIME
-            && self.passwords_of(&session.user).contains(&session.password);
+            && self.passwords.is_current(&session.password);
         is_valid.then(|| session.user.clone())
     }
 
     /// Checks the password, starts a session, and returns its `Set-Cookie` value.
     pub(crate) async fn log_in(&self, peer: Peer, user: &str, password: String) -> Result<String, Failure> {
-        self.throttle_attempt(peer, user).await?;
-        let attempted_at = self.io.clock.monotonic();
-        let stored = self.passwords_of(user);
+        let Some(attempted_at) = self.passwords.throttle_attempt(peer.address.ip(), user).await else {
+            let reason = "Too many login attempts for this user from this address. Try again in a moment.";
+            return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, reason));
+        };
+        let stored = self.passwords.passwords_of(user);
         let is_known = !stored.is_empty();
         let is_listed = self.roles.names(user) || is_known && self.roles.admits_every_user();
         let candidates = if is_listed { stored } else { Vec::new() };
-        let matched = self
-            .io
-            .disk_threads
-            .compute(move || find_matching_password(candidates, &password))
-            .await;
+        let matched = self.passwords.find_match(candidates, password).await;
         let failure = match (&matched, is_listed) {
             (_, false) => Some("the user is not among klamm.console.users"),
             (None, true) if is_known => Some("the password is wrong"),
@@ -144,12 +133,11 @@ impl Sessions {
         // Do not log an unknown user name, because it may be a password that was typed into the wrong field.
         let user = if is_listed || is_known { user } else { "unknown" };
         let user = &user[..user.floor_char_boundary(USER_BYTES_MAX)];
-        self.audit.record_console_login(peer.address, user, failure);
+        self.audit
+            .record_http_authentication(CONSOLE_LISTENER, peer.address, user, "password", failure);
         let (None, Some(password)) = (failure, matched) else {
             tracing::info!(peer = %peer.address, ?user, reason = failure, "console login failed");
-            // Delay the response by a fixed interval from the start of the attempt, so that its timing does not reveal
-            // which users exist.
-            time::sleep(attempted_at.plus(ATTEMPT_INTERVAL).since(self.io.clock.monotonic())).await;
+            self.passwords.delay_failure(attempted_at).await;
             return Err(Failure::new(
                 StatusCode::FORBIDDEN,
                 "The user or the password is wrong.",
@@ -201,35 +189,6 @@ impl Sessions {
                 .strip_prefix(b"=")
         })
     }
-
-    fn passwords_of(&self, user: &str) -> Vec<Password> {
-        let published = self.metadata.load();
-        let credential = |mechanism| {
-            Some((
-                mechanism,
-                published.image.scram.get(&(mechanism as i8, user.to_owned()))?.clone(),
-            ))
-        };
-        ScramMechanism::ALL.into_iter().filter_map(credential).collect()
-    }
-
-    async fn throttle_attempt(&self, peer: Peer, user: &str) -> Result<(), Failure> {
-        let mut hasher = DefaultHasher::new();
-        (peer.address.ip(), user).hash(&mut hasher);
-        let now = self.io.clock.monotonic();
-        let wait = {
-            let next = &mut self.next_attempts.lock()[hasher.finish() as usize % RATE_LIMIT_BUCKETS];
-            let wait = next.since(now);
-            if wait > ATTEMPT_WAIT_MAX {
-                let reason = "Too many login attempts for this user from this address. Try again in a moment.";
-                return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, reason));
-            }
-            *next = now.plus(wait + ATTEMPT_INTERVAL);
-            wait
-        };
-        time::sleep(wait).await;
-        Ok(())
-    }
 }
 
 impl Roles {
@@ -270,14 +229,6 @@ fn session_to_evict(users: &[&str]) -> usize {
         .unwrap_or(0)
 }
 
-fn find_matching_password(candidates: Vec<Password>, password: &str) -> Option<Password> {
-    candidates.into_iter().find(|(mechanism, stored)| {
-        let salted = mechanism.salt_password(password, &stored.salt, stored.iterations);
-        let computed = mechanism.credential(Vec::new(), &salted, stored.iterations);
-        computed.stored_key.ct_eq(&stored.stored_key).into()
-    })
-}
-
 static SESSIONS: Metric = Metric {
     name: "klamm_console_sessions",
     mbean: None,
@@ -292,9 +243,6 @@ static SESSIONS_LIMIT: Metric = Metric {
 const SESSIONS_MAX: usize = 256;
 /// The lifetime of a session, long enough for a working day.
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-const RATE_LIMIT_BUCKETS: usize = 1024;
-const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
-const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The maximum length of a user name in logs.
 const USER_BYTES_MAX: usize = 256;
 

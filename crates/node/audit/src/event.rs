@@ -51,12 +51,29 @@ pub struct Authentication<'a> {
 /// An operation that the authorizer denied.
 #[derive(Clone, Copy, Debug)]
 pub struct Denial<'a> {
-    pub api: ApiKey,
+    /// The name of the Kafka API, or of the schema registry's operation.
+    pub api: &'a str,
     pub operation: klamm_authorizer::Operation,
     pub kind: klamm_authorizer::ResourceType,
     pub name: &'a str,
     pub error: ErrorCode,
     pub rule: &'a Rule<'a>,
+}
+
+/// A change that a client requested from the schema registry.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RegistryChange<'a> {
+    /// The name of the operation, such as `RegisterSchema`.
+    pub operation: &'a str,
+    pub activity: Activity,
+    /// The subject, or `None` if the change applies to the whole registry.
+    pub subject: Option<&'a str>,
+    /// The request's path and query.
+    pub path: &'a str,
+    /// The resulting ID, versions or settings. They never include a schema's text.
+    pub result: Value,
+    /// The HTTP status. After a server error, the change may or may not have taken effect.
+    pub status: u16,
 }
 
 /// An OCSF event class.
@@ -133,7 +150,24 @@ impl EventBuilder {
             },
         };
         let resource = json!({"type": change.kind, "name": truncate(&change.name), "data": change.details});
-        Event(self.api_event(client, api, change.activity, &outcome, resource))
+        Event(self.api_event(client, api.name(), change.activity, &outcome, resource))
+    }
+
+    pub fn registry_change(&self, client: &Client<'_>, change: &RegistryChange<'_>) -> Event {
+        let outcome = match change.status {
+            ..400 => Outcome::Success,
+            400..500 => Outcome::Failure {
+                code: Some(change.status.to_string()),
+                detail: None,
+            },
+            500.. => Outcome::Unknown,
+        };
+        let (kind, name) = change
+            .subject
+            .map_or(("registry", "global"), |subject| ("subject", subject));
+        let data = json!({"path": truncate(change.path), "result": change.result});
+        let resource = json!({"type": kind, "name": truncate(name), "data": data});
+        Event(self.api_event(client, change.operation, change.activity, &outcome, resource))
     }
 
     pub fn start(&self) -> Event {
@@ -154,7 +188,7 @@ impl EventBuilder {
     fn api_event(
         &self,
         client: &Client<'_>,
-        api: ApiKey,
+        api: &str,
         activity: Activity,
         outcome: &Outcome<'_>,
         resource: Value,
@@ -164,7 +198,7 @@ impl EventBuilder {
         if let Some(id) = client.id {
             event["actor"]["app_name"] = truncate(id).into();
         }
-        event["api"] = json!({"operation": api.name(), "service": self.service()});
+        event["api"] = json!({"operation": api, "service": self.service()});
         event["resources"] = json!([resource]);
         self.add_endpoints(&mut event, client);
         event

@@ -11,4 +11,4 @@ mod truncate;
 
 pub use changes::{Activity, BROKER_LOGGER, Change, changes, is_change};
 pub use deduplicator::{Deduplicator, Disposition};
-pub use event::{Authentication, Client, Denial, Event, EventBuilder};
+pub use event::{Authentication, Client, Denial, Event, EventBuilder, RegistryChange};

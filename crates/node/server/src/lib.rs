@@ -38,7 +38,8 @@ pub(crate) mod session;
 pub(crate) mod telemetry;
 
 pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditTopicChannels, RecentChange};
-pub use authorization::{Authorization, ConsoleUserAccess, Operation, Resource};
+pub use authentication::{PasswordVerifier, StoredPassword};
+pub use authorization::{Authorization, ConsoleUserAccess, Operation, Resource, SubjectAccess};
 pub use broker::{Activity, Broker, BrokerParts, CONSOLE_CLIENT, LAG_CLIENT, Rates, TRAFFIC_PERIOD, Tiering};
 pub use config::{DynamicConfigs, LogLevels, NodeSecurity, ROOT_LOGGER, SecurityError};
 pub use console_client::ConsoleClient;

@@ -9,6 +9,7 @@ use crate::error::SaslError;
 use crate::jaas::{JaasConfiguration, JaasContext};
 use crate::kerberos::{KerberosLogin, ShortNamer};
 use crate::mechanism::Mechanism;
+use crate::plain::passwords_match;
 
 /// The SASL configuration of one listener.
 #[derive(Clone, Debug)]
@@ -87,6 +88,14 @@ impl ListenerSasl {
             .iter()
             .map(|config| config.mechanism.name().to_owned())
             .collect()
+    }
+}
+
+impl MechanismConfig {
+    /// Returns whether `password` is the PLAIN password of `user`. As in a SASL exchange, an empty password never is.
+    pub fn accepts_password(&self, user: &str, password: &str) -> bool {
+        let expected = self.users.get(user);
+        !password.is_empty() && expected.is_some_and(|expected| passwords_match(expected.value(), password))
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn token(name: &str, password: &Password) -> Vec<u8> {
 }
 
 /// Compares two passwords in a way whose timing reveals neither where they differ nor the length of the expected password.
-fn passwords_match(expected: &str, actual: &str) -> bool {
+pub(crate) fn passwords_match(expected: &str, actual: &str) -> bool {
     Sha256::digest(expected).ct_eq(&Sha256::digest(actual)).into()
 }
 

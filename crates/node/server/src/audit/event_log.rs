@@ -63,9 +63,9 @@ impl EventLog {
         recent_changes.push_back(RecentChange::new(self.io.clock.wall(), requester, change));
     }
 
-    /// Writes an authentication event, aggregating repeats so that a client that keeps reconnecting cannot fill the disk.
-    /// No event is dropped here, however many clients there are.
-    pub(super) fn write_authentication(&self, event: Event) {
+    /// Writes the event of an authentication or a schema registration, aggregating repeats so that a client that keeps
+    /// reconnecting cannot fill the disk. No event is dropped here, however many clients there are.
+    pub(super) fn write_repeatable(&self, event: Event) {
         let outcome = self.authentications.lock().record(event, self.io.clock.wall());
         match outcome {
             Disposition::Write(event) | Disposition::Untracked(event) => self.write(event),

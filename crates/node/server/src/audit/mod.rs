@@ -22,8 +22,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use klamm_audit::{Authentication, Deduplicator, Denial, Event, EventBuilder};
-use klamm_config::{CONSOLE_LISTENER, NodeConfig, keys};
+use klamm_audit::{Activity, Authentication, Deduplicator, Denial, Event, EventBuilder, RegistryChange};
+use klamm_config::{NodeConfig, REGISTRY_LISTENER, keys};
 use klamm_io::Io;
 use parking_lot::Mutex;
 
@@ -110,20 +110,51 @@ impl Audit {
         }
     }
 
-    /// Records a console login as `user`; `failure` is the reason if it was rejected.
-    pub fn record_console_login(&self, peer: SocketAddr, user: &str, failure: Option<&str>) {
+    /// Records an authentication as `user` on an HTTP listener; `failure` is the reason if it was rejected.
+    pub fn record_http_authentication(
+        &self,
+        listener: &str,
+        peer: SocketAddr,
+        user: &str,
+        mechanism: &str,
+        failure: Option<&str>,
+    ) {
         let requester = Requester {
             principal: Some(&format!("User:{user}")),
             peer,
-            listener: CONSOLE_LISTENER,
+            listener,
             client_id: None,
         };
         let login = Authentication {
-            mechanism: "password",
+            mechanism,
             is_reauthentication: false,
             failure,
         };
         self.record_authentication(&requester, &login);
+    }
+
+    pub fn records_changes(&self) -> bool {
+        self.0.as_ref().is_some_and(|log| log.enabled.changes)
+    }
+
+    /// Records a change that `user` requested from the schema registry.
+    pub fn record_registry_change(&self, peer: SocketAddr, user: &str, change: &RegistryChange<'_>) {
+        let Some(log) = self.0.as_ref().filter(|log| log.enabled.changes) else {
+            return;
+        };
+        let requester = Requester {
+            principal: Some(&format!("User:{user}")),
+            peer,
+            listener: REGISTRY_LISTENER,
+            client_id: None,
+        };
+        let event = requester.build_event(|client| log.writer.registry_change(client, change));
+        match (change.status, change.activity) {
+            (400..500, _) => log.write_aggregated(event),
+            // Every producer registers its schemas again when it starts, and retries during an outage.
+            (_, Activity::Create) => log.write_repeatable(event),
+            _ => log.write(event),
+        }
     }
 
     /// Returns the most recent changes that this broker forwarded to the controller, oldest first.
@@ -141,7 +172,7 @@ impl Audit {
         };
         let event = requester.build_event(|client| log.writer.authentication(client, login));
         match login.failure {
-            None => log.write_authentication(event),
+            None => log.write_repeatable(event),
             Some(_) => log.write_aggregated(event),
         }
     }

@@ -77,12 +77,12 @@ impl Access {
         match self {
             Self::Everything => Ok(()),
             Self::ByAcls(subject, api) => {
-                subject.check(*api, operation, resource, purpose)?;
+                subject.check(api.name(), operation, resource, purpose)?;
                 // Changing the audit topic also requires Alter on the cluster, because full access to all topics must not
                 // be enough to erase the audit log.
                 if operation.changes_topic() && resource == Resource::Topic(AUDIT_TOPIC) {
                     subject
-                        .check(*api, Operation::Alter, Resource::Cluster, purpose)
+                        .check(api.name(), Operation::Alter, Resource::Cluster, purpose)
                         .map_err(|_| resource.denial_error())
                 } else {
                     Ok(())

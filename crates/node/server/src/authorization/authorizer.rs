@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use klamm_audit::Denial;
-use klamm_authorizer::{Authorizer, InvalidPrincipal, Rule, Subject, audit_line};
+use klamm_authorizer::{Authorizer, InvalidPrincipal, Rule, Subject, audit_line, java_host_address};
 use klamm_config::{NodeConfig, keys};
 use klamm_io::Io;
-use klamm_protocol::ApiKey;
 use klamm_quorum::MetadataCache;
 use klamm_types::{ErrorCode, Offset};
 use tracing::Level;
@@ -115,6 +114,18 @@ impl AclSubject {
         }
     }
 
+    /// Identifies the principal `User:NAME` on an HTTP listener.
+    pub(super) fn for_user(authorization: &Authorization, user: &str, listener: &str, peer: SocketAddr) -> Self {
+        let principal = Principal::user(user.to_owned());
+        Self::new(
+            authorization,
+            &principal,
+            &java_host_address(peer.ip()),
+            &listener.into(),
+            peer,
+        )
+    }
+
     /// Returns the same client with a different client ID.
     pub(crate) fn with_client_id(&self, client_id: Option<&[u8]>) -> Self {
         let client_id = client_id.filter(|_| self.identity.authorization.0.audit.records_denials());
@@ -126,7 +137,7 @@ impl AclSubject {
 
     pub(crate) fn check(
         &self,
-        api: ApiKey,
+        api: &str,
         operation: Operation,
         resource: Resource<'_>,
         purpose: Purpose,
@@ -178,7 +189,7 @@ impl AclSubject {
             counts.count(rule.allows());
         }
         log_decision(&rule, purpose, || {
-            audit_line(&rule, &subject, operation.code(), target, (api.name(), 1))
+            audit_line(&rule, &subject, operation.code(), target, (api, 1))
         });
         if rule.allows() {
             return Ok(());
@@ -189,7 +200,7 @@ impl AclSubject {
         Err(resource.denial_error())
     }
 
-    fn audit_denial(&self, api: ApiKey, operation: Operation, resource: Resource<'_>, name: &str, rule: &Rule<'_>) {
+    fn audit_denial(&self, api: &str, operation: Operation, resource: Resource<'_>, name: &str, rule: &Rule<'_>) {
         let Identity {
             authorization,
             principal,

@@ -5,37 +5,34 @@
 
 use std::net::SocketAddr;
 
-use klamm_authorizer::java_host_address;
 use klamm_config::CONSOLE_LISTENER;
 use klamm_protocol::ApiKey;
 use klamm_types::ErrorCode;
 
-use super::{Access, Authorization, Operation, Principal, Resource};
+use super::authorizer::AclSubject;
+use super::{Access, Authorization, Operation, Resource, SubjectAccess};
 
 /// The permissions of the principal `User:NAME` at the address of the user's browser.
 #[derive(Clone, Debug)]
-pub struct ConsoleUserAccess(Access);
+pub struct ConsoleUserAccess(AclSubject);
 
 impl ConsoleUserAccess {
     pub fn new(authorization: &Authorization, user: &str, peer: SocketAddr) -> Self {
-        let principal = Principal::user(user.to_owned());
-        let host = java_host_address(peer.ip());
-        Self(Access::new(
-            Some(authorization),
-            &principal,
-            &host,
-            &CONSOLE_LISTENER.into(),
-            peer,
-        ))
+        Self(AclSubject::for_user(authorization, user, CONSOLE_LISTENER, peer))
+    }
+
+    /// Returns the user's permissions for one request to the schema registry.
+    pub fn subjects(&self, operation: &'static str) -> SubjectAccess {
+        SubjectAccess::for_client(self.0.clone(), operation)
     }
 
     /// Authorizes an operation that the user requested. A denial is logged and audited as a request of `api`.
     pub fn check(&self, api: ApiKey, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
-        self.0.for_request(api, None).check(operation, resource)
+        Access::ByAcls(self.0.clone(), api).check(operation, resource)
     }
 
     /// Returns whether the user has a permission. Used to filter a page, so a missing permission is not audited.
     pub fn allows(&self, api: ApiKey, operation: Operation, resource: Resource<'_>) -> bool {
-        self.0.for_request(api, None).would_allow(operation, resource)
+        Access::ByAcls(self.0.clone(), api).would_allow(operation, resource)
     }
 }

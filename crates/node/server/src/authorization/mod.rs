@@ -6,9 +6,11 @@ mod authorizer;
 mod console_user;
 mod principal;
 mod resource;
+mod subject_access;
 
 pub(crate) use access::Access;
 pub use authorizer::Authorization;
 pub use console_user::ConsoleUserAccess;
 pub(crate) use principal::Principal;
 pub use resource::{Operation, Resource};
+pub use subject_access::SubjectAccess;
