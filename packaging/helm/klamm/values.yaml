@@ -120,6 +120,11 @@ authorization:
   # Principals such as User:admin.
   superUsers: []
 
+schemaRegistry:
+  # Serves the schema registry on port 8081 of the brokers and their Service, inside Kubernetes only. It uses HTTPS with
+  # tls.enabled, and requires the password of a client's user with sasl.enabled.
+  enabled: false
+
 external:
   # Gives each broker a Service for clients outside Kubernetes.
   enabled: false
@@ -140,7 +145,7 @@ external:
 networkPolicy:
   # Closes the controller and inter-broker ports to all other pods.
   enabled: true
-  # The NetworkPolicy peers that may use the client port. An empty list allows all.
+  # The NetworkPolicy peers that may use the client port and the schema registry. An empty list allows all.
   clients: []
 
 serviceMonitor:

@@ -45,6 +45,10 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
         ("authorization.enabled=true", "needs sasl.enabled"),
         ("external.enabled=true", "without authentication"),
         ("config.listeners=x", "must not contain listeners"),
+        (
+            r"config.klamm\.schema\.registry\.listeners=:1",
+            "Set schemaRegistry.enabled",
+        ),
         ("image.repository=registry:5000/klamm:1", "must not include a tag"),
         ("brokers.replicas=3 --name-template my.kafka", "set fullnameOverride"),
         (
@@ -63,6 +67,30 @@ pub(super) fn lint(plane: &ControlPlane) -> Result<()> {
             .with_context(|| format!("{values} was accepted"))?
             .to_string();
         expect_text(error.split_once('\n').unwrap_or_default().1, expected)?;
+    }
+    lint_schema_registry(plane)
+}
+
+/// The registry admits anonymous clients only if the client listener does.
+fn lint_schema_registry(plane: &ControlPlane) -> Result<()> {
+    let tls = "--set schemaRegistry.enabled=true,tls.enabled=true,tls.secretName=tls";
+    let mutual_tls = format!(r"{tls},config.ssl\.client\.auth=required");
+    let anonymous = "registry.authentication=optional";
+    for (values, template, text, count) in [
+        ("--set schemaRegistry=null", "services", "8081", 0),
+        (SECURED, "services", "port: 8081, targetPort: https-registry", 1),
+        (SECURED, "networkpolicy", "port: 8081", 1),
+        (SECURED, "statefulsets", "listeners=https://0.0.0.0:8081", 1),
+        (SECURED, "statefulsets", anonymous, 0),
+        (tls, "statefulsets", anonymous, 1),
+        (mutual_tls.as_str(), "statefulsets", anonymous, 0),
+    ] {
+        let arguments = format!(
+            "template {} {values} -s templates/{template}.yaml",
+            plane.programs.chart.display()
+        );
+        let found = command::capture(&mut helm(plane, &arguments))?.matches(text).count();
+        ensure!(found == count, "`helm {arguments}` has `{text}` {found} times");
     }
     Ok(())
 }
@@ -277,6 +305,7 @@ pub(super) fn secured(plane: &ControlPlane) -> Result<()> {
     ensure!(service["spec"]["ports"][0]["nodePort"] == 31101, "{service}");
     expect_endpoints(kubelet, "klamm-external-1", 1)?;
     expect_monitoring(kubelet)?;
+    expect_schema_registry(kubelet, &authority, PASSWORD)?;
     renew_certificate(kubelet, &authority)?;
     // Escaping leaves this part of the password unchanged.
     kubelet.expect_not_logged(&["PRIVATE KEY", ",[c]"])?;
@@ -286,6 +315,26 @@ pub(super) fn secured(plane: &ControlPlane) -> Result<()> {
     admin.produce_during(kubelet, "rolling-update", |kubelet| deploy(kubelet, &upgrade))?;
     expect_rolling_order(kubelet, "broker")?;
     expect_rolling_order(kubelet, "controller")
+}
+
+/// A schema that a client's user registers on one broker is served by another, but not to the nodes' user.
+fn expect_schema_registry(kubelet: &Kubelet<'_>, authority: &Certificate, password: &str) -> Result<()> {
+    let request = |broker: usize, user: &str, options: &[&str]| {
+        let host = format!(
+            "klamm-broker-{broker}.klamm-nodes.{}.svc.cluster.local",
+            kubelet.namespace
+        );
+        let mut curl = curl(&format!("https://{host}:8081/subjects/orders-value/versions"));
+        curl.arg("--cacert").arg(&authority.certificate);
+        command::capture(curl.args(["--user", &format!("{user}:{password}")]).args(options))
+    };
+    request(
+        0,
+        "admin",
+        &["-H", "Content-Type: application/json", "-d", r#"{"schema": "\"int\""}"#],
+    )?;
+    expect_text(&request(1, "admin", &[])?, "[1]")?;
+    expect_failure(request(1, "node", &[]), "401")
 }
 
 /// A renewed certificate must be served without a restart, even if its subject has changed.

@@ -1,4 +1,4 @@
-# Dedicated controllers with TLS, SASL, ACLs, racks, node ports and a ServiceMonitor.
+# Dedicated controllers with TLS, SASL, ACLs, racks, node ports, the schema registry and a ServiceMonitor.
 controllers:
   dedicated: true
   antiAffinity: hard
@@ -13,6 +13,8 @@ sasl:
 authorization:
   enabled: true
   superUsers: ["User:admin"]
+schemaRegistry:
+  enabled: true
 rack:
   enabled: true
 external:

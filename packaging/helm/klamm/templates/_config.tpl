@@ -11,6 +11,11 @@ share.coordinator.state.topic.replication.factor: {{ $replicas }}
 share.coordinator.state.topic.min.isr: {{ $minIsr }}
 {{- end -}}
 
+{{/* The scheme of the schema registry, or empty if it is off. After `helm upgrade --reuse-values`, the value may be missing. */}}
+{{- define "klamm.registryScheme" -}}
+{{- if (.Values.schemaRegistry).enabled }}{{ .Values.tls.enabled | ternary "https" "http" }}{{ end -}}
+{{- end -}}
+
 {{/* The properties that all nodes have in common. files/start.sh appends each node's own. */}}
 {{- define "klamm.serverProperties" -}}
 {{- $protocol := include "klamm.securityProtocol" . -}}
@@ -26,6 +31,18 @@ share.coordinator.state.topic.min.isr: {{ $minIsr }}
 {{- end -}}
 {{- if .Values.rack.enabled -}}
 {{- $_ := set $config "replica.selector.class" "org.apache.kafka.common.replica.RackAwareReplicaSelector" -}}
+{{- end -}}
+{{- if and (include "klamm.registryScheme" .) (not .isControllerOnly) -}}
+{{- $_ := set $config "klamm.schema.registry.listeners" (.Values.tls.enabled | ternary "https://0.0.0.0:8081" "0.0.0.0:8081") -}}
+{{- /* Without SASL, clients are anonymous. The inter-broker listener's mutual TLS must not make the registry reject them. */ -}}
+{{- $authenticatesClients := .Values.sasl.enabled -}}
+{{- range $key, $value := .Values.config -}}
+{{- $needsCertificate := and (hasSuffix "ssl.client.auth" $key) (eq (toString $value | trim | lower) "required") -}}
+{{- if or $needsCertificate (eq $key "authorizer.class.name") }}{{ $authenticatesClients = true }}{{ end -}}
+{{- end -}}
+{{- if and .Values.tls.enabled (not $authenticatesClients) -}}
+{{- $_ := set $config "klamm.schema.registry.authentication" "optional" -}}
+{{- end -}}
 {{- end -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $config $key $value }}{{ end -}}
 {{- $providers := list "chart" "chartnode" (get $config "config.providers") | compact -}}

@@ -15,6 +15,9 @@ spec:
               {{- include "klamm.selectorLabels" . | nindent 14 }}
     - ports:
         - port: 9092
+        {{- if include "klamm.registryScheme" . }}
+        - port: 8081
+        {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:
         {{- toYaml . | nindent 8 }}

@@ -28,6 +28,9 @@ spec:
     {{- $brokerLabels | nindent 4 }}
   ports:
     - {name: tcp-client, port: 9092, targetPort: tcp-client}
+    {{- with include "klamm.registryScheme" . }}
+    - {name: {{ . }}-registry, port: 8081, targetPort: {{ . }}-registry}
+    {{- end }}
 {{- $external := .Values.external }}
 {{- if $external.enabled }}
 {{- /* The index -1 stands for the bootstrap Service. */}}

@@ -4,6 +4,8 @@
 {{- $external := $.Values.external }}
 {{- $hasExternal := and (eq $pool "broker") $external.enabled }}
 {{- $hasControllers := or (eq $pool "controller") (not $.Values.controllers.dedicated) }}
+{{- $withRoles := set (omit $) "isBrokerOnly" (not $hasControllers) }}
+{{- $_ := set $withRoles "isControllerOnly" (eq $pool "controller") }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -102,7 +104,7 @@ spec:
               value: {{ $value | quote }}
             {{- end }}
             - name: CHART_PROPERTIES
-              value: {{ include "klamm.serverProperties" (set (omit $) "isBrokerOnly" (not $hasControllers)) | include "klamm.literalValue" }}
+              value: {{ include "klamm.serverProperties" $withRoles | include "klamm.literalValue" }}
             - name: CHART_ADMIN_PROPERTIES
               value: {{ include "klamm.adminProperties" $ | include "klamm.literalValue" }}
             {{- with $.Values.extraEnv }}
@@ -112,6 +114,9 @@ spec:
             {{- if eq $pool "broker" }}
             - {name: tcp-client, containerPort: 9092}
             - {name: tcp-internal, containerPort: 9094}
+            {{- with include "klamm.registryScheme" $ }}
+            - {name: {{ . }}-registry, containerPort: 8081}
+            {{- end }}
             {{- end }}
             {{- if $hasControllers }}
             - {name: tcp-controller, containerPort: 9093}

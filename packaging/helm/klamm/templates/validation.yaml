@@ -43,6 +43,9 @@
 {{- fail (printf "config must not contain %s, which the chart sets from its other values." .) -}}
 {{- end -}}
 {{- end -}}
+{{- if hasKey $values.config "klamm.schema.registry.listeners" -}}
+{{- fail "config must not contain klamm.schema.registry.listeners. Set schemaRegistry.enabled, which also opens the port." -}}
+{{- end -}}
 {{- if and $values.rack.enabled (hasKey $values.config "broker.rack") -}}
 {{- fail "config must not contain broker.rack if rack.enabled is set." -}}
 {{- end -}}
