@@ -19,6 +19,7 @@ LABEL org.opencontainers.image.title="Klamm" \
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/opt/kafka/bin
 USER 1000
 WORKDIR /home/appuser
+# The schema registry's port is not listed, because it is off by default and some tools wait for the listed ports.
 EXPOSE 9092
 VOLUME ["/etc/kafka/secrets", "/mnt/shared/config", "/var/lib/kafka/data"]
 CMD ["/etc/kafka/docker/run"]

@@ -4,6 +4,7 @@ import json
 import re
 import time
 from datetime import datetime
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -115,6 +116,16 @@ def test_variables_that_the_other_images_ignore_do_not_hide_the_data(image: str,
     ignored = {"KAFKA_CLUSTER_ID": CP_KAFKA["CLUSTER_ID"], "KAFKA_LOG_DIR": "/tmp/logs"}
     start(image, volume, command=command, CLUSTER_ID=None, **ignored).wait_for_log()
     assert consume(SERVERS, "orders", 1) == ["kept"]
+
+
+def test_one_variable_turns_the_schema_registry_on(image: str) -> None:
+    environment = variables({"KAFKA_KLAMM_SCHEMA_REGISTRY_LISTENERS": "0.0.0.0:8081"})
+    Container("--publish=127.0.0.1:8081:8081", *environment, *LOCKED_DOWN, image).wait_for_log()
+    connection = HTTPConnection("127.0.0.1", 8081, timeout=60)
+    body = json.dumps({"schema": '"int"'})
+    connection.request("POST", "/subjects/orders-value/versions", body, {"Content-Type": "application/json"})
+    assert json.load(connection.getresponse())["id"] == 1
+    connection.close()
 
 
 def test_the_usual_health_checks_and_tools_work(image: str) -> None:

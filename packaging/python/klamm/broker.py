@@ -16,6 +16,7 @@ from .binary import find_binary
 
 _HOST = "127.0.0.1"
 _STARTED = "Kafka Server started"
+_REGISTRY_LISTENERS = "klamm.schema.registry.listeners"
 _POLL_SECONDS = 0.005
 _LOG_TAIL_CHARACTERS = 4000
 
@@ -39,7 +40,7 @@ class KlammError(RuntimeError):
 
 
 class Broker:
-    """A broker and controller that listens on free loopback ports.
+    """A broker, controller and schema registry that listens on free loopback ports.
 
     Use it as a context manager, or call `start()` and `close()`. The ports and the data stay the same when the broker is
     stopped and started again. The broker is killed if the Python process exits without closing it.
@@ -77,6 +78,7 @@ class Broker:
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": f"1@{controller}",
             "log.dirs": self.data_dir,
+            _REGISTRY_LISTENERS: f"{_HOST}:{self._reserve_port()}",
             **_DEFAULTS,
             **(config or {}),
         }
@@ -95,6 +97,16 @@ class Broker:
     @property
     def is_running(self) -> bool:
         return self._process is not None and self._process.poll() is None
+
+    @property
+    def schema_registry_url(self) -> str:
+        """The URL for serializers. An empty `klamm.schema.registry.listeners` in `config` turns the registry off."""
+        listener = _format(self.config.get(_REGISTRY_LISTENERS, "")).split(",")[0].strip()
+        scheme, _, address = listener.rpartition("://")
+        host, _, port = address.rpartition(":")
+        if port in ("", "0"):
+            raise KlammError(f"the schema registry is off or has no fixed port; do not override {_REGISTRY_LISTENERS}")
+        return f"{scheme or 'http'}://{_HOST if host in ('', '0.0.0.0') else host}:{port}"
 
     @property
     def log(self) -> str:

@@ -25,7 +25,7 @@ def klamm_config() -> Mapping[str, object]:
 
 @pytest.fixture
 def klamm_broker(request: pytest.FixtureRequest, klamm_config: Mapping[str, object]) -> Iterator[Broker]:
-    """A new, empty Kafka broker for one test. Connect to `klamm_broker.bootstrap_servers`."""
+    """A new, empty Kafka broker for one test. Connect to its `bootstrap_servers` and `schema_registry_url`."""
     config = dict(klamm_config)
     # Apply the marker that is closest to the test last, so that it overrides those of the class and the module.
     for marker in reversed(list(request.node.iter_markers("klamm"))):

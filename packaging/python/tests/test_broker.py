@@ -1,11 +1,13 @@
 """Tests the installed package `klamm`. Run them with `pytest -p pytester`."""
 
+import json
 import os
 import socket
 import subprocess
 import sys
 import time
 from pathlib import Path
+from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 from klamm import Broker, KlammError
@@ -18,6 +20,13 @@ def is_listening(port: int) -> bool:
 
 def read(broker: Broker) -> str:
     return broker.run_tool("console-consumer", "--topic=events", "--from-beginning", "--max-messages=1")
+
+
+def call_registry(broker: Broker, path: str, body: object = None) -> object:
+    data = None if body is None else json.dumps(body).encode()
+    request = Request(broker.schema_registry_url + path, data, {"Content-Type": "application/json"})
+    with build_opener(ProxyHandler({})).open(request, timeout=60) as response:
+        return json.load(response)
 
 
 def test_a_broker_keeps_its_port_and_records_across_restarts(klamm_broker: Broker) -> None:
@@ -38,6 +47,20 @@ def test_brokers_are_independent(klamm_broker: Broker, klamm_session_broker: Bro
     assert klamm_session_broker.run_tool("topics", "--list").strip() == ""
     with pytest.raises(KlammError, match="already exists"):
         klamm_broker.create_topic("events")
+
+
+def test_each_broker_has_its_own_schema_registry(klamm_broker: Broker, klamm_session_broker: Broker) -> None:
+    call_registry(klamm_broker, "/subjects/events-value/versions", {"schema": '"int"'})
+    klamm_broker.stop()
+    klamm_broker.start()
+    assert call_registry(klamm_broker, "/subjects") == ["events-value"]
+    assert call_registry(klamm_session_broker, "/subjects") == []
+
+
+@pytest.mark.klamm({"klamm.schema.registry.listeners": ""})
+def test_the_schema_registry_can_be_turned_off(klamm_broker: Broker) -> None:
+    with pytest.raises(KlammError, match="the schema registry is off"):
+        call_registry(klamm_broker, "/subjects")
 
 
 def test_tools_with_subcommands_get_the_address(klamm_broker: Broker) -> None:
