@@ -3,7 +3,6 @@
 //! The [`shard`] module passes events to a state machine, appends the machine's records, and responds once the records are
 //! committed. The other modules adapt each coordinator to [`shard`] and send the coordinators' requests to other brokers.
 
-mod coordinator_partition;
 mod coordinator_topics;
 mod coordinators;
 mod groups;
@@ -12,10 +11,10 @@ pub mod shard;
 mod share;
 mod transactions;
 
-pub use coordinator_partition::coordinator_partition;
 pub use coordinator_topics::CoordinatorTopics;
 pub use coordinators::{CoordinatorShards, Coordinators, CurrentConfig};
 pub use groups::{GROUP_METADATA_TOPIC, GroupCoordinators, GroupTask};
+pub use klamm_types::coordinator_partition;
 pub use share::{
     SHARE_GROUP_STATE_TOPIC, ShareCoordinators, ShareOffset, ShareOffsets, SharePersister, ShareStateError,
     persists_share_state,

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::remote_coordinator::{call_remote, state_starting_at};
 use super::{SHARE_GROUP_STATE_TOPIC, ShareCoordinators};
-use crate::coordinator_partition::coordinator_partition;
+use crate::coordinator_partition;
 use crate::coordinator_topics::CoordinatorTopics;
 
 /// A client for all share coordinators of the cluster. All clones refer to the same client.

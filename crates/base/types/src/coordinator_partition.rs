@@ -1,6 +1,6 @@
 //! Maps a group, transactional id or share partition to a partition of its coordinator topic.
 
-use klamm_types::PartitionId;
+use crate::PartitionId;
 
 /// Returns the absolute value of Java's `String.hashCode` of `id`, modulo the number of partitions.
 pub fn coordinator_partition(id: &str, partitions_count: i32) -> PartitionId {
