@@ -91,6 +91,8 @@ impl BrokerEpoch {
 
 impl ProducerId {
     pub const NONE: Self = Self(-1);
+    /// The ID that all nodes share to write `_schemas`. Controllers allocate IDs from 0 and never reach it.
+    pub const SCHEMA_REGISTRY: Self = Self(i64::from_be_bytes(*b"klamm-sr"));
 }
 
 impl ProducerEpoch {
