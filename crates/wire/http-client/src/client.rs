@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
-use hyper::{Method, Request, Response, Uri};
+use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use klamm_io::{ConnectOptions, Io, Stream, time};
 use klamm_tls::{ClientTls, SslSettings};
@@ -74,6 +74,20 @@ impl HttpClient {
     /// Like [`Self::get`] without credentials, but sends a `POST` if there is a `form`.
     pub async fn send(&self, form: Option<&Form>) -> Result<Response<Bytes>, String> {
         self.send_request(self.request(form)?, BODY_BYTES_MAX).await
+    }
+
+    /// Like [`Self::get_up_to`], with any method and body. `headers` replace the default headers of the same name.
+    pub async fn call(
+        &self,
+        method: Method,
+        headers: HeaderMap,
+        body: Bytes,
+        body_bytes_max: usize,
+    ) -> Result<Response<Bytes>, String> {
+        let mut request = self.request(None)?.map(|_| Full::new(body));
+        *request.method_mut() = method;
+        request.headers_mut().extend(headers);
+        self.send_request(request, body_bytes_max).await
     }
 
     async fn send_request(

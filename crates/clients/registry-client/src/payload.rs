@@ -1,0 +1,76 @@
+//! Converts keys and values between JSON text and Confluent's wire format.
+
+use std::sync::Arc;
+
+use klamm_schema::{Envelope, Schema, SchemaId, SchemaType, Strictness};
+
+use crate::client::require_id;
+use crate::{ErrorKind, RegistryClient, RegistryError};
+
+/// Converts the keys or values of one schema to JSON. Clones share the schema.
+#[derive(Clone, Debug)]
+pub struct PayloadDecoder(Arc<Schema>);
+
+/// Converts JSON to keys or values that start with one schema ID.
+#[derive(Debug)]
+pub struct PayloadEncoder {
+    id: i32,
+    schema: Schema,
+}
+
+impl PayloadDecoder {
+    pub(crate) async fn load(client: &RegistryClient, id: SchemaId, subject: &str) -> Result<Self, RegistryError> {
+        let registered = client.schema(id, subject).await?;
+        let schema = if registered.parsed_type()? == SchemaType::Json {
+            // The records of a JSON Schema are readable without it, even if its references are missing.
+            Schema::parse(SchemaType::Json, "{}", &[], Strictness::Lenient).map_err(RegistryError::invalid)?
+        } else {
+            client.compile(&registered).await?
+        };
+        Ok(Self(Arc::new(schema)))
+    }
+
+    /// Returns JSON text of at most `bytes_max` bytes.
+    pub fn decode(&self, envelope: &Envelope<'_>, bytes_max: usize) -> Result<Vec<u8>, RegistryError> {
+        self.0.decode(envelope, bytes_max).map_err(RegistryError::invalid)
+    }
+
+    pub fn schema(&self) -> &Schema {
+        &self.0
+    }
+}
+
+impl PayloadEncoder {
+    /// Loads the latest version of a subject. Returns `None` if the subject does not exist.
+    pub async fn for_latest(client: &RegistryClient, subject: &str) -> Result<Option<Self>, RegistryError> {
+        let registered = match client.version(subject, None).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            result => result?,
+        };
+        let id = require_id(registered.id)?;
+        let schema = client.compile(&registered).await?;
+        Ok(Some(Self { id, schema }))
+    }
+
+    /// Loads a schema by its ID. Even a caller that has just registered the schema needs this, because Protobuf message
+    /// indexes refer to the stored text.
+    pub async fn for_id(client: &RegistryClient, id: i32, subject: &str) -> Result<Self, RegistryError> {
+        let registered = client.schema(SchemaId::Number(id), subject).await?;
+        let schema = client.compile(&registered).await?;
+        Ok(Self { id, schema })
+    }
+
+    /// Encodes JSON text. `message_name` is the full name of a Protobuf message, by default the first one.
+    pub fn encode(&self, json: &str, message_name: Option<&str>) -> Result<Vec<u8>, RegistryError> {
+        let encoded = self.schema.encode(json, message_name).map_err(RegistryError::invalid)?;
+        Ok(encoded.with_prefix(self.id))
+    }
+
+    pub fn id(&self) -> SchemaId {
+        SchemaId::Number(self.id)
+    }
+
+    pub fn schema_type(&self) -> SchemaType {
+        self.schema.schema_type()
+    }
+}
