@@ -13,14 +13,24 @@ use crate::failure::Failure;
 /// Returns the properties with their `${provider:…}` variables resolved. Call this function once, after the properties from
 /// the file and from the command line have been merged. Warnings go to the process's standard error.
 pub(crate) fn prepare(io: &Io, properties: &Properties) -> Result<Properties, Failure> {
+    let resolved = resolve(io, properties)?;
+    let warnings = check_client_properties(&resolved).map_err(|error| Failure::message(error.to_string()))?;
+    warn(&client_keys::warnings(&resolved));
+    warn(&warnings);
+    Ok(resolved)
+}
+
+/// Like [`prepare`], for properties that do not configure a Kafka client.
+pub(crate) fn resolve(io: &Io, properties: &Properties) -> Result<Properties, Failure> {
     let resolved =
         resolve_for_client(properties, &LocalSource::new(io)).map_err(|error| Failure::message(error.to_string()))?;
-    let warnings =
-        check_client_properties(&resolved.properties).map_err(|error| Failure::message(error.to_string()))?;
-    let unknown_keys = client_keys::warnings(&resolved.properties);
-    for warning in resolved.warnings.iter().chain(&unknown_keys).chain(&warnings) {
+    warn(&resolved.warnings);
+    Ok(resolved.properties)
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
         // A closed standard error does not stop the tool.
         let _ = writeln!(std::io::stderr(), "WARN {warning}");
     }
-    Ok(resolved.properties)
 }

@@ -49,7 +49,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "prop",
         "A formatter property, as key=value: print.timestamp, print.key, print.offset, print.epoch, print.partition, \
          print.headers, print.value, key.separator, line.separator, headers.separator, null.literal, \
-         key.deserializer, value.deserializer, header.deserializer.",
+         key.deserializer, value.deserializer, header.deserializer. To print Avro, Protobuf and JSON Schema \
+         records as JSON: schema.registry.url, print.schema.ids, schema.id.separator.",
     ),
     common_options::FORMATTER_CONFIG,
     flag(
@@ -324,13 +325,20 @@ async fn consume(
             }
             continue;
         }
-        last_record = clock.monotonic();
         for record in records {
             if is_done(*count) {
                 break;
             }
+            // Mark the record only after decoding it, so that a failure or a signal does not commit past it.
+            let decoded = match settings.formatter.decode(&record).await {
+                Ok(decoded) => Some(decoded),
+                Err(failure) => failure
+                    .skip(settings.skips_errors, "skip-message-on-error", terminal)
+                    .map(|()| None)?,
+            };
             *count += 1;
             source.mark(&record);
+            let Some(record) = decoded else { continue };
             match settings.formatter.write(&record, terminal.out) {
                 Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
                     terminal.error_line("Unable to write to standard out, closing consumer.")?;
@@ -341,6 +349,7 @@ async fn consume(
             }
         }
         terminal.out.flush()?;
+        last_record = clock.monotonic();
     }
     Ok(())
 }

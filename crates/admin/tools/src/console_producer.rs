@@ -5,20 +5,22 @@ use std::io::Write;
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_client::{Client, Delivery, Producer};
+use klamm_client::{Client, ClientError, Delivery, Producer};
 use klamm_config::Properties;
 use klamm_io::time;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
+use klamm_schema::SchemaType;
 use klamm_types::ErrorCode;
 
 use crate::admin;
 use crate::client_properties;
-use crate::failure::{Failure, Outcome, bail};
+use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
 use crate::line_reader::{LineReader, LineSplitter};
 use crate::options::{Opt, Options, flag, integer, long, optional_text, text};
 use crate::producer_config;
 use crate::properties;
+use crate::schema_registry::{RecordEncoder, format_of_class};
 use crate::terminal::{Terminal, read_chunk};
 
 pub(crate) const OPTIONS: &[Opt] = &[
@@ -98,7 +100,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "reader-property",
         "prop",
         "A reader property, as key=value: parse.key, parse.headers, ignore.error, key.separator, headers.delimiter, \
-         headers.separator, headers.key.separator, null.marker.",
+         headers.separator, headers.key.separator, null.marker. To encode JSON as Avro, Protobuf or JSON Schema: \
+         schema.registry.url, and optionally value.schema, value.schema.file or value.schema.id, and the same for key.",
     ),
     text("reader-config", "config file", "A properties file for the reader."),
     text(
@@ -158,23 +161,47 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
              --batch-size instead.",
         )?;
     }
+    produce(&options, terminal).await
+}
+
+async fn produce(options: &Options, terminal: &mut Terminal<'_>) -> Outcome {
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
     admin::check_servers(servers)?;
     let topic = options.value("topic")?.unwrap_or_default();
-    let reader = create_reader(&options, topic, terminal)?;
-    let properties = producer_properties(&options, terminal)?;
+    let reader_format = reader_format(options)?;
+    let reader_properties = reader_properties(options, terminal)?;
+    let reader = LineReader::new(topic, &reader_properties)?;
+    let properties = producer_properties(options, terminal)?;
     let properties = client_properties::prepare(&terminal.io, &properties)?;
     let client = admin::broker_client(&terminal.io, servers, &properties)?;
     let producer = Producer::new(client.clone(), producer_config::from_properties(&properties)?);
+    let encoder = Box::pin(RecordEncoder::from_properties(
+        topic,
+        reader_format,
+        &reader_properties,
+        terminal,
+    ))
+    .await?;
     let mut signals = terminal.listen_for_signals()?;
-    let mut deliveries = Deliveries::new();
-    let sending = send_lines(&producer, reader, options.has("sync"), &mut deliveries, terminal);
+    let mut deliveries = Deliveries::default();
+    let sending = send_lines(
+        &producer,
+        reader,
+        encoder,
+        options.has("sync"),
+        &mut deliveries,
+        terminal,
+    );
     let outcome = signals.run_until_signal(sending).await;
     // Still send the records that were read before an invalid line or a signal. Only a second signal interrupts the flush.
     let flushing = flush_deliveries(&producer, &mut deliveries, terminal);
     if !matches!(outcome, Err(Failure::Exit(_))) {
         signals.run_until_signal(flushing).await?;
-        return outcome;
+        return outcome.and(if deliveries.has_lost_encoded_line {
+            Err(Failure::Reported)
+        } else {
+            Ok(())
+        });
     }
     let is_flushed = async {
         tokio::select! {
@@ -186,7 +213,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     if !signals.run_until_signal(is_flushed).await? {
         terminal.error_line(format!(
             "ERROR {} messages were not sent: topic {topic} does not exist",
-            deliveries.len()
+            deliveries.pending.len()
         ))?;
     }
     outcome
@@ -207,18 +234,24 @@ async fn wait_until_topic_is_missing(client: &Client, topic: &str) {
     }
 }
 
-fn create_reader(options: &Options, topic: &str, terminal: &Terminal<'_>) -> Result<LineReader, Failure> {
-    if let Some(class) = options.value("line-reader")?
-        && class != "org.apache.kafka.tools.LineMessageReader"
-    {
-        bail!("java.lang.ClassNotFoundException: {class}");
+/// Returns the format of Confluent's reader class, or `None` for Kafka's.
+fn reader_format(options: &Options) -> Result<Option<SchemaType>, Failure> {
+    match options.value("line-reader")? {
+        None | Some("org.apache.kafka.tools.LineMessageReader") => Ok(None),
+        Some(class) => match format_of_class(class, "MessageReader") {
+            None => bail!("java.lang.ClassNotFoundException: {class}"),
+            format => Ok(format),
+        },
     }
+}
+
+fn reader_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
     let mut properties = properties::from_option(options, "reader-config", terminal)?;
     properties::add_pairs(
         &mut properties,
         options.values("property").chain(options.values("reader-property")),
     );
-    LineReader::new(topic, &properties)
+    Ok(properties)
 }
 
 fn producer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Properties, Failure> {
@@ -253,6 +286,7 @@ fn producer_properties(options: &Options, terminal: &Terminal<'_>) -> Result<Pro
 async fn send_lines(
     producer: &Producer,
     mut reader: LineReader,
+    encoder: Option<RecordEncoder>,
     is_sync: bool,
     deliveries: &mut Deliveries,
     terminal: &mut Terminal<'_>,
@@ -268,19 +302,35 @@ async fn send_lines(
             lines.push(&chunk)
         };
         for line in complete {
-            let record = reader.parse(&line)?;
+            let record = match &encoder {
+                Some(encoder) => encoder.encode_line(&mut reader, &line)?,
+                None => Some(reader.parse(&String::from_utf8_lossy(&line))?),
+            };
+            let Some(record) = record else {
+                prompt(terminal)?;
+                continue;
+            };
             let summary = RecordSummary {
                 topic: record.topic.clone(),
                 key_bytes: record.key.as_ref().map(|k| k.len()),
                 value_bytes: record.value.as_ref().map(|v| v.len()),
+                encoded_line: encoder.is_some().then(|| reader.line_number()),
             };
-            let delivery = producer.send(record, terminal.io.clock.wall().0).await?;
+            let encoded_line = summary.encoded_line;
+            let with_line = |error: ClientError| match encoded_line {
+                Some(number) => failure!("Cannot send line {number}: {}", java::error_message(&error)),
+                None => error.into(),
+            };
+            let delivery = producer
+                .send(record, terminal.io.clock.wall().0)
+                .await
+                .map_err(with_line)?;
             if is_sync {
-                delivery.await?;
+                delivery.await.map_err(with_line)?;
             } else {
-                deliveries.push_back((summary, delivery));
+                deliveries.pending.push_back((summary, delivery));
             }
-            while deliveries.len() > PENDING_MAX {
+            while deliveries.pending.len() > PENDING_MAX {
                 report_oldest(deliveries, terminal.err).await?;
             }
             prompt(terminal)?;
@@ -298,7 +348,7 @@ async fn read_input(deliveries: &mut Deliveries, terminal: &mut Terminal<'_>) ->
         tokio::select! {
             biased;
             chunk = &mut chunk => return Ok(chunk?),
-            reported = report_oldest(deliveries, terminal.err), if !deliveries.is_empty() => reported?,
+            reported = report_oldest(deliveries, terminal.err), if !deliveries.pending.is_empty() => reported?,
         }
     }
 }
@@ -306,7 +356,7 @@ async fn read_input(deliveries: &mut Deliveries, terminal: &mut Terminal<'_>) ->
 /// Flushes the producer and reports failed deliveries.
 async fn flush_deliveries(producer: &Producer, deliveries: &mut Deliveries, terminal: &mut Terminal<'_>) -> Outcome {
     producer.flush().await?;
-    while !deliveries.is_empty() {
+    while !deliveries.pending.is_empty() {
         report_oldest(deliveries, terminal.err).await?;
     }
     Ok(())
@@ -325,18 +375,26 @@ struct RecordSummary {
     topic: String,
     key_bytes: Option<usize>,
     value_bytes: Option<usize>,
+    /// The line number of a record that was encoded with a schema registry.
+    encoded_line: Option<u64>,
 }
-/// The in-flight records, oldest first.
-type Deliveries = VecDeque<(RecordSummary, Delivery)>;
 
-/// Waits for the oldest delivery and reports it if it failed. A failure neither stops the tool nor changes its exit code.
+#[derive(Default)]
+struct Deliveries {
+    /// The in-flight records, oldest first.
+    pending: VecDeque<(RecordSummary, Delivery)>,
+    has_lost_encoded_line: bool,
+}
+
+/// Waits for the oldest delivery and reports it if it failed. As in Kafka, a failure does not stop the tool. It changes
+/// the exit code only if the tool uses a schema registry.
 async fn report_oldest(deliveries: &mut Deliveries, err: &mut dyn Write) -> Outcome {
-    let Some((_, delivery)) = deliveries.front_mut() else {
+    let Some((_, delivery)) = deliveries.pending.front_mut() else {
         return Ok(());
     };
     let outcome = delivery.await;
     // Remove the delivery from the queue only after it has completed, because a signal may cancel the wait.
-    if let (Some((summary, _)), Err(error)) = (deliveries.pop_front(), outcome) {
+    if let (Some((summary, _)), Err(error)) = (deliveries.pending.pop_front(), outcome) {
         let topic = summary.topic;
         let size = |bytes: Option<usize>| bytes.map_or("null".to_owned(), |n| format!("{n} bytes"));
         writeln!(
@@ -347,6 +405,10 @@ async fn report_oldest(deliveries: &mut Deliveries, err: &mut dyn Write) -> Outc
             size(summary.value_bytes)
         )?;
         writeln!(err, "{}", java::format_exception(&error))?;
+        if let Some(number) = summary.encoded_line {
+            deliveries.has_lost_encoded_line = true;
+            writeln!(err, "The record is from line {number}.")?;
+        }
     }
     Ok(())
 }

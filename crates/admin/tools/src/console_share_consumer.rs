@@ -34,7 +34,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "prop",
         "A formatter property, as key=value: print.timestamp, print.key, print.offset, print.delivery, print.epoch, \
          print.partition, print.headers, print.value, key.separator, line.separator, headers.separator, null.literal, \
-         key.deserializer, value.deserializer, header.deserializer.",
+         key.deserializer, value.deserializer, header.deserializer. To print Avro, Protobuf and JSON Schema \
+         records as JSON: schema.registry.url, print.schema.ids, schema.id.separator.",
     ),
     common_options::FORMATTER_CONFIG,
     common_options::MAX_MESSAGES,
@@ -220,10 +221,20 @@ async fn consume(
             if is_done(*count) {
                 break;
             }
+            let decoded = match settings.formatter.decode(&record.record).await {
+                Ok(decoded) => Some(decoded),
+                Err(failure) => failure
+                    .skip(settings.rejects_errors, "reject-message-on-error", terminal)
+                    .map(|()| None)?,
+            };
             *count += 1;
+            let Some(decoded) = decoded else {
+                consumer.acknowledge(record, AcknowledgeType::Reject);
+                continue;
+            };
             let written = settings
                 .formatter
-                .write_delivered(&record.record, Some(record.delivery_count), terminal.out);
+                .write_delivered(&decoded, Some(record.delivery_count), terminal.out);
             match written {
                 Ok(()) => consumer.acknowledge(record, settings.acknowledge_type),
                 Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {

@@ -4,6 +4,7 @@
 use std::io;
 
 use klamm_client::ClientError;
+use klamm_registry_client::RegistryError;
 
 pub(crate) type Outcome = Result<(), Failure>;
 
@@ -58,6 +59,15 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         Self::Client(error)
+    }
+}
+
+impl From<RegistryError> for Failure {
+    fn from(error: RegistryError) -> Self {
+        failure!(
+            "A request to the schema registry failed: {}.",
+            error.to_string().replace(char::is_control, " ")
+        )
     }
 }
 

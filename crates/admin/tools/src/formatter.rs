@@ -1,5 +1,6 @@
 //! Formats records for the console consumers, like Kafka's `DefaultMessageFormatter`.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 
 use klamm_client::ConsumedRecord;
@@ -12,10 +13,10 @@ use crate::internal_formatter::InternalFormatter;
 use crate::java;
 use crate::options::Options;
 use crate::properties;
+use crate::schema_registry::{DecodeFailure, RecordDecoder, format_of_class};
 use crate::terminal::Terminal;
 
 /// The output format for records.
-#[derive(Clone, Debug)]
 pub(crate) enum Formatter {
     Columns(Box<Columns>),
     /// Prints nothing, so records are only counted.
@@ -24,6 +25,8 @@ pub(crate) enum Formatter {
     Logging(Box<Columns>),
     /// Decodes records of Kafka's internal topics.
     Internal(InternalFormatter),
+    /// Prints keys and values as JSON, with their schemas from a registry.
+    Schemas(Box<Columns>, Box<RecordDecoder>),
 }
 
 #[derive(Clone, Debug)]
@@ -74,10 +77,17 @@ pub(crate) fn from_options(options: &Options, terminal: &mut Terminal<'_>) -> Re
     }
     let pairs = options.values("property").chain(options.values("formatter-property"));
     properties::add_pairs(&mut properties, pairs);
-    Formatter::new(
-        options.value("formatter")?.unwrap_or("DefaultMessageFormatter"),
-        &properties,
-    )
+    let class = options.value("formatter")?.unwrap_or("DefaultMessageFormatter");
+    let has_confluent_class = format_of_class(class, "MessageFormatter").is_some();
+    if (has_confluent_class || class.rsplit('.').next() == Some("DefaultMessageFormatter"))
+        && let Some(decoder) = RecordDecoder::from_properties(&terminal.io, has_confluent_class, &mut properties)?
+    {
+        return Ok(Formatter::Schemas(
+            Box::new(Columns::new(&properties)?),
+            Box::new(decoder),
+        ));
+    }
+    Formatter::new(class, &properties)
 }
 
 impl Formatter {
@@ -95,6 +105,17 @@ impl Formatter {
         }
     }
 
+    /// Returns the record to pass to [`Self::write`]. Decoding is a separate step, because it can wait for a registry.
+    pub(crate) async fn decode<'a>(
+        &self,
+        record: &'a ConsumedRecord,
+    ) -> Result<Cow<'a, ConsumedRecord>, DecodeFailure> {
+        match self {
+            Self::Schemas(_, decoder) => Box::pin(decoder.decode(record)).await.map(Cow::Owned),
+            _ => Ok(Cow::Borrowed(record)),
+        }
+    }
+
     pub(crate) fn write(&self, record: &ConsumedRecord, out: &mut dyn Write) -> io::Result<()> {
         self.write_delivered(record, None, out)
     }
@@ -109,7 +130,7 @@ impl Formatter {
         match self {
             Self::NoOp => Ok(()),
             Self::Internal(formatter) => formatter.write(record, out),
-            Self::Columns(columns) => columns.write(record, delivery_count, out),
+            Self::Columns(columns) | Self::Schemas(columns, _) => columns.write(record, delivery_count, out),
             Self::Logging(columns) => {
                 columns.write(record, delivery_count, out)?;
                 let text = |bytes: &Option<bytes::Bytes>| {
@@ -132,11 +153,7 @@ impl Formatter {
 
 impl Columns {
     fn new(properties: &Properties) -> Result<Self, Failure> {
-        let shows = |key: &str, default: bool| {
-            properties
-                .get(key)
-                .map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
-        };
+        let shows = |key: &str, default: bool| properties::flag(properties, key, default);
         let text = |key: &str, default: &str| properties.get(key).unwrap_or(default).to_owned();
         let class = |key: &str| {
             properties

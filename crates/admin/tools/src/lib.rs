@@ -64,6 +64,7 @@ mod reassign_partitions;
 mod replica_verification;
 mod reset_file;
 mod run;
+mod schema_registry;
 mod scram;
 mod share_consumer_config;
 mod share_consumer_perf_test;

@@ -6,7 +6,7 @@ use klamm_config::Properties;
 use klamm_pattern::Pattern;
 
 use crate::failure::{Failure, bail, failure};
-use crate::topic_filter;
+use crate::{properties, topic_filter};
 
 /// A parser that splits a line into headers, key and value.
 #[derive(Clone, Debug)]
@@ -35,11 +35,7 @@ pub(crate) struct LineSplitter {
 impl LineReader {
     pub(crate) fn new(topic: &str, properties: &Properties) -> Result<Self, Failure> {
         let text = |key: &str, default: &str| properties.get(key).unwrap_or(default).to_owned();
-        let flag = |key: &str| {
-            properties
-                .get(key)
-                .is_some_and(|v| v.trim().eq_ignore_ascii_case("true"))
-        };
+        let flag = |key: &str| properties::flag(properties, key, false);
         let headers_separator = text("headers.separator", ",");
         let reader = Self {
             topic: topic.to_owned(),
@@ -85,6 +81,19 @@ impl LineReader {
         }
     }
 
+    /// Returns the number of the last line that was parsed or skipped.
+    pub(crate) fn line_number(&self) -> u64 {
+        self.line_number
+    }
+
+    pub(crate) fn skip_line(&mut self) {
+        self.line_number += 1;
+    }
+
+    pub(crate) fn is_null_marker(&self, text: &str) -> bool {
+        self.null_marker.as_deref() == Some(text)
+    }
+
     pub(crate) fn parse(&mut self, line: &str) -> Result<ProducerRecord, Failure> {
         self.line_number += 1;
         let mut rest = line;
@@ -96,7 +105,7 @@ impl LineReader {
             "headers delimiter",
         )?;
         let key = self.take(self.parses_key, line, &mut rest, &self.key_separator, "key separator")?;
-        let headers = match headers.filter(|headers| Some(*headers) != self.null_marker.as_deref()) {
+        let headers = match headers.filter(|headers| !self.is_null_marker(headers)) {
             Some(headers) => self.headers(headers)?,
             None => Vec::new(),
         };
@@ -138,7 +147,7 @@ impl LineReader {
 
     fn headers(&self, text: &str) -> Result<Vec<(Bytes, Option<Bytes>)>, Failure> {
         let header = |pair: &str| match pair.split_once(self.headers_key_separator.as_str()) {
-            Some((key, _)) if Some(key) == self.null_marker.as_deref() => Err(failure!(
+            Some((key, _)) if self.is_null_marker(key) => Err(failure!(
                 "org.apache.kafka.common.KafkaException: Header keys should not be equal to the null marker '{key}' as \
                  they can't be null"
             )),
@@ -158,13 +167,13 @@ impl LineReader {
     }
 
     fn bytes(&self, text: &str) -> Option<Bytes> {
-        (Some(text) != self.null_marker.as_deref()).then(|| Bytes::copy_from_slice(text.as_bytes()))
+        (!self.is_null_marker(text)).then(|| Bytes::copy_from_slice(text.as_bytes()))
     }
 }
 
 impl LineSplitter {
     /// Appends `bytes` to the input, and returns the lines that are now complete.
-    pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<String> {
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<Vec<u8>> {
         let mut lines = Vec::new();
         for byte in bytes {
             let is_crlf = std::mem::take(&mut self.is_after_return) && *byte == b'\n';
@@ -172,7 +181,7 @@ impl LineSplitter {
                 b'\n' if is_crlf => {}
                 b'\n' | b'\r' => {
                     self.is_after_return = *byte == b'\r';
-                    lines.push(self.line());
+                    lines.push(std::mem::take(&mut self.partial_line));
                 }
                 byte => self.partial_line.push(*byte),
             }
@@ -181,19 +190,14 @@ impl LineSplitter {
     }
 
     /// Returns the unterminated last line, if any.
-    pub(crate) fn finish(&mut self) -> Option<String> {
-        (!self.partial_line.is_empty()).then(|| self.line())
-    }
-
-    fn line(&mut self) -> String {
-        String::from_utf8_lossy(&std::mem::take(&mut self.partial_line)).into_owned()
+    pub(crate) fn finish(&mut self) -> Option<Vec<u8>> {
+        (!self.partial_line.is_empty()).then(|| std::mem::take(&mut self.partial_line))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::properties;
 
     fn parse(pairs: &str, line: &str) -> Result<String, String> {
         let mut properties = Properties::new();
@@ -255,8 +259,8 @@ mod tests {
         let mut lines = LineSplitter::default();
         let mut all = lines.push(b"a\r");
         all.extend(lines.push(b"\nb\n\nc\rd"));
-        assert_eq!(all, ["a", "b", "", "c"]);
-        assert_eq!(lines.finish().as_deref(), Some("d"));
+        assert_eq!(all, ["a", "b", "", "c"].map(str::as_bytes));
+        assert_eq!(lines.finish(), Some(b"d".to_vec()));
         assert_eq!(lines.finish(), None);
     }
 

@@ -80,6 +80,13 @@ pub(crate) fn set_default(properties: &mut Properties, key: &str, value: &str) {
     }
 }
 
+/// Reads a boolean like Kafka's formatters and readers, for which every value other than `true` is false.
+pub(crate) fn flag(properties: &Properties, key: &str, default: bool) -> bool {
+    properties
+        .get(key)
+        .map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
+}
+
 /// Parses the value of `key` as milliseconds.
 pub(crate) fn duration(properties: &Properties, key: &str, default: Duration) -> Result<Duration, Failure> {
     let Some(text) = properties.get(key) else {
