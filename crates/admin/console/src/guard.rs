@@ -71,7 +71,12 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
     // Show the metadata warning only to authorized visitors, so that the login page reveals nothing about the cluster.
     let shows_cluster_data = response.extensions().get::<Page>().is_some() && (!has_login || visitor.user.is_some());
     let warning = shows_cluster_data.then(|| console.metadata_warning(&visitor)).flatten();
-    finish(response, &visitor, warning.as_deref())
+    finish(
+        response,
+        &visitor,
+        warning.as_deref(),
+        console.cluster.has_schema_registry(),
+    )
 }
 
 /// Charges the processing time of a page to a limited user's `request_percentage`, and delays the response by the throttle time.
@@ -122,9 +127,9 @@ fn with_error_page(response: Response) -> Response {
 }
 
 /// Wraps a page in the layout and sets headers that allow only the console's own script.
-fn finish(mut response: Response, visitor: &Visitor, warning: Option<&str>) -> Response {
+fn finish(mut response: Response, visitor: &Visitor, warning: Option<&str>, has_schema_registry: bool) -> Response {
     if let Some(page) = response.extensions_mut().remove::<Page>() {
-        *response.body_mut() = Body::from(page.in_layout(visitor, warning).into_string());
+        *response.body_mut() = Body::from(page.in_layout(visitor, warning, has_schema_registry).into_string());
         let headers = response.headers_mut();
         headers.remove(CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));

@@ -39,7 +39,7 @@ pub(crate) mod telemetry;
 
 pub use audit::{AUDIT_CLIENT, Audit, AuditFileError, AuditTopicChannels, RecentChange};
 pub use authentication::{PasswordVerifier, StoredPassword};
-pub use authorization::{Authorization, ConsoleUserAccess, Operation, Resource, SubjectAccess};
+pub use authorization::{Authorization, ConsoleUserAccess, Operation, Resource, SubjectAccess, topic_of_subject};
 pub use broker::{Activity, Broker, BrokerParts, CONSOLE_CLIENT, LAG_CLIENT, Rates, TRAFFIC_PERIOD, Tiering};
 pub use config::{DynamicConfigs, LogLevels, NodeSecurity, ROOT_LOGGER, SecurityError};
 pub use console_client::ConsoleClient;

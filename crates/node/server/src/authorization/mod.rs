@@ -13,4 +13,4 @@ pub use authorizer::Authorization;
 pub use console_user::ConsoleUserAccess;
 pub(crate) use principal::Principal;
 pub use resource::{Operation, Resource};
-pub use subject_access::SubjectAccess;
+pub use subject_access::{SubjectAccess, topic_of_subject};

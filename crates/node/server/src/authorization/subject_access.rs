@@ -77,11 +77,11 @@ impl SubjectAccess {
 
 impl klamm_registry::Access for SubjectAccess {
     fn can_read(&self, subject: &str) -> bool {
-        self.check(Operation::Read, Some(Operation::Write), Some(topic_of(subject)))
+        self.check(Operation::Read, Some(Operation::Write), Some(topic_of_subject(subject)))
     }
 
     fn can_write(&self, subject: &str) -> bool {
-        self.check(Operation::Write, None, Some(topic_of(subject)))
+        self.check(Operation::Write, None, Some(topic_of_subject(subject)))
     }
 
     fn can_administer(&self) -> bool {
@@ -90,7 +90,7 @@ impl klamm_registry::Access for SubjectAccess {
 }
 
 /// Returns the name of the topic whose ACLs apply to a subject.
-fn topic_of(subject: &str) -> &str {
+pub fn topic_of_subject(subject: &str) -> &str {
     let (_, name) = split_subject(subject);
     let is_record_name = |suffix: &str| {
         suffix
@@ -124,7 +124,7 @@ mod tests {
             ("orders-archive", "orders-archive"),
             ("-value", "-value"),
         ] {
-            assert_eq!(topic_of(subject), topic, "{subject}");
+            assert_eq!(topic_of_subject(subject), topic, "{subject}");
         }
     }
 }
