@@ -15,6 +15,7 @@ use klamm_io::{Io, NetworkThreads, SocketAddr, TaskKind, ThreadHandle, time, wat
 use klamm_lifecycle::{BrokerLifecycle, BrokerSession, start_alter_partition_sender, wait_for_first_image};
 use klamm_logging::load_bar;
 use klamm_quorum::{MetadataPublisher, MetadataUpdate, QuorumStatus};
+use klamm_registry_runtime::Registry;
 use klamm_remote::{RemoteLogManager, SegmentStorage};
 use klamm_replica::{Directory, ReplicaManager};
 use klamm_server::{Apis, BoundListener, Broker, BrokerParts};
@@ -44,6 +45,7 @@ pub(crate) struct BrokerServer {
     addresses: Vec<(String, SocketAddr)>,
     /// The state of the request handlers, which the listeners own.
     pub(crate) handlers: Weak<Broker>,
+    pub(crate) registry: Registry,
     /// The threads that run the replica fetchers.
     _fetcher_threads: Arc<NetworkThreads>,
     /// `None` if tiered storage is disabled.
@@ -115,7 +117,9 @@ impl BrokerServer {
             security: shared.security.clone(),
             authorization: shared.authorization.clone(),
             audit: shared.audit.clone(),
+            registry: shared.schema_registry(),
         };
+        let registry = parts.registry.clone();
         let broker = background.enter(|| Broker::new(parts));
         drop(suspended);
         catch_up(&lifecycle, replicas.clone(), applied, background).await?;
@@ -130,6 +134,7 @@ impl BrokerServer {
             quorum: quorum.watch(),
             addresses,
             handlers: Arc::downgrade(&broker),
+            registry,
             _fetcher_threads: fetcher_threads,
             _remote_logs: remote_logs,
             threads,

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use klamm_config::strimzi::MetricsReporterConfig;
-use klamm_config::{CONSOLE_LISTENER, NodeConfig, keys};
+use klamm_config::{CONSOLE_LISTENER, HttpEndpoint, NodeConfig, keys};
 use klamm_console::{ChangeLog, Console, ConsoleParts};
-use klamm_http::{HttpListener, Monitoring, NodeMetrics, Readiness};
+use klamm_http::{ConnectionPolicy, HttpListener, Monitoring, NodeMetrics, Readiness};
 use klamm_io::{Io, NetworkThreads};
 use klamm_quorum::MetadataPublisher;
 use klamm_server::NodeSecurity;
+use klamm_tls::ListenerTls;
 
 use crate::broker_server::BrokerServer;
 use crate::shared_server::SharedServer;
@@ -69,6 +70,7 @@ impl HttpServer {
         let Some((listeners, changes)) = pending.take() else {
             return;
         };
+        let has_registry = !shared.config.registry_listeners().is_empty();
         let parts = ConsoleParts {
             io: shared.io.clone(),
             cluster_id: shared.cluster_id.clone(),
@@ -80,6 +82,7 @@ impl HttpServer {
             audit: shared.audit.clone(),
             authorization: shared.authorization.clone(),
             broker: broker.map(|broker| broker.handlers.clone()).unwrap_or_default(),
+            registry: broker.filter(|_| has_registry).map(|broker| broker.registry.clone()),
             changes,
         };
         Console::open(parts, listeners, thread);
@@ -101,18 +104,38 @@ impl ConsoleServer {
             return Ok(None);
         }
         let key = keys::KLAMM_CONSOLE_LISTENERS.name();
-        let mut listeners = Vec::new();
-        for listener in config.console_listeners() {
-            let tls = security.tls(CONSOLE_LISTENER).filter(|_| listener.has_tls);
-            let bound = HttpListener::bind(io, &listener.address, tls).await;
-            listeners.push(bound.map_err(|error| StartError::BindHttp { key, error })?);
-        }
+        let tls = security.tls(CONSOLE_LISTENER);
+        let listeners = bind_endpoints(
+            io,
+            key,
+            config.console_listeners(),
+            tls,
+            ConnectionPolicy::SINGLE_REQUEST,
+        )
+        .await?;
         Ok(Some(Self {
             thread: start_thread(io, "klamm-console")?,
             urls: listeners.iter().map(HttpListener::url).collect(),
             pending: Some((listeners, ChangeLog::start(io, publisher.subscribe()))),
         }))
     }
+}
+
+/// Binds the addresses of the configuration key `key`.
+pub(crate) async fn bind_endpoints(
+    io: &Io,
+    key: &'static str,
+    endpoints: &[HttpEndpoint],
+    tls: Option<ListenerTls>,
+    policy: ConnectionPolicy,
+) -> Result<Vec<HttpListener>, StartError> {
+    let mut listeners = Vec::new();
+    for endpoint in endpoints {
+        let tls = tls.clone().filter(|_| endpoint.has_tls);
+        let bound = HttpListener::bind_with_policy(io, &endpoint.address, tls, policy).await;
+        listeners.push(bound.map_err(|error| StartError::BindHttp { key, error })?);
+    }
+    Ok(listeners)
 }
 
 /// Starts the metrics listeners and returns their thread, or `None` if none is configured.

@@ -17,6 +17,7 @@ mod isolation_monitor;
 mod membership;
 mod node;
 mod properties;
+mod registry_listeners;
 mod remote_storage;
 mod replication_monitor;
 mod shared_server;

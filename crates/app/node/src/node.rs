@@ -26,6 +26,7 @@ use crate::broker_server::{BrokerServer, BrokerUpdates};
 use crate::controller_server::ControllerServer;
 use crate::directories;
 use crate::http_server::HttpServer;
+use crate::registry_listeners::RegistryListeners;
 use crate::remote_storage;
 use crate::shared_server::SharedServer;
 use crate::start_error::StartError;
@@ -47,6 +48,7 @@ pub struct Node {
     audit: Audit,
     /// `None` if neither metrics nor the console is configured.
     http: Option<HttpServer>,
+    registry: RegistryListeners,
     /// `None` unless the node runs under Strimzi.
     _agent: Option<AgentServer>,
 }
@@ -83,6 +85,7 @@ impl Node {
         let mut publisher = MetadataPublisher::new();
         publisher.log_changes(ChangeLog::new(config.node_id(), config.is_controller()));
         let mut http = HttpServer::start(&io, &config, &security, &mut publisher).await?;
+        let mut registry = RegistryListeners::bind(&io, &config, &security).await?;
         let agent = AgentServer::start(&io, &config, agent).await?;
         let bound = &controller_addresses;
         let shared = SharedServer::start(&io, &config, security, cluster_id, &directories, bound, &publisher).await?;
@@ -111,6 +114,9 @@ impl Node {
             }
             None => None,
         };
+        if let Some(broker) = &broker {
+            registry.open(&shared, &broker.registry)?;
+        }
         if let Some(http) = &mut http {
             http.mark_started(&shared, broker.as_ref());
         }
@@ -126,6 +132,7 @@ impl Node {
             broker,
             audit: shared.audit,
             http,
+            registry,
             _agent: agent,
         })
     }
@@ -139,6 +146,11 @@ impl Node {
     /// Returns the console's URLs, with the actual port where 0 was configured.
     pub fn console_urls(&self) -> &[String] {
         self.http.as_ref().map_or(&[], HttpServer::console_urls)
+    }
+
+    /// Returns the schema registry's URLs, with the actual port where 0 was configured.
+    pub fn registry_urls(&self) -> &[String] {
+        &self.registry.urls
     }
 
     /// Returns this node's metadata cache.

@@ -14,6 +14,7 @@ use klamm_io::{Io, SocketAddr};
 use klamm_lifecycle::{AdvertisedListener, BrokerChannels, FencingCheck};
 use klamm_quorum::{MetadataCache, MetadataPublisher, Quorum, QuorumConfig, QuorumHandle};
 use klamm_raft::Endpoint;
+use klamm_registry_runtime::{Registry, RegistryParts};
 use klamm_replica::ReplicaManager;
 use klamm_server::{
     AUDIT_CLIENT, Audit, AuditTopicChannels, Authorization, DynamicConfigs, LAG_CLIENT, NodeSecurity, SocketServer,
@@ -121,6 +122,18 @@ impl SharedServer {
             replicas,
             config: Box::new(move || configs.node()),
         });
+    }
+
+    /// Creates a broker's schema registry, which starts nothing until a listener or the validation of a topic uses it.
+    pub(crate) fn schema_registry(&self) -> Registry {
+        Registry::new(RegistryParts {
+            io: self.io.clone(),
+            metadata: self.metadata.clone(),
+            brokers: self.broker_channels("klamm-schema-registry"),
+            topic: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_TOPIC),
+            group: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_GROUP_ID),
+            accepted_start_offset: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_ACCEPTED_START_OFFSET),
+        })
     }
 
     /// Creates channels to all brokers, including this one.

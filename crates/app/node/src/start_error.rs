@@ -97,7 +97,7 @@ pub enum StartError {
     Bind(#[from] BindError),
     #[error("klamm.strimzi.agent.config: {0}")]
     StrimziAgent(String),
-    /// A metrics or console listener could not be bound.
+    /// An HTTP listener could not be bound.
     #[error("{key}: {error}")]
     BindHttp { key: &'static str, error: HttpBindError },
     #[error("cannot use the log directory {}: {source}{}", .path.display(), permission_hint(.source))]
