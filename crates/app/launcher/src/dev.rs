@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use klamm_config::{IN_MEMORY_TOPOLOGY_DESCRIPTIONS, NodeConfig, Properties};
-use klamm_io::{Io, ListenOptions, Net, OsRandom, Random, SocketAddr, block_on};
+use klamm_io::{Io, Net, OsRandom, Random, block_on};
 use klamm_log::{LogDir, LogError, MetaProperties};
 use klamm_logging as logging;
 use klamm_node::{Node, StartError, is_locked, port_in_use};
@@ -17,6 +17,7 @@ use klamm_types::NodeId;
 
 use crate::dev_bucket::DevBucket;
 use crate::dev_cluster;
+use crate::dev_ports::{HttpPorts, PortOptions, describe_registry};
 use crate::server;
 
 #[derive(clap::Args, Debug)]
@@ -27,9 +28,8 @@ pub struct DevOptions {
     /// The address for clients; listens on all interfaces if the host is omitted, 0.0.0.0 or [::]
     #[arg(long, value_name = "[HOST]:PORT", default_value = "localhost:9092")]
     listen: String,
-    /// The console's loopback port; 0 for any free port [default: 9080 if it is free and the client port is 9092, otherwise 0]
-    #[arg(long, value_name = "PORT")]
-    console_port: Option<u16>,
+    #[command(flatten)]
+    ports: PortOptions,
     /// Write log lines to standard output, not to klamm.log in the data directory
     #[arg(long)]
     log_to_stdout: bool,
@@ -63,7 +63,7 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
         listen.host.clone()
     };
     let data_dir = &options.data_dir;
-    let console_port = choose_console_port(options, &listen)?;
+    let ports = HttpPorts::choose(&options.ports, listen.port, options.nodes)?;
     let bucket = DevBucket::new(data_dir, options.tiered)?;
     if let Some(notice) = logging::build_notice().filter(|_| std::io::stderr().is_terminal()) {
         eprintln!("{notice}");
@@ -73,7 +73,7 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
             data_dir,
             listen,
             advertised,
-            console_port,
+            ports,
             options.nodes,
             options.log_to_stdout,
             bucket,
@@ -86,7 +86,7 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
             "{data} contains the data of {members} nodes: use --nodes {members} to restart them, or another --data-dir"
         );
     }
-    let properties = bucket.configure(properties(data_dir, &listen, &advertised, console_port));
+    let properties = bucket.configure(properties(data_dir, &listen, &advertised, &ports));
     let config = NodeConfig::from_properties(&properties, &[])?;
     if data_dir.to_str().is_none_or(|dir| config.log_dirs() != [dir]) {
         bail!(
@@ -107,42 +107,10 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
         let port = node.client_addresses().first().map_or(0, |(_, address)| address.port());
         let server = Address { host: advertised, port }.to_string();
         let program = std::env::args().next().unwrap_or_default();
-        let console = node.console_urls().join(" ");
-        let banner = format_banner(&display_program_name(&program), &server, &console, data_dir, log);
+        let banner = format_banner(&display_program_name(&program), &server, node, data_dir, log);
         logging::print(&(banner + &bucket.describe()));
     };
     server::serve(Arc::new(config), on_started).map_err(|error| explain_start_error(error, options, &listen))
-}
-
-/// Chooses the first node's console port. The other nodes use the following ports; 0 means that each node takes any free
-/// port.
-///
-/// If the user requested no port, the default console port is used only if it is free and the client port is 9092.
-/// Otherwise the result is 0, so that a port conflict never prevents the start.
-fn choose_console_port(options: &DevOptions, listen: &Address) -> anyhow::Result<u16> {
-    let is_free = |port: u32| {
-        let address = u16::try_from(port).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        address.is_ok_and(|address| Net::real().reserve(address, &ListenOptions::default()).is_ok())
-    };
-    let first_port_in_use = |first: u16| {
-        block_on(async {
-            (u32::from(first)..)
-                .take(options.nodes.into())
-                .find(|port| !is_free(*port))
-        })
-    };
-    match options.console_port {
-        None if listen.port == 9092 && first_port_in_use(DEFAULT_CONSOLE_PORT)?.is_none() => Ok(DEFAULT_CONSOLE_PORT),
-        None | Some(0) => Ok(0),
-        Some(requested) => match first_port_in_use(requested)? {
-            Some(port) => {
-                bail!(
-                    "console port {port} is not available. Choose another with --console-port, or 0 for any free port."
-                )
-            }
-            None => Ok(requested),
-        },
-    }
 }
 
 /// Checks that the data directory and the ports are free. The node acquires them later, when it starts.
@@ -230,7 +198,7 @@ fn reachable_host() -> String {
 
 /// Returns the properties of a single-node cluster, with replication factors of 1 and automatic topic creation. The
 /// controller listens on the port after the client port.
-fn properties(data_dir: &Path, listen: &Address, advertised: &str, console_port: u16) -> Properties {
+fn properties(data_dir: &Path, listen: &Address, advertised: &str, ports: &HttpPorts) -> Properties {
     let controller = listen.controller();
     let advertised = Address {
         host: advertised.to_owned(),
@@ -249,12 +217,12 @@ fn properties(data_dir: &Path, listen: &Address, advertised: &str, console_port:
         ("transaction.state.log.min.isr", "1".to_owned()),
         ("share.coordinator.state.topic.replication.factor", "1".to_owned()),
         ("share.coordinator.state.topic.min.isr", "1".to_owned()),
-        ("klamm.console.listeners", format!(":{console_port}")),
     ];
     let mut properties = development_defaults();
     for (key, value) in pairs {
         properties.set(key, value);
     }
+    ports.configure(1, &mut properties);
     properties
 }
 
@@ -312,7 +280,9 @@ pub(crate) fn shell_quote(word: &str) -> String {
     }
 }
 
-fn format_banner(klamm: &str, server: &str, console: &str, data_dir: &Path, log: Option<&Path>) -> String {
+fn format_banner(klamm: &str, server: &str, node: &Node, data_dir: &Path, log: Option<&Path>) -> String {
+    let console = node.console_urls().join(" ");
+    let registry = describe_registry(node.registry_urls());
     let data = data_dir.display();
     let log = log.map_or_else(String::new, |log| format!(", and the log is in {}", log.display()));
     let tool = |name: &str| format!("{klamm} {name} --bootstrap-server {}", shell_quote(server));
@@ -322,7 +292,7 @@ fn format_banner(klamm: &str, server: &str, console: &str, data_dir: &Path, log:
          echo hello | {} --topic demo\n  \
          {} --topic demo --from-beginning --max-messages 1\n\n\
          Any Kafka client works as well: bootstrap.servers={server}.\n\
-         The console shows topics, messages and lag: {console}\n\
+         The console shows topics, messages and lag: {console}\n{registry}\
          The data is in {data}{log}. Ctrl-C stops.\n\n",
         tool("topics"),
         tool("console-producer"),
@@ -352,9 +322,6 @@ fn explain_start_error(error: anyhow::Error, options: &DevOptions, listen: &Addr
          must also be free."
     )
 }
-
-/// The default console port. Port 8080 is avoided because the user's own application probably uses it.
-const DEFAULT_CONSOLE_PORT: u16 = 9080;
 
 #[cfg(test)]
 mod tests {

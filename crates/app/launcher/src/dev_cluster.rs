@@ -18,6 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::dev::{Address, development_defaults, display_program_name, is_in_use, shell_quote};
 use crate::dev_bucket::DevBucket;
+use crate::dev_ports::{HttpPorts, describe_registry};
 use crate::server;
 use crate::stop_signals::StopSignals;
 
@@ -28,8 +29,7 @@ struct ClusterPlan {
     listen: Address,
     /// The host that all nodes advertise to clients.
     advertised: String,
-    /// The first node's console port. If the value is 0, each node takes any free port.
-    console_port: u16,
+    ports: HttpPorts,
     count: u16,
     bucket: DevBucket,
 }
@@ -46,7 +46,7 @@ pub(crate) fn run(
     data_dir: &Path,
     listen: Address,
     advertised: String,
-    console_port: u16,
+    ports: HttpPorts,
     count: u16,
     to_stdout: bool,
     bucket: DevBucket,
@@ -55,7 +55,7 @@ pub(crate) fn run(
         data_dir: data_dir.to_owned(),
         listen,
         advertised,
-        console_port,
+        ports,
         count,
         bucket,
     };
@@ -107,12 +107,14 @@ pub(crate) fn run_member(file: &Path, to_stdout: bool) -> anyhow::Result<()> {
     logging::start_dev((!to_stdout).then_some(&log))?;
     server::log_settings(&config, &[]);
     let on_started = |node: &Node| {
-        // Ignore a write error. Without the console file the startup banner omits the console URL, but the node still
-        // serves clients.
-        let _ = std::fs::write(
-            file.with_extension(CONSOLE_FILE_EXTENSION),
-            node.console_urls().join(" ") + "\n",
-        );
+        // The console's file is written last, because the parent process waits for it.
+        for (extension, urls) in [
+            (REGISTRY_FILE_EXTENSION, node.registry_urls()),
+            (CONSOLE_FILE_EXTENSION, node.console_urls()),
+        ] {
+            // Ignore a write error. Without the file the startup banner omits the URL, but the node still serves clients.
+            let _ = std::fs::write(file.with_extension(extension), urls.join(" ") + "\n");
+        }
     };
     server::serve(Arc::new(config), on_started).map_err(server::explain_port_in_use)
 }
@@ -240,11 +242,6 @@ impl ClusterPlan {
         let controller = self.controller(id);
         let factor = self.count.min(REPLICATION_FACTOR_MAX).to_string();
         let min_isr = if self.count < REPLICATION_FACTOR_MAX { "1" } else { "2" };
-        let console_port = if self.console_port == 0 {
-            0
-        } else {
-            self.console_port + (id - 1)
-        };
         let pairs = [
             ("process.roles", "broker,controller".to_owned()),
             ("node.id", id.to_string()),
@@ -259,18 +256,20 @@ impl ClusterPlan {
             ("transaction.state.log.min.isr", min_isr.to_owned()),
             ("share.coordinator.state.topic.replication.factor", factor),
             ("share.coordinator.state.topic.min.isr", min_isr.to_owned()),
-            ("klamm.console.listeners", format!(":{console_port}")),
         ];
         let mut properties = development_defaults();
         for (key, value) in pairs {
             properties.set(key, value);
         }
+        self.ports.configure(id, &mut properties);
         Ok(self.bucket.configure(properties))
     }
 
     fn spawn_member(&self, id: u16, to_stdout: bool) -> anyhow::Result<Member> {
-        // Remove the console file of an earlier run, if any.
-        let _ = std::fs::remove_file(self.properties_file(id).with_extension(CONSOLE_FILE_EXTENSION));
+        // Remove the URLs of an earlier run, if any.
+        for extension in [CONSOLE_FILE_EXTENSION, REGISTRY_FILE_EXTENSION] {
+            let _ = std::fs::remove_file(self.properties_file(id).with_extension(extension));
+        }
         let mut command = Command::new(std::env::current_exe()?);
         command
             .arg("dev")
@@ -301,7 +300,7 @@ impl ClusterPlan {
             }
         }
         let consoles_written = async {
-            while (1..=self.count).any(|id| self.console_url(id).is_none()) {
+            while self.urls(CONSOLE_FILE_EXTENSION).len() < usize::from(self.count) {
                 time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -309,10 +308,16 @@ impl ClusterPlan {
         Ok(())
     }
 
-    /// Returns the console URL that a node has written to its console file.
-    fn console_url(&self, id: u16) -> Option<String> {
-        let contents = std::fs::read_to_string(self.properties_file(id).with_extension(CONSOLE_FILE_EXTENSION)).ok()?;
-        contents.strip_suffix('\n').map(str::to_owned)
+    /// Returns the URLs that the nodes have written to their files with this extension.
+    fn urls(&self, extension: &str) -> Vec<String> {
+        let read = |id| {
+            let contents = std::fs::read_to_string(self.properties_file(id).with_extension(extension)).ok()?;
+            contents
+                .strip_suffix('\n')
+                .filter(|url| !url.is_empty())
+                .map(str::to_owned)
+        };
+        (1..=self.count).filter_map(read).collect()
     }
 
     /// Reports nodes as they exit, until none is left.
@@ -352,10 +357,8 @@ impl ClusterPlan {
             )
         };
         let nodes: String = members.iter().map(node).collect();
-        let consoles = (1..=self.count)
-            .filter_map(|id| self.console_url(id))
-            .collect::<Vec<_>>()
-            .join(" ");
+        let consoles = self.urls(CONSOLE_FILE_EXTENSION).join(" ");
+        let registry = describe_registry(&self.urls(REGISTRY_FILE_EXTENSION));
         let failover_hint = match members {
             // In a two-node cluster, a single node is not a majority of the voters.
             [] | [_] | [_, _] => "A two-node cluster needs both nodes; use three to test a failover.".to_owned(),
@@ -367,7 +370,7 @@ impl ClusterPlan {
              echo hello | {} --topic demo\n  \
              {} --topic demo --from-beginning --max-messages 1\n\n\
              Any Kafka client works as well: bootstrap.servers={servers}.\n{nodes}\
-             Each node's console shows the whole cluster: {consoles}\n\
+             Each node's console shows the whole cluster: {consoles}\n{registry}\
              {failover_hint} Ctrl-C stops all.\n\n",
             self.count,
             tool("topics"),
@@ -442,6 +445,7 @@ const REPLICATION_FACTOR_MAX: u16 = 3;
 /// The extension of the file in which a node stores its console URL, next to its properties file. The file is needed
 /// because a node may choose its own console port.
 const CONSOLE_FILE_EXTENSION: &str = "console";
+const REGISTRY_FILE_EXTENSION: &str = "registry";
 const CONSOLE_WAIT_MAX: Duration = Duration::from_secs(10);
 const SIGTERM_REPEAT_INTERVAL: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

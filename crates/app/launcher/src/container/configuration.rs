@@ -538,6 +538,12 @@ mod tests {
         };
         let factor = "offsets.topic.replication.factor";
         let voters = "controller.quorum.voters";
+        check(
+            ("KAFKA_KLAMM_SCHEMA_REGISTRY_LISTENERS", "0.0.0.0:8081"),
+            factor,
+            Some("1"),
+            true,
+        );
         check(("KAFKA_KLAMM_CONSOLE_LISTENERS", ":9080"), factor, Some("1"), true);
         check(("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "2"), factor, Some("2"), true);
         check(("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@a:1"), factor, None, false);
