@@ -27,6 +27,7 @@ mod process;
 mod quorum;
 mod robustness;
 mod sasl;
+mod schema_registry;
 mod simulated_node;
 mod simulated_storage;
 mod stalled_followers;

@@ -1,0 +1,11 @@
+//! Tests the schema registry of real nodes, and the features that use it.
+
+mod access;
+mod backup;
+mod console;
+mod failover;
+mod listener;
+mod recordings;
+mod registry_node;
+mod tools;
+mod validation;
