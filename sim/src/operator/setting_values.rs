@@ -174,7 +174,7 @@ pub(super) const SECURITY: &[Setting] = &[
 mod tests {
     use std::collections::BTreeSet;
 
-    use klamm_config::{Scope, UpdateMode};
+    use klamm_config::{SchemaValidation, Scope, UpdateMode};
 
     use super::*;
 
@@ -182,6 +182,10 @@ mod tests {
     fn check(scope: Scope, settings: &[Setting]) {
         let listed: BTreeSet<&str> = settings.iter().map(|(key, _)| *key).collect();
         for (key, definition) in scope.definitions() {
+            // The records of the simulated producers have no schemas.
+            if SchemaValidation::KEYS.contains(key) {
+                continue;
+            }
             let is_dynamic = scope == Scope::Topic || definition.update_mode != UpdateMode::ReadOnly;
             assert_eq!(
                 listed.contains(key),

@@ -85,9 +85,9 @@ fn write_section<'a>(
     }
 }
 
-/// Returns whether the key is specific to Klamm.
+/// Returns whether Klamm has the key and Apache Kafka does not.
 fn is_klamm_key(definition: &Definition) -> bool {
-    definition.name.starts_with("klamm.")
+    definition.name.starts_with("klamm.") || definition.name.starts_with("confluent.")
 }
 
 fn default(default: DefaultValue) -> String {

@@ -2,8 +2,8 @@
 //! that Kafka 4.3.1 returned to `kafka-configs --alter` for the same settings.
 
 use klamm_config::{
-    BrokerConfigs, ConfigError, GroupConfig, NodeConfig, Overrides, Properties, TopicConfig, describe_topic, keys,
-    overridden_file_settings, validate_client_metrics, validate_group, validate_topic,
+    BrokerConfigs, ConfigError, GroupConfig, NodeConfig, Overrides, Properties, SchemaValidation, TopicConfig,
+    describe_topic, keys, overridden_file_settings, validate_client_metrics, validate_group, validate_topic,
 };
 
 fn overrides(text: &str) -> Overrides {
@@ -379,4 +379,40 @@ fn a_cluster_default_that_overrides_the_file_is_reported() {
             is_reported
         );
     }
+}
+
+#[test]
+fn schema_validation_cannot_be_enabled_without_effect() {
+    let node = node("");
+    let ids = "confluent.value.schema.validation=TRUE";
+    let payload = "klamm.schema.payload.validation=true";
+    let both = format!("{ids}\n{payload}");
+    for (topic, requested, existing, expected, is_enabled) in [
+        ("t", both.as_str(), "", "accepted", true),
+        ("t", payload, "", "Also set confluent.key.schema.validation or", false),
+        ("t", payload, both.as_str(), "accepted", false),
+        ("_schemas", ids, "", "internal topic _schemas", false),
+        ("_schemas", ids, ids, "accepted", false),
+        ("__klamm_audit", ids, "", "internal topic", false),
+    ] {
+        let requested = overrides(requested);
+        let result = result_text(SchemaValidation::validate(
+            topic,
+            &requested,
+            &overrides(existing),
+            &node,
+        ));
+        assert!(result.contains(expected), "{topic} {requested:?}: {result}");
+        let config = TopicConfig::resolve(&requested, &node).unwrap();
+        assert_eq!(SchemaValidation::resolve(topic, &config, &node).is_some(), is_enabled);
+    }
+}
+
+#[test]
+fn a_topic_describes_only_the_schema_validation_keys_that_it_sets() {
+    let configs = BrokerConfigs::new(node(""));
+    let entries = describe_topic(&configs, &overrides("confluent.key.schema.validation=true"));
+    let names = entries.iter().map(|entry| entry.name.as_str());
+    let described = Vec::from_iter(names.filter(|name| SchemaValidation::KEYS.contains(name)));
+    assert_eq!(described, ["confluent.key.schema.validation"]);
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use klamm_config::{DefaultValue, Definition, Importance, Scope, UpdateMode};
+use klamm_config::{DefaultValue, Definition, Importance, SchemaValidation, Scope, UpdateMode};
 
 const KAFKA_DEFINITIONS: &str = include_str!("fixtures/configs-4.4.tsv");
 
@@ -73,7 +73,8 @@ fn key_definitions_match_kafka() {
         assert_eq!(actual.get(key), Some(row), "{key:?}");
     }
     // Exclude Klamm's own internal keys from the comparison, because they appear in responses only if they are set.
-    actual.retain(|(_, name), row| !name.starts_with("klamm.") || row[6] != "internal");
+    let is_own = |name: &str| name.starts_with("klamm.") || SchemaValidation::KEYS.contains(&name);
+    actual.retain(|(_, name), row| !is_own(name) || row[6] != "internal");
     assert_eq!(actual.len(), expected.len());
     assert_eq!(actual.len(), 457);
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_config::{
-    BrokerConfigs, ConfigEntry, ConfigError, ConfigType, DefaultValue, Definition, NodeConfig, Overrides, Scope,
-    StateTopic, Value, describe_topic, validate_client_metrics, validate_group, validate_topic,
+    BrokerConfigs, ConfigEntry, ConfigError, ConfigType, DefaultValue, Definition, NodeConfig, Overrides,
+    SchemaValidation, Scope, StateTopic, Value, describe_topic, validate_client_metrics, validate_group,
+    validate_topic,
 };
 use klamm_metadata::{ConfigResource, MetadataImage, ResourceType};
 use klamm_types::NodeId;
@@ -48,6 +49,7 @@ impl ConfigSchema {
         match resource.kind {
             ResourceType::Topic => {
                 validate_topic(requested, existing, &self.node)?;
+                SchemaValidation::validate(&resource.name, requested, existing, &self.node)?;
                 StateTopic::find(&resource.name).map_or(Ok(()), |topic| topic.validate(requested, existing))
             }
             ResourceType::Group => validate_group(&without_stored_errors(), &self.node),

@@ -1,6 +1,7 @@
 //! Topics.
 
 use crate::definition::{keys, medium};
+use crate::schema_validation::{STRATEGIES, TOPIC_NAME_STRATEGY};
 use crate::validator::Validator::{BetweenDoubles, GzipLevel, ThrottledReplicas};
 
 keys! {
@@ -15,6 +16,16 @@ keys! {
     COMPRESSION_LZ4_LEVEL: i32 = medium("compression.lz4.level", "9").between(1, 17);
     /// Compression level for zstd.
     COMPRESSION_ZSTD_LEVEL: i32 = medium("compression.zstd.level", "3").between(-131_072, 22);
+    /// Whether the key of a produced record must have the ID of a schema that is registered in its subject.
+    CONFLUENT_KEY_SCHEMA_VALIDATION: bool = medium("confluent.key.schema.validation", "false").internal();
+    /// Strategy that names the subject for schema validation of keys.
+    CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: String =
+        medium("confluent.key.subject.name.strategy", TOPIC_NAME_STRATEGY).one_of(STRATEGIES).internal();
+    /// Whether the value of a produced record must have the ID of a schema that is registered in its subject.
+    CONFLUENT_VALUE_SCHEMA_VALIDATION: bool = medium("confluent.value.schema.validation", "false").internal();
+    /// Strategy that names the subject for schema validation of values.
+    CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: String =
+        medium("confluent.value.subject.name.strategy", TOPIC_NAME_STRATEGY).one_of(STRATEGIES).internal();
     /// Retention time of tombstones in a compacted log.
     DELETE_RETENTION_MS: i64 = medium("delete.retention.ms", "86400000").at_least(0);
     /// Whether share groups may use this topic as their dead-letter queue.
@@ -35,6 +46,8 @@ keys! {
     INDEX_INTERVAL_BYTES: i32 = medium("index.interval.bytes", "4096").at_least(0);
     /// Segment size without a minimum, for tests.
     INTERNAL_SEGMENT_BYTES: Option<i32> = medium("internal.segment.bytes", "").internal();
+    /// Whether schema validation also checks that the payload of a key or value conforms to its schema.
+    KLAMM_SCHEMA_PAYLOAD_VALIDATION: bool = medium("klamm.schema.payload.validation", "false").internal();
     /// Local retention size of a tiered partition; -2 uses retention.bytes.
     LOCAL_RETENTION_BYTES: i64 = medium("local.retention.bytes", "-2").at_least(-2);
     /// Local retention time of a tiered topic; -2 uses retention.ms.
