@@ -98,7 +98,7 @@ impl BrokerContext {
         }
         (
             Arc::new(log_settings::log_config(topic, &resolved, &node)),
-            log_settings::partition_config(&resolved),
+            log_settings::partition_config(topic, &resolved, &node),
         )
     }
 

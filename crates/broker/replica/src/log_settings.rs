@@ -1,6 +1,6 @@
 //! Derives log and partition settings from a topic's configuration.
 
-use klamm_config::{NodeConfig, TopicConfig, keys};
+use klamm_config::{NodeConfig, SchemaValidation, TopicConfig, keys};
 use klamm_log::{LogConfig, TieringConfig};
 use klamm_records::validate::AppendRules;
 use klamm_records::{Compression, DecompressionLimits, TimestampType};
@@ -81,11 +81,12 @@ fn tiering_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> Option<
     })
 }
 
-pub(crate) fn partition_config(topic: &TopicConfig) -> PartitionConfig {
+pub(crate) fn partition_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> PartitionConfig {
     PartitionConfig {
         in_sync_min: usize::try_from(topic.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
         allows_delete_records: topic.has_delete_policy() || !topic.is_compacted(),
         allows_unclean_election: topic.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
+        schema_validation: SchemaValidation::resolve(name, topic, node),
     }
 }
 

@@ -59,6 +59,19 @@ pub(crate) struct RawRecord<'a> {
     pub(crate) headers: RecordHeaders<'a>,
 }
 
+impl RawRecord<'_> {
+    /// Returns the summary of this record, whose body has `size` bytes.
+    pub(crate) fn summarize(&self, size: usize) -> RecordSummary {
+        RecordSummary {
+            timestamp_delta: self.timestamp_delta,
+            offset_delta: self.offset_delta,
+            key_size: self.key.map_or(-1, |key| key.len() as i32),
+            value_size: self.value.map_or(-1, |value| value.len() as i32),
+            size_bytes: (varint_size(size as i64) + size) as u64,
+        }
+    }
+}
+
 impl<'a> RecordHeaders<'a> {
     pub fn len(&self) -> usize {
         self.count
@@ -81,6 +94,7 @@ impl<'a> RecordHeaders<'a> {
 }
 
 /// Parses one record from `body`, which must contain the record's whole body and nothing else.
+#[inline]
 pub(crate) fn read_record(body: &[u8]) -> Result<RawRecord<'_>, RecordError> {
     let mut source = Slice::new(body);
     source.byte()?;
@@ -196,6 +210,7 @@ impl<'a> Slice<'a> {
         Ok(bytes)
     }
 
+    #[inline]
     fn sized_bytes(&mut self) -> Result<Option<&'a [u8]>, RecordError> {
         match usize::try_from(read_varint(self)?) {
             Ok(size) => self.bytes(size).map(Some),

@@ -144,7 +144,9 @@ impl<'a> Records<'a> {
     }
 }
 
-fn next_uncompressed<'a>(rest: &mut &'a [u8], is_last: bool) -> Result<RawRecord<'a>, RecordError> {
+/// Removes the first record from `rest`, and returns its body.
+#[inline]
+fn split_body<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], RecordError> {
     let mut source = Slice::new(rest);
     let size = read_size(&mut source)?;
     let remaining = source.rest.len();
@@ -155,8 +157,12 @@ fn next_uncompressed<'a>(rest: &mut &'a [u8], is_last: bool) -> Result<RawRecord
         return Err(size_error(size, remaining));
     };
     *rest = after;
-    let record = read_record(body)?;
-    if is_last && !after.is_empty() {
+    Ok(body)
+}
+
+fn next_uncompressed<'a>(rest: &mut &'a [u8], is_last: bool) -> Result<RawRecord<'a>, RecordError> {
+    let record = read_record(split_body(rest)?)?;
+    if is_last && !rest.is_empty() {
         Err(InvalidRecord::BatchTooLong.into())
     } else {
         Ok(record)
@@ -173,17 +179,7 @@ impl CompressedBody<'_> {
             self.borrowed = size;
             return read_record(self.stream.chunk()?.get(..size).unwrap_or_default());
         }
-        self.spanning.clear();
-        while self.spanning.len() < size {
-            let chunk = self.stream.chunk()?;
-            let part = chunk.get(..size - self.spanning.len()).unwrap_or(chunk);
-            if part.is_empty() {
-                return Err(InvalidRecord::SizeBeyondStream(declared).into());
-            }
-            self.spanning.extend_from_slice(part);
-            let taken = part.len();
-            self.stream.consume(taken)?;
-        }
+        self.stream.copy_body(declared, size, &mut self.spanning)?;
         if is_last {
             self.stream.ensure_end()?;
         }
@@ -224,6 +220,48 @@ where
             _ => Err(InvalidRecord::BatchTooLong.into()),
         }
     }
+}
+
+/// Like [`visit_summaries`], but also passes each record. Only a record that spans decompressed chunks is copied.
+pub(crate) fn visit_records<F>(batch: &Batch<'_>, limits: &DecompressionLimits, mut visit: F) -> Result<(), RecordError>
+where
+    F: FnMut(u32, RecordSummary, &Record<'_>),
+{
+    let count = declared_count(batch.header())?;
+    let base = RecordBase::of(batch.header());
+    let mut visit_body = |index: u32, body: &[u8]| -> Result<(), RecordError> {
+        let raw = read_record(body)?;
+        visit(index, raw.summarize(body.len()), &base.resolve(&raw));
+        Ok(())
+    };
+    if !batch.is_compressed() {
+        let mut rest = batch.body();
+        for index in 0..count {
+            visit_body(index, split_body(&mut rest)?)?;
+        }
+        return match rest {
+            [] => Ok(()),
+            _ => Err(InvalidRecord::BatchTooLong.into()),
+        };
+    }
+    let mut stream = Stream::new(batch, limits)?;
+    let mut spanning = Vec::new();
+    for index in 0..count {
+        let chunk = stream.chunk()?;
+        let mut rest = chunk;
+        if let Ok(body) = split_body(&mut rest) {
+            check_size(body.len() as i32, limits)?;
+            visit_body(index, body)?;
+            let read = chunk.len() - rest.len();
+            stream.consume(read)?;
+        } else {
+            let (declared, size) = stream.next_size()?;
+            check_size(declared, limits)?;
+            stream.copy_body(declared, size, &mut spanning)?;
+            visit_body(index, &spanning)?;
+        }
+    }
+    stream.ensure_end()
 }
 
 /// Returns the timestamp and offset of the first record that matches `is_match`. Earlier records are skipped without
@@ -427,6 +465,22 @@ impl<'a> Stream<'a> {
         let declared = read_size(self)?;
         let size = usize::try_from(declared).map_err(|_| size_error(declared, 0))?;
         Ok((declared, size))
+    }
+
+    /// Replaces the contents of `body` with the next `size` bytes, which may span chunks.
+    fn copy_body(&mut self, declared: i32, size: usize, body: &mut Vec<u8>) -> Result<(), RecordError> {
+        body.clear();
+        while body.len() < size {
+            let chunk = self.chunk()?;
+            let part = chunk.get(..size - body.len()).unwrap_or(chunk);
+            if part.is_empty() {
+                return Err(InvalidRecord::SizeBeyondStream(declared).into());
+            }
+            body.extend_from_slice(part);
+            let taken = part.len();
+            self.consume(taken)?;
+        }
+        Ok(())
     }
 
     fn next_prefix(&mut self) -> Result<RecordPrefix, RecordError> {

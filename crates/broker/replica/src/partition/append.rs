@@ -1,7 +1,9 @@
 //! The leader's append path.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use klamm_config::SchemaValidation;
 use klamm_io::DiskThreads;
 use klamm_log::{
     AppendInfo, AppendOrigin, BatchValidator, LeaderAppend, LogError, PartitionLog, PerBatch, VerificationGuard,
@@ -145,6 +147,17 @@ impl Partition {
     /// Returns the partition's batch validator, for callers that validate before appending.
     pub fn batch_check(&self) -> Result<Arc<BatchValidator>, PartitionError> {
         Ok(self.state.lock_unless_hung()?.log()?.batch_validator())
+    }
+
+    /// Returns whether the topic validates produced records against the schema registry.
+    pub fn validates_schemas(&self) -> bool {
+        self.validates_schemas.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Self::batch_check`], but also returns the settings for schema validation, and fails on a follower.
+    pub fn schema_check(&self) -> Result<(Arc<BatchValidator>, Option<SchemaValidation>), PartitionError> {
+        let state = self.state.lock_for_request(LeaderEpoch::NONE)?;
+        Ok((state.log()?.batch_validator(), state.config.schema_validation))
     }
 
     /// Starts verifying a transactional write. Returns the guard to pass with the records once the transaction

@@ -450,6 +450,7 @@ mod tests {
             in_sync_min: 1,
             allows_delete_records: true,
             allows_unclean_election: false,
+            schema_validation: None,
         };
         let disk = Arc::new(DiskGuard::new(Uuid::ZERO, Arc::new(log_dir)));
         let name = log.topic_partition().clone();

@@ -25,8 +25,10 @@ mod tiered;
 mod work_queues;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use klamm_config::SchemaValidation;
 use klamm_io::Monotonic;
 use klamm_log::{CleanedSegment, CompactionGaps, LogError, PartitionLog};
 use klamm_metadata::PartitionRegistration;
@@ -66,6 +68,8 @@ pub struct Partition {
     pending_truncations: TruncationCount,
     node_id: NodeId,
     state: StateLock,
+    /// Whether the configuration has schema validation. Produce reads this copy without the lock.
+    validates_schemas: AtomicBool,
     waiting: LazyWaitQueue,
     traffic: TrafficCounters,
     flush_queue: Arc<FlushQueue>,
@@ -81,6 +85,7 @@ pub struct PartitionConfig {
     pub allows_delete_records: bool,
     /// The topic setting `unclean.leader.election.enable`.
     pub allows_unclean_election: bool,
+    pub schema_validation: Option<SchemaValidation>,
 }
 
 impl Partition {
@@ -114,6 +119,7 @@ impl Partition {
             pending_truncations: TruncationCount::default(),
             node_id,
             state: StateLock::new(state),
+            validates_schemas: AtomicBool::new(config.schema_validation.is_some()),
             waiting: LazyWaitQueue::default(),
             traffic: TrafficCounters::default(),
         }
@@ -281,6 +287,8 @@ impl Partition {
             has_start_moved = log.log_start_offset() != start;
         }
         state.config = config;
+        self.validates_schemas
+            .store(config.schema_validation.is_some(), Ordering::Relaxed);
         self.disk_work.queue(self, &state);
         drop(state);
         if has_start_moved {

@@ -173,10 +173,13 @@ impl<'log, 'a> Appender<'log, 'a> {
     fn stage_checked(
         &mut self,
         batch: &'a mut [u8],
-        checked: CheckedBatch,
+        mut checked: CheckedBatch,
         append: LeaderAppend,
     ) -> Result<AppendInfo> {
         self.log.health.check()?;
+        if let Some(error) = checked.take_rejection() {
+            return self.find_original(checked.header())?.ok_or_else(|| error.into());
+        }
         let validated = checked.assign(batch, self.log.log_end_offset, append.leader_epoch);
         let bytes = match validated.rewritten {
             Some(rewritten) => Cow::Owned(rewritten),
@@ -205,6 +208,15 @@ impl<'log, 'a> Appender<'log, 'a> {
             log_append_time: info.log_append_time.or(validated.log_append_time),
             ..info
         })
+    }
+
+    /// Returns the offsets of the appended batch that a client's batch repeats, if there is one.
+    fn find_original(&mut self, header: &BatchHeader) -> Result<Option<AppendInfo>> {
+        let find = |log: &PartitionLog| log.producers.find_duplicate(header, log.log_start_offset);
+        if find(self.log).is_none() && self.log.producers.get(header.producer_id()).is_some() {
+            self.load_recent_batches()?;
+        }
+        Ok(find(self.log))
     }
 
     /// Checks producer and transaction state, rolls the active segment if necessary, and stages the batches at the end of

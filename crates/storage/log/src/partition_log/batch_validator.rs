@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use klamm_io::Clock;
-use klamm_records::validate::{self, Budget, CheckedBatch};
+use klamm_records::validate::{self, Budget, CheckedBatch, RecordInspector};
 use klamm_types::TopicPartition;
 
 use super::append::AppendOrigin;
@@ -44,6 +44,18 @@ impl BatchValidator {
         origin: AppendOrigin,
     ) -> Option<Result<CheckedBatch>> {
         let checked = validate::check_within_budget(budget, batch, &self.context(origin))?;
+        Some(checked.map_err(LogError::from))
+    }
+
+    /// Like [`Self::check`] for a client's batch, but also passes each record to `inspector`. Returns `None` and changes
+    /// nothing if the work exceeds the budget or the inspector cannot decide.
+    pub fn check_and_inspect(
+        &self,
+        budget: Option<&mut Budget>,
+        batch: &mut [u8],
+        inspector: &mut dyn RecordInspector,
+    ) -> Option<Result<CheckedBatch>> {
+        let checked = validate::check_and_inspect(budget, batch, &self.context(AppendOrigin::Client), inspector)?;
         Some(checked.map_err(LogError::from))
     }
 

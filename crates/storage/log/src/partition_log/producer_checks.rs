@@ -62,7 +62,7 @@ impl ProducerStates {
         Ok(Ok(changes))
     }
 
-    fn find_duplicate(&self, batch: &BatchHeader, log_start_offset: Offset) -> Option<AppendInfo> {
+    pub(super) fn find_duplicate(&self, batch: &BatchHeader, log_start_offset: Offset) -> Option<AppendInfo> {
         let state = self.get(batch.producer_id())?;
         let duplicate = state.find_duplicate(batch.producer_epoch(), batch.base_sequence(), batch.last_sequence())?;
         Some(AppendInfo {

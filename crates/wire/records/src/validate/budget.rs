@@ -6,7 +6,8 @@
 use std::mem;
 
 use super::{
-    AppendRules, CheckedBatch, ValidationContext, ValidationError, analyze, prepare_batch, target_compression,
+    Analysis, AppendRules, CheckedBatch, RecordInspector, ValidationContext, ValidationError, analyze, prepare_batch,
+    target_compression,
 };
 use crate::compression::estimate_decompressed_bytes;
 use crate::{Batch, CompressionError, CompressionType, DecompressionLimits};
@@ -34,8 +35,19 @@ pub fn check_within_budget(
     bytes: &mut [u8],
     context: &ValidationContext<'_>,
 ) -> Option<Result<CheckedBatch, ValidationError>> {
+    let analysis = analyze_within_budget(budget, bytes, context, None)?;
+    Some(analysis.and_then(|analysis| prepare_batch(bytes, context, &analysis)))
+}
+
+/// Analyzes a batch, and deducts the cost of the analysis and of any rewrite. Returns `None` if it exceeds the budget.
+pub(super) fn analyze_within_budget(
+    budget: &mut Budget,
+    bytes: &[u8],
+    context: &ValidationContext<'_>,
+    inspector: Option<&mut dyn RecordInspector>,
+) -> Option<Result<Analysis, ValidationError>> {
     let Some(estimate) = CostEstimate::of(bytes, context.rules) else {
-        return Some(super::check(bytes, context));
+        return Some(analyze(bytes, context, inspector));
     };
     // Take the whole remaining budget now. The unused part is given back only if validation completes and its actual cost
     // is known.
@@ -58,6 +70,7 @@ pub fn check_within_budget(
             rules: &rules,
             ..*context
         },
+        inspector,
     ) {
         Ok(analysis) => analysis,
         Err(ValidationError::Compression(CompressionError::TooLarge { .. })) => return None,
@@ -74,7 +87,7 @@ pub fn check_within_budget(
         .max(estimate.bytes_min)
         .saturating_mul(cost_factor);
     budget.bytes_left = bytes_left.checked_sub(cost)?;
-    Some(prepare_batch(bytes, context, &analysis))
+    Some(Ok(analysis))
 }
 
 /// The estimated cost of validating a batch.

@@ -148,6 +148,16 @@ impl RejectedRecords {
         self.count == 0
     }
 
+    /// Adds a record that an inspector rejects.
+    pub fn add(&mut self, index: u32, message: String) {
+        self.push(index, false, || message);
+    }
+
+    /// Returns the number of rejected records, including those that are not listed.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
     /// Counts a rejected record. The record's error message is built only if the list of rejected records is not yet full.
     pub(super) fn push(&mut self, index: u32, is_timestamp: bool, message: impl FnOnce() -> String) {
         self.count += 1;

@@ -11,13 +11,16 @@
 
 mod budget;
 mod error;
+mod inspection;
 mod rewrite;
 
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 pub use self::budget::{Budget, check_within_budget};
 pub use self::error::{InvalidBatch, RejectedRecord, RejectedRecords, ValidationError};
-use crate::records::{RecordBase, visit_summaries};
+pub use self::inspection::{RecordInspector, check_and_inspect};
+use crate::record::RecordSummary;
+use crate::records::{RecordBase, visit_records, visit_summaries};
 use crate::{
     Batch, BatchError, BatchHeader, BatchMut, Batches, Compression, CompressionError, CompressionType,
     DecompressionLimits, TimestampType,
@@ -58,6 +61,7 @@ pub struct CheckedBatch {
     rewritten: Option<Vec<u8>>,
     log_append_time: Option<Timestamp>,
     source_compression: CompressionType,
+    rejection: Option<Box<RejectedRecords>>,
 }
 
 /// The source of a batch.
@@ -119,7 +123,7 @@ pub fn check_produce(version: i16, bytes: &[u8]) -> Result<Batch<'_>, Validation
 /// Validates the batch at the start of `bytes` and prepares it for offset assignment. Ignores an incomplete batch after
 /// it. The decompressed data is streamed and never held in memory in full.
 pub fn check(bytes: &mut [u8], context: &ValidationContext<'_>) -> Result<CheckedBatch, ValidationError> {
-    let analysis = analyze(bytes, context)?;
+    let analysis = analyze(bytes, context, None)?;
     prepare_batch(bytes, context, &analysis)
 }
 
@@ -137,12 +141,16 @@ impl Analysis {
     }
 }
 
-fn analyze(bytes: &[u8], context: &ValidationContext<'_>) -> Result<Analysis, ValidationError> {
+fn analyze(
+    bytes: &[u8],
+    context: &ValidationContext<'_>,
+    inspector: Option<&mut dyn RecordInspector>,
+) -> Result<Analysis, ValidationError> {
     let batch = single_batch(bytes, context)?;
     let source_compression = batch.compression().map_err(unknown_codec)?;
     check_header(batch.header(), context)?;
     Ok(Analysis {
-        scan: scan_records(&batch, context)?,
+        scan: scan_records(&batch, context, inspector)?,
         source_compression,
         target: target_compression(&batch, source_compression, context.rules),
     })
@@ -177,6 +185,7 @@ fn prepare_batch(
         rewritten,
         log_append_time,
         source_compression: analysis.source_compression,
+        rejection: None,
     })
 }
 
@@ -186,8 +195,17 @@ impl CheckedBatch {
         &self.header
     }
 
+    /// Returns the error if a [`RecordInspector`] rejected records, in which case the batch must not be appended. An
+    /// inspector's rules can change at any time, so the error does not apply to a retry of a batch that is in the log.
+    pub fn take_rejection(&mut self) -> Option<ValidationError> {
+        self.rejection
+            .take()
+            .map(|rejected| ValidationError::Records(*rejected))
+    }
+
     /// Assigns the base offset and leader epoch. `bytes` must be the buffer that was checked.
     pub fn assign(mut self, bytes: &mut [u8], first_offset: Offset, leader_epoch: LeaderEpoch) -> ValidatedBatch {
+        assert!(self.rejection.is_none(), "a leader must not append rejected records");
         let parsed = BatchMut::parse(self.rewritten.as_deref_mut().unwrap_or(bytes));
         let Ok(Some(mut batch)) = parsed else {
             panic!("a validated batch can no longer be parsed");
@@ -297,7 +315,11 @@ struct Scan {
     uncompressed_bytes: u64,
 }
 
-fn scan_records(batch: &Batch<'_>, context: &ValidationContext<'_>) -> Result<Scan, ValidationError> {
+fn scan_records(
+    batch: &Batch<'_>,
+    context: &ValidationContext<'_>,
+    inspector: Option<&mut dyn RecordInspector>,
+) -> Result<Scan, ValidationError> {
     let rules = context.rules;
     let origin = RecordBase::of(batch.header());
     let mut rejected = RejectedRecords::default();
@@ -306,7 +328,7 @@ fn scan_records(batch: &Batch<'_>, context: &ValidationContext<'_>) -> Result<Sc
         offsets_are_dense: true,
         uncompressed_bytes: 0,
     };
-    visit_summaries(batch, &rules.limits, |index, summary| {
+    let mut visit = |index: u32, summary: RecordSummary| {
         let timestamp = origin.timestamp(summary.timestamp_delta);
         // Validate the timestamp encoded in the record even if the producer set the LogAppendTime flag. The leader clears
         // that flag, so the encoded timestamp takes effect.
@@ -337,7 +359,14 @@ fn scan_records(batch: &Batch<'_>, context: &ValidationContext<'_>) -> Result<Sc
                 )
             });
         }
-    })?;
+    };
+    match inspector {
+        None => visit_summaries(batch, &rules.limits, visit)?,
+        Some(inspector) => visit_records(batch, &inspection::limits(rules), |index, summary, record| {
+            visit(index, summary);
+            inspector.inspect(index, record);
+        })?,
+    }
     if rejected.is_empty() {
         Ok(scan)
     } else {

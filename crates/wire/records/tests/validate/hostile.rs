@@ -3,14 +3,31 @@
 use std::fmt::Debug;
 
 use klamm_records::validate::{
-    self, AppendOrigin, AppendRules, Budget, ValidationContext, ValidationError, check_produce,
+    self, AppendOrigin, AppendRules, Budget, RecordInspector, RejectedRecords, ValidationContext, ValidationError,
+    check_produce,
 };
-use klamm_records::{Batch, BatchBuilder, Batches, CompressionError, DecompressionLimits, RecordHeader, TimestampType};
+use klamm_records::{
+    Batch, BatchBuilder, Batches, CompressionError, DecompressionLimits, Record, RecordHeader, TimestampType,
+};
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{CODECS, lenient_rules, update_length_and_crc, with_codec};
+
+/// Accepts and counts all records.
+struct RecordCounter(u32);
+
+impl RecordInspector for RecordCounter {
+    fn inspect(&mut self, index: u32, _record: &Record<'_>) {
+        assert_eq!(index, self.0);
+        self.0 += 1;
+    }
+
+    fn finish(&mut self) -> Option<RejectedRecords> {
+        Some(RejectedRecords::default())
+    }
+}
 
 fn sample(codec: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(with_codec(CODECS[codec]));
@@ -50,9 +67,16 @@ fn check(mut bytes: Vec<u8>, target: usize, timestamp_type: TimestampType) -> Re
         }
         None => prop_assert_eq!(&inline_bytes, &untouched),
     }
+    // An inspection reads the records with other code, which must accept the same batches.
+    let mut inspected_bytes = untouched;
+    let mut counter = RecordCounter(0);
+    let inspected = validate::check_and_inspect(None, &mut inspected_bytes, &context, &mut counter).unwrap();
+    prop_assert_eq!(inspected.is_ok(), checked.is_ok());
+    prop_assert_eq!(&inspected_bytes, &bytes);
     let Ok(checked) = checked else {
         return Ok(());
     };
+    prop_assert_eq!(counter.0 as i32, checked.header().records_count());
     let validated = checked.assign(&mut bytes, Offset(100), LeaderEpoch(1));
     let batch = Batch::parse(validated.bytes(&bytes)).unwrap().unwrap();
     prop_assert_eq!(batch.verify_crc(), Ok(()));
