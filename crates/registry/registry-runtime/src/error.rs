@@ -1,0 +1,73 @@
+//! The reasons why the registry cannot read or write its topic. None of them means that a schema does not exist.
+
+use klamm_client::ClientError;
+use klamm_registry::{ApiError, code};
+use klamm_types::ErrorCode;
+use thiserror::Error;
+
+#[derive(Clone, Debug, Error)]
+pub enum StoreError {
+    #[error("cannot start the thread of the schema registry: {0}")]
+    Start(String),
+    #[error("cannot access the schemas topic: {0}")]
+    Client(#[from] ClientError),
+    #[error("cannot confirm that this node's schemas are current: {0}")]
+    NotCurrent(String),
+    #[error("the write to the schemas topic was not confirmed and may still take effect: {0}")]
+    Unconfirmed(String),
+    #[error("too many requests are waiting for the schema registry; retry later")]
+    Overloaded,
+    #[error("the record exceeds max.message.bytes of the schemas topic")]
+    TooLarge,
+    #[error(
+        "another schema registry is running, because the group {0} has members; send writes to it, or stop all its instances"
+    )]
+    ForeignRegistry(String),
+    #[error("cannot check the group {group} for another schema registry: {reason}")]
+    UnknownGroup { group: String, reason: String },
+    #[error("the schemas topic can lose schemas, because its cleanup.policy is {0}; set cleanup.policy=compact on it")]
+    CleanupPolicy(String),
+    #[error(
+        "the schemas topic has {0} partitions instead of 1; export the schemas, delete the topic, restart the brokers and \
+         import the schemas"
+    )]
+    PartitionCount(usize),
+    #[error("the schemas topic was deleted, so new schemas could reuse IDs; restore the topic, then restart this node")]
+    Deleted,
+    #[error(
+        "the schemas topic lost committed records before offset {0}, so new schemas could reuse IDs; restore the topic, \
+         then restart this node"
+    )]
+    Truncated(i64),
+    #[error(
+        "the records of the schemas topic before offset {0} were deleted, so new schemas could reuse IDs; restore the \
+         topic or accept the loss with klamm.schema.registry.accepted.start.offset={0}, then restart this node"
+    )]
+    Expired(i64),
+}
+
+impl StoreError {
+    pub(crate) fn to_api_error(&self, topic: &str) -> ApiError {
+        let code = match self {
+            Self::TooLarge => code::TOO_LARGE,
+            Self::Unconfirmed(_) => code::TIMEOUT,
+            _ => code::STORE_ERROR,
+        };
+        ApiError::new(code, format!("{topic}: {self}"))
+    }
+
+    /// Returns whether a retry within the same request may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Client(error) => error.is_retriable(),
+            Self::NotCurrent(_) | Self::UnknownGroup { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+impl From<ErrorCode> for StoreError {
+    fn from(code: ErrorCode) -> Self {
+        Self::Client(ClientError::from_code(code))
+    }
+}
