@@ -149,6 +149,24 @@ coverage! {
     TombstoneWritten "tombstones acknowledged";
     CompactedTransactionEnded "transactions that ended in a compacted topic";
     ReplicaKeysCompared "replicas compared key by key";
+    /// This and all later states belong to the registry runs.
+    SchemaRegistered "schema registrations acknowledged";
+    SchemaReadBack "registrations read back from a broker";
+    SchemaDeleted "subjects deleted permanently";
+    SchemaWriteConflict "writes decided again after a conflict";
+    SchemaWriteRejected "writes rejected because of another registry";
+    ForeignSchemaRegistered "schemas that another registry wrote";
+    SchemasReloaded "reloads after compaction overtook a reader";
+    RegistryUnavailable "requests with a server error or no response";
+    RegistryIsolated "nodes isolated from the other nodes";
+    RegistryDelayed "nodes whose requests were delayed";
+}
+
+impl Coverage {
+    /// Returns whether the registry runs, or else the other runs, must reach this state.
+    pub fn is_required(self, is_registry: bool) -> bool {
+        matches!(self, Self::Killed | Self::PowerLost) || (self >= Self::SchemaRegistered) == is_registry
+    }
 }
 
 /// The number of times each state was reached. Clones share the same counters.

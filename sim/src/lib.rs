@@ -3,7 +3,8 @@
 //! [`scenario`] executes one run. [`swarm`] derives the cluster, settings, faults and clients from the seed, and
 //! [`cluster`] starts, kills and restarts the nodes. The [`actors`] send Kafka requests and record the responses in the
 //! [`history`], which the [`checkers`] verify against the [`durability`] model. Some seeds also have an
-//! [`operator`] run. [`runner`] runs many seeds. See `docs/internals/simulator.md` for the manual.
+//! [`operator`] run, and the schema [`registry`] has runs of its own. [`runner`] runs many seeds.
+//! See `docs/internals/simulator.md` for the manual.
 
 #![cfg(any(test, feature = "simulator"))]
 
@@ -30,6 +31,7 @@ pub mod outages;
 pub mod ownership;
 pub mod phase;
 pub mod registrations;
+pub mod registry;
 pub mod runner;
 pub mod scenario;
 pub mod server;

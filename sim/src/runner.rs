@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::coverage::{Counters, Coverage};
 use crate::operator::{self, Feature, Plan};
+use crate::registry;
 use crate::scenario::{self, Report};
 use crate::watchdog::Watchdog;
 
@@ -25,7 +26,7 @@ pub struct Run<'a> {
     pub is_verbose: bool,
     /// The texts that a swarm's description must contain. A seed is skipped if any of them is missing.
     pub required_texts: &'a [String],
-    /// The only run of each seed to execute, or `None` for both.
+    /// The only run of each seed to execute, or `None` for the client and operator runs.
     pub only: Option<RunKind>,
     pub disabled_features: &'a [Feature],
     /// The real time after which a seed counts as stuck. A seed normally takes seconds.
@@ -39,12 +40,15 @@ pub enum RunKind {
     Clients,
     /// An operator who changes settings and runs commands; only some seeds have this run
     Operator,
+    /// Clients of the schema registry; runs only if selected
+    Registry,
 }
 
 /// One run of a seed.
 struct Job {
     seed: u64,
-    /// `None` for the client run.
+    kind: RunKind,
+    /// The plan of an operator run.
     plan: Option<Plan>,
 }
 
@@ -70,6 +74,7 @@ struct Totals {
 pub fn run(run: Run<'_>) -> Conclusion {
     run_with(run, |job| match &job.plan {
         Some(plan) => operator::run(job.seed, plan, run.is_verbose),
+        None if job.kind == RunKind::Registry => registry::run(job.seed, run.is_verbose),
         None => scenario::run(job.seed, run.is_verbose),
     })
 }
@@ -95,12 +100,7 @@ fn run_with(run: Run<'_>, simulate: impl Fn(&Job) -> anyhow::Result<Report> + Sy
             for job in &jobs {
                 let is_repeated = run.seeds > 1 && seed.is_multiple_of(REPEAT_EVERY);
                 let outcome = watchdog.watch(seed, now(), || run_job(|| simulate(job), is_repeated));
-                let only = if job.plan.is_some() {
-                    RunKind::Operator
-                } else {
-                    RunKind::Clients
-                };
-                let reproduce = reproduction(seed, Some(only), &run, &commit);
+                let reproduce = reproduction(seed, Some(job.kind), &run, &commit);
                 record_outcome(&mut totals.lock(), &counters, outcome, &reproduce, &run);
             }
             if !jobs.is_empty() {
@@ -121,8 +121,7 @@ fn run_with(run: Run<'_>, simulate: impl Fn(&Job) -> anyhow::Result<Report> + Sy
         watchdog.stop();
     });
     let totals = totals.into_inner();
-    let is_unfiltered = run.required_texts.is_empty() && run.only.is_none() && run.disabled_features.is_empty();
-    conclude(&totals, &counters, start.elapsed(), is_unfiltered)
+    conclude(&totals, &counters, start.elapsed(), &run)
 }
 
 fn select_jobs(seed: u64, run: &Run<'_>) -> Vec<Job> {
@@ -135,11 +134,26 @@ fn select_jobs(seed: u64, run: &Run<'_>) -> Vec<Job> {
     };
     let mut jobs = Vec::new();
     if is_selected(RunKind::Clients, &scenario::swarm_of(seed)) {
-        jobs.push(Job { seed, plan: None });
+        jobs.push(Job {
+            seed,
+            kind: RunKind::Clients,
+            plan: None,
+        });
     }
     let plan = Plan::draw(seed, run.disabled_features);
     if plan.as_ref().is_some_and(|plan| is_selected(RunKind::Operator, plan)) {
-        jobs.push(Job { seed, plan });
+        jobs.push(Job {
+            seed,
+            kind: RunKind::Operator,
+            plan,
+        });
+    }
+    if run.only.is_some() && is_selected(RunKind::Registry, &registry::swarm_of(seed)) {
+        jobs.push(Job {
+            seed,
+            kind: RunKind::Registry,
+            plan: None,
+        });
     }
     jobs
 }
@@ -242,10 +256,13 @@ fn clear_line() {
     }
 }
 
-fn conclude(totals: &Totals, counters: &Counters, elapsed: Duration, is_unfiltered: bool) -> Conclusion {
+fn conclude(totals: &Totals, counters: &Counters, elapsed: Duration, run: &Run<'_>) -> Conclusion {
+    let is_registry = run.only == Some(RunKind::Registry);
+    let is_unfiltered =
+        run.required_texts.is_empty() && (is_registry || run.only.is_none()) && run.disabled_features.is_empty();
     clear_line();
     let mut unreached = Vec::new();
-    for state in Coverage::ALL {
+    for state in Coverage::ALL.iter().filter(|state| state.is_required(is_registry)) {
         println!("{:>9}  {}", counters.get(*state), state.text());
         if counters.get(*state) == 0 {
             unreached.push(state.text());

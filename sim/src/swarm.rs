@@ -217,6 +217,12 @@ impl Swarm {
         }
     }
 
+    /// Sets a property of all nodes.
+    pub(crate) fn set(&mut self, key: &str, value: &str) {
+        self.properties.retain(|(known, _)| known != key);
+        self.properties.push((key.to_owned(), value.to_owned()));
+    }
+
     /// Returns the nodes that clients connect to.
     pub fn brokers(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.is_broker())

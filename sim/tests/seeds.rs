@@ -1,7 +1,7 @@
 //! Runs a few seeds twice each, and checks that they are deterministic and find no violation. `cargo xtask sim` runs many more.
 
 use klamm_sim::coverage::Coverage;
-use klamm_sim::scenario;
+use klamm_sim::{registry, scenario};
 
 /// Runs a simulation on two threads concurrently. Simulated time makes the results independent of the machine's load.
 fn twice<T: Send>(simulate: impl Fn() -> T + Send + Copy) -> [T; 2] {
@@ -38,4 +38,14 @@ fn a_seed_with_tiered_storage_is_deterministic_and_reads_remote_records() {
     assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
     assert_eq!(first.trace, second.trace, "seed {seed}");
     assert!(first.counters.get(Coverage::RemoteBytesRead) > 0, "seed {seed}");
+}
+
+#[test]
+fn registry_seeds_are_deterministic_and_violate_no_invariant() {
+    for seed in 1..=3 {
+        let [first, second] = twice(|| registry::run(seed, false).unwrap());
+        assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
+        assert_eq!(first.trace, second.trace, "seed {seed}");
+        assert!(first.counters.get(Coverage::SchemaReadBack) > 0, "seed {seed}");
+    }
 }

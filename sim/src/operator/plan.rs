@@ -87,29 +87,25 @@ impl Plan {
         // These faults act on the topics of a client run.
         let faults = &mut self.swarm.faults;
         (faults.recreation, faults.gaps, faults.old_copy, faults.directory_away) = (false, false, false, false);
-        self.set("log.initial.task.delay.ms", "0");
-        self.set("log.cleaner.backoff.ms", &random.between(200, 800).to_string());
-        self.set("log.roll.ms", &random.between(700, 2000).to_string());
+        self.swarm.set("log.initial.task.delay.ms", "0");
+        self.swarm
+            .set("log.cleaner.backoff.ms", &random.between(200, 800).to_string());
+        self.swarm.set("log.roll.ms", &random.between(700, 2000).to_string());
         if random.one_in(2) {
-            self.set(DEAD_BROKER_TIMEOUT, "-1");
+            self.swarm.set(DEAD_BROKER_TIMEOUT, "-1");
         }
         if operations.balancer && self.swarm.brokers().count() == 3 {
-            self.set("transaction.state.log.replication.factor", "2");
+            self.swarm.set("transaction.state.log.replication.factor", "2");
         }
         if self.needs_flushes() {
-            self.set("log.flush.interval.messages", "1");
+            self.swarm.set("log.flush.interval.messages", "1");
         }
         if self.has(Feature::LongAbsences) {
-            self.set(
+            self.swarm.set(
                 "log.cleaner.delete.retention.ms",
                 &random.between(500, 3000).to_string(),
             );
         }
-    }
-
-    fn set(&mut self, key: &str, value: &str) {
-        self.swarm.properties.retain(|(known, _)| known != key);
-        self.swarm.properties.push((key.to_owned(), value.to_owned()));
     }
 }
 
