@@ -1,1 +1,8 @@
-//! The integration tests of `klamm-schema`.
+//! The integration tests of the schema formats.
+
+mod avro;
+mod json_schema;
+mod mutations;
+mod properties;
+mod protobuf;
+mod recordings;
