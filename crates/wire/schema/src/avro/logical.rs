@@ -1,0 +1,61 @@
+//! Avro's logical types. The specification requires that an unknown or invalid one is ignored.
+
+use super::model::{Kind, Primitive};
+use crate::json_text::Object;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogicalType {
+    Decimal {
+        precision: i32,
+        scale: i32,
+    },
+    BigDecimal,
+    Duration,
+    /// A date, time or UUID, which has the JSON form of its underlying type.
+    Transparent,
+}
+
+impl LogicalType {
+    pub(super) fn parse(kind: &Kind, properties: &Object) -> Option<Self> {
+        match (properties.get("logicalType")?.as_str()?, kind) {
+            ("decimal", Kind::Primitive(Primitive::Bytes)) => Self::parse_decimal(properties, i32::MAX),
+            ("decimal", Kind::Fixed(size)) => {
+                let magnitude_bits = 8.0 * *size as f64 - 1.0;
+                Self::parse_decimal(properties, (magnitude_bits * std::f64::consts::LOG10_2) as i32)
+            }
+            ("big-decimal", Kind::Primitive(Primitive::Bytes)) => Some(Self::BigDecimal),
+            ("duration", Kind::Fixed(12)) => Some(Self::Duration),
+            ("uuid", Kind::Primitive(Primitive::String) | Kind::Fixed(16))
+            | ("date" | "time-millis", Kind::Primitive(Primitive::Int))
+            | ("time-micros", Kind::Primitive(Primitive::Long)) => Some(Self::Transparent),
+            (name, Kind::Primitive(Primitive::Long)) => {
+                let unit = name.strip_prefix("local-").unwrap_or(name).strip_prefix("timestamp-")?;
+                matches!(unit, "millis" | "micros" | "nanos").then_some(Self::Transparent)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the properties that normalization puts before all others.
+    pub(super) fn leading_properties(self) -> &'static [&'static str] {
+        match self {
+            Self::Decimal { scale: 0, .. } => &["logicalType", "precision"],
+            Self::Decimal { .. } => &["logicalType", "precision", "scale"],
+            _ => &["logicalType"],
+        }
+    }
+
+    fn parse_decimal(properties: &Object, precision_max: i32) -> Option<Self> {
+        let integer = |key: &str| {
+            properties
+                .get(key)
+                .map_or(Some(0), |value| value.as_number()?.parse().ok())
+        };
+        let precision = integer("precision").filter(|precision| (1..=precision_max).contains(precision))?;
+        let scale = integer("scale").filter(|scale| (0..=precision).contains(scale))?;
+        Some(Self::Decimal { precision, scale })
+    }
+}
+
+/// The three little-endian 32-bit numbers of a `duration`.
+pub(super) const DURATION_UNITS: [&str; 3] = ["months", "days", "milliseconds"];
