@@ -14,7 +14,7 @@ use crate::external_tools::Tool::{
 use crate::external_tools::apache_kafka::Release;
 use crate::hostile::{Row, half_open};
 use crate::node::{Implementation, Node};
-use crate::operations::{browser, prometheus, quickstart};
+use crate::operations::{browser, prometheus, quickstart, schema_registry};
 use crate::replication::experiments;
 use crate::security::{
     access, acls, certificate_matrix, delegation_tokens, kerberos, oauth, quotas, sasl, sasl_ssl, tls,
@@ -141,6 +141,11 @@ pub(crate) const CASES: &[Case] = &[
         "prometheus",
         &[ApacheKafka, ConfluentKafka, Prometheus],
         prometheus::check,
+    ),
+    klamm(
+        "schema-registry",
+        &[ConfluentKafka, FranzGo, Kafkajs],
+        schema_registry::check,
     ),
     klamm("half-open-connections", &[], half_open::check),
     klamm("half-open-handshakes", &[], half_open::check_handshakes),

@@ -52,6 +52,10 @@ func main() {
 		shares(ctx, broker, topic, os.Args[4])
 		return
 	}
+	if len(os.Args) > 5 && os.Args[3] == "schema-registry" {
+		schemaRegistry(ctx, broker, topic, os.Args[4], os.Args[5])
+		return
+	}
 	if len(os.Args) > 3 {
 		groups(ctx, broker, topic, os.Args[3])
 		return

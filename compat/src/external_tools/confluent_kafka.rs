@@ -6,16 +6,21 @@ use super::{install_once, require, write_command};
 use crate::layout;
 use crate::program::Program;
 
-/// The pip requirement. The wheel bundles its own librdkafka.
-const REQUIREMENT: &str = "confluent-kafka==2.16.2";
+/// The pip requirements. The wheel bundles its own librdkafka, and its serializers use the other packages.
+const REQUIREMENTS: &[&str] = &[
+    "confluent-kafka[avro,json,protobuf]==2.16.2",
+    "fastavro==1.15.0",
+    "jsonschema==4.26.0",
+    "protobuf==7.37.1",
+];
 
 pub(super) fn install() -> Result<()> {
     require("python3", "python3")?;
     let environment = layout::cache("python");
     let python = environment.join("bin/python");
-    install_once(&environment.join("installed"), REQUIREMENT, || {
+    install_once(&environment.join("installed"), &REQUIREMENTS.join(" "), || {
         require("python3", "python3-venv")?;
-        eprintln!("compat: fetching {REQUIREMENT} from PyPI");
+        eprintln!("compat: fetching confluent-kafka from PyPI");
         let directory = environment.display().to_string();
         Program::new("python3", &["-m", "venv", &directory]).run_installer()?;
         let arguments = [
@@ -25,9 +30,10 @@ pub(super) fn install() -> Result<()> {
             "-q",
             "--disable-pip-version-check",
             "--only-binary=:all:",
-            REQUIREMENT,
         ];
-        Program::new(&python, &arguments).run_installer()
+        Program::new(&python, &arguments)
+            .arguments(REQUIREMENTS)
+            .run_installer()
     })?;
     let scripts = layout::sources("clients/python");
     let line = format!("env PYTHONPATH={} {}", scripts.display(), python.display());

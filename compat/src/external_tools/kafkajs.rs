@@ -1,4 +1,4 @@
-//! Installs the JavaScript client programs that use kafkajs. Scenarios run them as `kafkajs` and `kafkajs-groups`.
+//! Installs the JavaScript client programs that use kafkajs. Scenarios run them as `kafkajs` and `kafkajs-*`.
 
 use anyhow::Result;
 
@@ -8,7 +8,11 @@ use crate::layout;
 pub(super) fn install() -> Result<()> {
     let sources = layout::sources("clients/node");
     let modules = node_packages(&sources, &layout::cache("node"))?;
-    for (name, script) in [("kafkajs", "client.js"), ("kafkajs-groups", "groups.js")] {
+    for (name, script) in [
+        ("kafkajs", "client.js"),
+        ("kafkajs-groups", "groups.js"),
+        ("kafkajs-schema-registry", "schema-registry.js"),
+    ] {
         let script = sources.join(script);
         let line = format!("env NODE_PATH={} node {}", modules.display(), script.display());
         write_command(name, &line)?;

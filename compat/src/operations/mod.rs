@@ -1,5 +1,6 @@
-//! The cases for the console, monitoring and the quickstart.
+//! The cases for the console, monitoring, the quickstart and the schema registry.
 
 pub(crate) mod browser;
 pub(crate) mod prometheus;
 pub(crate) mod quickstart;
+pub(crate) mod schema_registry;

@@ -70,6 +70,7 @@ const CONCURRENT: &[Case] = &[
     ("compacted-gaps", DEFAULT, Storage),
     ("lazy-directories", DEFAULT, Storage),
     ("codecs", DEFAULT, Storage),
+    ("schema-registry", DEFAULT, Applications),
 ];
 
 /// Cases that need an otherwise idle machine, because they have short timeouts or measure latency or throughput.
