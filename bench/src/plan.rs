@@ -31,6 +31,7 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "resize",
     "console",
     "unseen-console",
+    "schema-registry",
     "monitoring",
     "failover",
     "replicas",
@@ -117,6 +118,9 @@ pub(crate) struct Plan {
     /// group.
     pub(crate) console_topics: usize,
     pub(crate) console_rounds: usize,
+    /// The number of versions in the schema registry, each with its own schema.
+    pub(crate) schema_versions: usize,
+    pub(crate) schema_lookup_seconds: u64,
     /// The number of new TLS connections per second in the handshake workload.
     pub(crate) handshakes_rate: usize,
     pub(crate) handshakes_seconds: u64,
@@ -209,6 +213,8 @@ impl Plan {
         waiting_share_consumers: 10_000,
         console_topics: 10_000,
         console_rounds: 9,
+        schema_versions: 100_000,
+        schema_lookup_seconds: 3,
         handshakes_rate: 1000,
         handshakes_seconds: 5,
         handshakes_runs: 3,
@@ -282,6 +288,8 @@ impl Plan {
         waiting_share_consumers: 200,
         console_topics: 50,
         console_rounds: 1,
+        schema_versions: 500,
+        schema_lookup_seconds: 1,
         handshakes_rate: 100,
         handshakes_seconds: 1,
         handshakes_runs: 1,

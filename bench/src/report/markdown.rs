@@ -67,6 +67,7 @@ impl<'a> Measurement<'a> {
             Target::RatioAtMost(limit) => self.ratio().is_some_and(|ratio| ratio > limit),
             Target::RatioAtLeast(limit) => self.ratio().is_some_and(|ratio| ratio < limit),
             Target::AtMost(limit) => median(&self.klamm).is_some_and(|klamm| klamm > limit),
+            Target::AtLeast(limit) => median(&self.klamm).is_some_and(|klamm| klamm < limit),
             Target::None => false,
         }
     }
@@ -92,6 +93,7 @@ impl<'a> Measurement<'a> {
             Target::RatioAtMost(limit) => format!("ratio ≤ {limit}"),
             Target::RatioAtLeast(limit) => format!("ratio ≥ {limit}"),
             Target::AtMost(limit) => format!("Klamm ≤ {limit}"),
+            Target::AtLeast(limit) => format!("Klamm ≥ {limit}"),
             Target::None => String::new(),
         };
         if self.misses_target() {
@@ -297,6 +299,7 @@ mod tests {
         check(Target::RatioAtLeast(2.5), &[10.0], &[24.0], "ratio ≥ 2.5, **missed**");
         check(Target::RatioAtLeast(2.5), &[], &[24.0], "ratio ≥ 2.5");
         check(Target::AtMost(2.0), &[], &[2.1], "Klamm ≤ 2, **missed**");
+        check(Target::AtLeast(2.0), &[], &[1.9], "Klamm ≥ 2, **missed**");
         check(Target::None, &[9.0], &[1.9], "");
     }
 

@@ -34,6 +34,7 @@ pub(super) enum Target {
     RatioAtLeast(f64),
     /// A limit for Klamm's median.
     AtMost(f64),
+    AtLeast(f64),
     /// The metric is reported without a target.
     None,
 }
@@ -545,6 +546,25 @@ pub(super) const TABLES: &[Table] = tables! {
         }
         "unseen-console" "produce one record per request" {
             cpu_times "CPU with an idle console ÷ without, factor" AtMost(1.03);
+        }
+    }
+    "schema-registry" {
+        "schema-load" "restart with 100,000 schema versions" {
+            s "time until the last schema is served, s" AtMost(3.0);
+            text_mib "text of the schemas, MiB" None;
+            more_mib "peak resident memory added, MiB" None;
+            excess_mib "memory added beyond twice the text, MiB" AtMost(32.0);
+        }
+        "schema-lookup" "look up random schema IDs on 32 connections" {
+            req_s "throughput, requests/s" None;
+            core_req_s "throughput per core of CPU time, requests/s" AtLeast(20_000.0);
+        }
+        "schema-validation" "produce 2 GB of 1 KiB records with schema IDs" {
+            disabled_cpu "CPU without the registry, s/GB" None;
+            unvalidated_cpu "CPU with the registry, s/GB" None;
+            validated_cpu "CPU with ID validation, s/GB" None;
+            unvalidated_times "CPU with the registry ÷ without, factor" AtMost(1.03);
+            validated_times "CPU with ID validation ÷ without, factor" AtMost(1.1);
         }
     }
 };

@@ -21,6 +21,7 @@ mod neighbors;
 mod planner;
 mod replicas;
 mod resize;
+mod schema_registry;
 mod shares;
 mod single_node;
 mod start;
@@ -104,7 +105,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 40] = [
+const GROUPS: [(&[&str], MeasureFn); 41] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -128,6 +129,7 @@ const GROUPS: [(&[&str], MeasureFn); 40] = [
     (&["resize"], resize::measure),
     (&["console"], console::measure),
     (&["unseen-console"], console::measure_idle),
+    (&["schema-registry"], schema_registry::measure),
     (&["monitoring"], monitoring::measure),
     (&["failover"], failover::measure),
     (&["replicas"], replicas::measure),
