@@ -63,6 +63,21 @@ impl Io {
             NetworkThreads::inline(count, tasks, &self.metrics)
         }
     }
+
+    /// Like [`Self::network_threads`], for long computations that must not delay requests. The threads keep their share of the
+    /// CPU, but a waking thread can preempt them.
+    pub fn preemptible_network_threads(
+        &self,
+        name: &'static str,
+        count: usize,
+        tasks: Tasks,
+    ) -> io::Result<NetworkThreads> {
+        if self.net.is_real() {
+            NetworkThreads::start_preemptible(name, count, tasks, &self.metrics)
+        } else {
+            NetworkThreads::inline(count, tasks, &self.metrics)
+        }
+    }
 }
 
 /// Runs `future` to completion on a new runtime on this thread. This is the outermost call of a real process.

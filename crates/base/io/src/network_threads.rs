@@ -29,6 +29,7 @@ use crate::turns;
 pub struct NetworkThreads {
     /// The thread name prefix. The thread index is appended.
     name: &'static str,
+    time_slice: Duration,
     tasks: Tasks,
     /// If set, no threads are started and all tasks run on this runtime.
     inline: Option<Handle>,
@@ -65,16 +66,27 @@ struct OsThread {
 impl NetworkThreads {
     /// Starts `count` threads, at least one, whose tasks stop with `tasks`.
     pub fn start(name: &'static str, count: usize, tasks: Tasks, metrics: &Metrics) -> io::Result<Self> {
-        Self::new(name, count, tasks, metrics, None)
+        Self::new(name, TIME_SLICE, count, tasks, metrics, None)
+    }
+
+    /// Like [`Self::start`], but the other network threads can preempt these.
+    pub(crate) fn start_preemptible(
+        name: &'static str,
+        count: usize,
+        tasks: Tasks,
+        metrics: &Metrics,
+    ) -> io::Result<Self> {
+        Self::new(name, PREEMPTIBLE_TIME_SLICE, count, tasks, metrics, None)
     }
 
     /// Creates `count` logical threads that all run on the caller's runtime.
     pub fn inline(count: usize, tasks: Tasks, metrics: &Metrics) -> io::Result<Self> {
-        Self::new("", count, tasks, metrics, Some(Handle::current()))
+        Self::new("", TIME_SLICE, count, tasks, metrics, Some(Handle::current()))
     }
 
     fn new(
         name: &'static str,
+        time_slice: Duration,
         count: usize,
         tasks: Tasks,
         metrics: &Metrics,
@@ -82,6 +94,7 @@ impl NetworkThreads {
     ) -> io::Result<Self> {
         let threads = Self {
             name,
+            time_slice,
             tasks,
             inline,
             selector: Mutex::default(),
@@ -172,7 +185,10 @@ impl NetworkThreads {
                     sockets: Arc::default(),
                     os_thread: None,
                 },
-                None => NetworkThread::start(format!("{}-{}", self.name, threads.len()), tasks, self.pauses.clone())?,
+                None => {
+                    let name = format!("{}-{}", self.name, threads.len());
+                    NetworkThread::start(name, self.time_slice, tasks, self.pauses.clone())?
+                }
             };
             threads.push(thread);
         }
@@ -188,7 +204,7 @@ impl NetworkThread {
         }
     }
 
-    fn start(name: String, tasks: Tasks, pauses: Counter) -> io::Result<Self> {
+    fn start(name: String, time_slice: Duration, tasks: Tasks, pauses: Counter) -> io::Result<Self> {
         let idle = Arc::new(IdleClock::new());
         let (runtime, handle) = ThreadRuntime::new(&idle)?;
         let (stop, stopped) = oneshot::channel();
@@ -201,7 +217,7 @@ impl NetworkThread {
         let thread = thread::Builder::new().name(name);
         let thread = log_spawn_failure(thread.spawn(move || {
             // If setting the time slice is unsupported or not permitted, the thread keeps the default time slice.
-            let _ = set_time_slice(TIME_SLICE);
+            let _ = set_time_slice(time_slice);
             runtime.run_until(stopped);
             drop(runtime);
             drop(exit);
@@ -285,6 +301,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// another thread, such as a local client, has the CPU. The short slice lets the network thread preempt that thread, and is
 /// still long enough to handle a request.
 const TIME_SLICE: Duration = Duration::from_micros(100);
+
+/// Longer than Linux's default of up to 3 ms, because a waking thread preempts only a thread with a longer slice.
+const PREEMPTIBLE_TIME_SLICE: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {

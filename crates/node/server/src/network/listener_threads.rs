@@ -72,7 +72,7 @@ impl ListenerThreads {
         if let Some(threads) = &*pool {
             return Ok(threads.clone());
         }
-        let threads = Arc::new(self.io.network_threads(name, count, self.tasks.clone())?);
+        let threads = Arc::new(self.io.preemptible_network_threads(name, count, self.tasks.clone())?);
         *pool = Some(threads.clone());
         Ok(threads)
     }
