@@ -126,6 +126,8 @@ task_kinds! {
     Survey "survey" Abort Log;
     /// Reads and writes the schema registry's topic, and loads schemas for the validation of records.
     SchemaRegistry "schema-registry" Abort Log;
+    /// Copies records and metadata from another cluster.
+    Mirror "mirror" Abort Log;
     /// Runs the continuous balancer while the node is the active controller.
     Balancer "balancer" Abort Log;
     /// Writes the broker's metrics to Cruise Control's topic.
