@@ -69,7 +69,7 @@ async function produceAndFollow(page, browser) {
   await shows(follower, "No new messages yet.");
 
   await go(page, link(page, "Produce"));
-  await page.getByLabel("Key").fill(MARKUP);
+  await page.getByLabel("Key", { exact: true }).fill(MARKUP);
   await page.getByRole("textbox", { name: "Value", exact: true }).fill(JSON.stringify({ [MARKUP]: MARKUP, lines: [1, 2] }));
   await page.getByLabel("Headers").fill(`${MARKUP}: ${MARKUP}`);
   await judge(page);

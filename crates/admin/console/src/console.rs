@@ -12,6 +12,7 @@ use klamm_client::ClientSecurity;
 use klamm_http::{HttpListener, Monitoring};
 use klamm_io::{Io, NetworkThreads};
 use klamm_quorum::{MetadataCache, QuorumHandle};
+use klamm_registry_runtime::Registry;
 use klamm_server::{Audit, Authorization, Broker, DynamicConfigs};
 use tower_service::Service;
 
@@ -23,7 +24,7 @@ use crate::failure::Failure;
 use crate::guard::{self, Peer};
 use crate::pages::{
     acls, balance, broker, changes, configs, group, group_forms, group_telemetry, groups, login, message, messages,
-    offsets, overview, produce, quotas, topic, topic_forms, topics, unhealthy,
+    offsets, overview, produce, quotas, subject, subjects, topic, topic_forms, topics, unhealthy,
 };
 use crate::sessions::Sessions;
 use crate::survey::SurveyResult;
@@ -54,6 +55,8 @@ pub struct ConsoleParts {
     pub authorization: Option<Authorization>,
     /// The broker that applies the quotas of users who are limited by ACLs.
     pub broker: Weak<Broker>,
+    /// The node's own schema registry, or `None` if it is off.
+    pub registry: Option<Registry>,
 }
 
 impl Console {
@@ -152,8 +155,8 @@ impl Console {
     }
 }
 
-/// Builds the router. GET requests never modify the cluster. A group ID is passed in the query string instead of the path,
-/// because it may be any text, even `..`.
+/// Builds the router. GET requests never modify the cluster. A group ID or subject is passed in the query string instead of
+/// the path, because it may be any text, even `..`.
 fn routes() -> Router<Arc<Console>> {
     let log_in = post(login::submit).layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX));
     Router::new()
@@ -192,6 +195,11 @@ fn routes() -> Router<Arc<Console>> {
         .route("/group/metrics", get(group_telemetry::page))
         .route("/group/configs", get(configs::group_page))
         .route("/group/delete", get(group_forms::delete_page).post(group_forms::delete))
+        .route("/subjects", get(subjects::page))
+        .route("/subject", get(subject::page))
+        .route("/subject/changes", get(subject::difference_page))
+        .route("/subject/text", get(subject::text))
+        .route("/schema", get(subject::find))
         .route("/balance", get(balance::page))
         .route("/changes", get(changes::page))
         .route("/acls", get(acls::page))

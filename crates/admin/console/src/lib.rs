@@ -1,8 +1,8 @@
-//! The web console: shows brokers, topics and their messages, groups and their lag, ACLs, quotas and recent changes.
+//! The web console: shows brokers, topics and their messages, groups and their lag, schemas, ACLs, quotas and recent changes.
 //!
 //! ```text
 //! request ─ guard (host, origin, login) ─ console (routes) ─ pages/<page> ─ cluster/<area> ─ Kafka's protocol ─ brokers
-//!                                                                 │              └ decoding/ ─ HTTP ─ schema registry
+//!                                                                 │              └ decoding/ ─ schema registry
 //!                                                                 ├ visitor (role, ACLs)
 //!                                                                 └ render/ (units, charts, payloads)
 //! ```
@@ -23,4 +23,3 @@ mod visitor;
 
 pub use cluster::ChangeLog;
 pub use console::{Console, ConsoleParts};
-pub use decoding::fuzzing;

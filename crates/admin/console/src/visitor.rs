@@ -6,7 +6,8 @@
 use axum::Extension;
 use axum::http::StatusCode;
 use klamm_protocol::ApiKey;
-use klamm_server::{ConsoleClient, ConsoleUserAccess, Operation, Resource};
+use klamm_registry::Access;
+use klamm_server::{ConsoleClient, ConsoleUserAccess, Operation, Resource, topic_of_subject};
 
 use crate::failure::Failure;
 
@@ -111,6 +112,26 @@ impl Visitor {
 
     pub(crate) fn sees_topic(&self, topic: &str) -> bool {
         self.may(Permission::DescribeTopic(topic))
+    }
+
+    pub(crate) fn sees_subject(&self, subject: &str) -> bool {
+        self.acls
+            .as_ref()
+            .is_none_or(|acls| acls.subjects("ListSubjects").can_read(subject))
+    }
+
+    /// Like [`Self::require`], for reading a subject of the schema registry.
+    pub(crate) fn require_subject(&self, subject: &str) -> Result<(), Failure> {
+        let access = self.acls.as_ref().map(|acls| acls.subjects("GetVersion"));
+        let Some(denied) = access.filter(|access| !access.can_read(subject)) else {
+            return Ok(());
+        };
+        denied.record_denial();
+        let user = self.user.as_deref().unwrap_or_default();
+        let topic = topic_of_subject(subject);
+        let reason =
+            format!("User:{user} needs the Read or Write permission on topic {topic} to read subject {subject}.");
+        Err(Failure::new(StatusCode::FORBIDDEN, reason))
     }
 
     /// Returns whether the visitor may see the brokers' addresses. Metadata returns only the listener that a client uses, and

@@ -12,4 +12,5 @@ mod monitoring;
 mod roles;
 mod tiering;
 
-pub(crate) use console_node::eventually;
+pub(crate) use console_node::{ConsoleNode, eventually, now, record};
+pub(crate) use roles::User;

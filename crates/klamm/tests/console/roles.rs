@@ -4,23 +4,23 @@ use super::console_node::{ConsoleNode, HttpResponse, eventually, http_request, n
 use super::login::{log_in, set_password};
 
 /// A logged-in user of a console.
-struct User<'a> {
+pub(crate) struct User<'a> {
     console: &'a ConsoleNode,
     cookie: String,
 }
 
 impl<'a> User<'a> {
-    fn log_in(console: &'a ConsoleNode, name: &str) -> Self {
+    pub(crate) fn log_in(console: &'a ConsoleNode, name: &str) -> Self {
         set_password(console, name, "secret");
         let cookie = log_in(console, &format!("user={name}&password=secret"));
         Self { console, cookie }
     }
 
-    fn get(&self, path: &str) -> HttpResponse {
+    pub(crate) fn get(&self, path: &str) -> HttpResponse {
         http_request(self.console.port, &format!("GET {path}"), &self.cookie, "")
     }
 
-    fn post(&self, path: &str, form: &str) -> HttpResponse {
+    pub(crate) fn post(&self, path: &str, form: &str) -> HttpResponse {
         self.console.post(path, &self.cookie, form)
     }
 

@@ -3,7 +3,7 @@
 use klamm_records::control::ControlRecord;
 use klamm_records::{Batch, CompressionType, Record, TimestampType};
 
-use crate::decoding::{EncodedPayload, RecordDecoder, RecordPart};
+use crate::decoding::{EncodedPayload, RecordDecoder, RecordPart, SchemaLink};
 
 #[derive(Debug)]
 pub(crate) struct Message {
@@ -51,6 +51,7 @@ pub(crate) enum Decoding {
     Done {
         format: &'static str,
         origin: String,
+        schema: Option<SchemaLink>,
         content: Payload,
     },
     /// The payload cannot be decoded, for this reason.
@@ -129,6 +130,7 @@ impl Message {
                 *decoding = decoded.map_or_else(Decoding::Failed, |decoded| Decoding::Done {
                     format: decoded.format,
                     origin: decoded.origin,
+                    schema: decoded.schema,
                     content: Payload::new(&decoded.content, bytes_max),
                 });
             }

@@ -22,7 +22,6 @@ use super::offsets::{ByPartition, OffsetRange, all_partitions};
 use super::user::quota_exceeded;
 use crate::decoding::RecordDecoder;
 use crate::failure::Failure;
-use crate::visitor::Permission;
 
 pub(crate) struct Search {
     /// The partition to read, or `None` for all.
@@ -155,9 +154,13 @@ impl Cluster {
 
     /// Returns a decoder for a page that reads the topic for at most `read_time`.
     pub(crate) fn decoder(&self, topic: &TopicImage, read_time: Duration) -> RecordDecoder<'_> {
-        let mut decoder = RecordDecoder::new(&self.io, self.registry.as_deref(), &topic.name, read_time);
-        decoder.shows_registry_urls = self.visitor.may(Permission::DescribeClusterConfigs);
-        decoder
+        RecordDecoder::new(
+            &self.io,
+            self.registry.as_deref(),
+            &self.visitor,
+            &topic.name,
+            read_time,
+        )
     }
 
     /// Reads the message at an offset, without decoding it.

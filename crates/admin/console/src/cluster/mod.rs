@@ -17,6 +17,7 @@ pub(crate) mod messages;
 pub(crate) mod metadata_check;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
+pub(crate) mod schemas;
 pub(crate) mod telemetry;
 pub(crate) mod traffic;
 mod user;
@@ -30,11 +31,12 @@ use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_lifecycle::BrokerChannels;
 use klamm_metadata::{ConfigResource, TopicImage};
 use klamm_quorum::{MetadataCache, PublishedImage, QuorumHandle};
+use klamm_registry_client::RegistryClient;
 use klamm_server::{AUDIT_TOPIC, CONSOLE_CLIENT, DynamicConfigs, INTERNAL_TOPICS};
 use klamm_types::NodeId;
 
+use self::schemas::SchemaRegistry;
 use crate::console::ConsoleParts;
-use crate::decoding::SchemaRegistry;
 use crate::failure::Failure;
 use crate::survey::Survey;
 use crate::visitor::Visitor;
@@ -98,7 +100,7 @@ impl Cluster {
             configs: parts.configs.clone(),
             security: parts.security.clone(),
             visitor: Visitor::default(),
-            registry: SchemaRegistry::configured(&parts.io, &parts.configs.node()),
+            registry: SchemaRegistry::configured(parts),
             brokers: channels(
                 &parts.io,
                 &parts.metadata,
@@ -157,6 +159,13 @@ impl Cluster {
 
     pub(crate) fn has_schema_registry(&self) -> bool {
         self.registry.is_some()
+    }
+
+    pub(crate) fn registry_client(&self, visitor: &Visitor) -> Result<RegistryClient, Failure> {
+        let advice = "This broker has no schema registry. Set klamm.schema.registry.listeners to start one, or \
+                      klamm.console.schema.registry.url to use an external one.";
+        let registry = self.registry.as_ref().ok_or_else(|| Failure::not_found(advice))?;
+        Ok(registry.client_for(visitor))
     }
 
     /// Returns this broker's current configuration.

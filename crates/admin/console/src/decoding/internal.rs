@@ -4,11 +4,11 @@ use klamm_protocol::{
     DecodeError, GroupRecordKey, GroupRecordValue, ShareRecordKey, ShareRecordValue, TransactionRecordKey,
     TransactionRecordValue,
 };
+use klamm_schema::JsonWriter;
 use klamm_transactions::TransactionState;
 use serde_json::Value;
 
 use super::DecodedPayload;
-use super::json_writer::JsonWriter;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InternalTopic {
@@ -76,6 +76,7 @@ fn to_payload(format: &'static str, origin: String, json: &Value) -> Result<Deco
     Ok(DecodedPayload {
         format,
         origin,
+        schema: None,
         content,
     })
 }

@@ -6,50 +6,36 @@
 //! nesting, the size of the output, and the time per page are limited. A failure is a reason that the page shows with the
 //! raw bytes.
 
-mod avro;
-mod avro_binary;
-mod decimal;
-pub mod fuzzing;
 mod internal;
 mod json_escapes;
-mod json_writer;
-mod protobuf;
-mod registry;
-mod schema;
-mod schema_cache;
-mod schema_id;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_io::{Io, Monotonic, time};
 use klamm_records::Record;
+use klamm_registry_client::PayloadDecoder;
+use klamm_schema::limits::JSON_BYTES_MAX;
+use klamm_schema::{Envelope, SchemaId};
 
 use self::internal::InternalTopic;
-use self::schema::Schema;
+use crate::cluster::schemas::SchemaRegistry;
+use crate::visitor::Visitor;
 
 pub(crate) use json_escapes::unescape_json;
-pub(crate) use registry::SchemaRegistry;
-pub(crate) use schema_id::SchemaId;
+pub(crate) use klamm_registry_client::RecordPart;
 
 /// Decodes the records of one topic for one page.
 pub(crate) struct RecordDecoder<'a> {
     io: &'a Io,
     registry: Option<&'a SchemaRegistry>,
-    /// Whether an error may name the registry's URLs, which are part of the broker's configuration.
-    pub(crate) shows_registry_urls: bool,
+    visitor: &'a Visitor,
+    topic: String,
     internal_topic: Option<InternalTopic>,
     /// The schemas that this page has looked up, so that it waits at most once for each of them.
-    schemas: BTreeMap<SchemaId, Result<Arc<Schema>, String>>,
+    schemas: BTreeMap<(SchemaId, RecordPart), Result<PayloadDecoder, String>>,
     deadline: Monotonic,
     yielded_at: Monotonic,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RecordPart {
-    Key,
-    Value,
 }
 
 /// A key or value in a known format.
@@ -62,7 +48,12 @@ pub(crate) struct EncodedPayload {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
-    Registered(SchemaId),
+    Registered {
+        id: SchemaId,
+        part: RecordPart,
+        /// The number of leading bytes that followed the ID in a header, or `None` if the ID was a prefix.
+        header_bytes: Option<usize>,
+    },
     InternalKey(InternalTopic),
     /// A value of an internal topic, with the record type from its key.
     InternalValue(InternalTopic, i16),
@@ -75,18 +66,33 @@ pub(crate) struct DecodedPayload {
     pub(crate) format: &'static str,
     /// The type and schema, such as `shop.Invoice, schema ID 3`.
     pub(crate) origin: String,
+    pub(crate) schema: Option<SchemaLink>,
     /// JSON text, except for the Avro type `bytes`, whose content is not encoded.
     pub(crate) content: Vec<u8>,
 }
 
+/// The ID and the subject with which the console finds the page of a record's schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SchemaLink {
+    pub(crate) id: SchemaId,
+    pub(crate) subject: String,
+}
+
 impl<'a> RecordDecoder<'a> {
     /// Creates a decoder for a page that reads records for at most `read_time`.
-    pub(crate) fn new(io: &'a Io, registry: Option<&'a SchemaRegistry>, topic: &str, read_time: Duration) -> Self {
+    pub(crate) fn new(
+        io: &'a Io,
+        registry: Option<&'a SchemaRegistry>,
+        visitor: &'a Visitor,
+        topic: &str,
+        read_time: Duration,
+    ) -> Self {
         let now = io.clock.monotonic();
         Self {
             io,
             registry,
-            shows_registry_urls: false,
+            visitor,
+            topic: topic.to_owned(),
             internal_topic: InternalTopic::from_name(topic),
             schemas: BTreeMap::new(),
             deadline: now.plus(read_time + TIME_MAX),
@@ -96,9 +102,9 @@ impl<'a> RecordDecoder<'a> {
 
     /// Returns a copy of the record's key or value if it has a known format.
     pub(crate) fn detect(&self, record: &Record<'_>, part: RecordPart) -> Option<EncodedPayload> {
-        let (payload, header_name) = match part {
-            RecordPart::Key => (record.key?, "__key_schema_id"),
-            RecordPart::Value => (record.value?, "__value_schema_id"),
+        let payload = match part {
+            RecordPart::Key => record.key?,
+            RecordPart::Value => record.value?,
         };
         let (format, pieces): (Format, [&[u8]; 2]) = match (self.internal_topic, part) {
             (Some(topic), RecordPart::Key) => (Format::InternalKey(topic), [&[], payload]),
@@ -109,12 +115,14 @@ impl<'a> RecordDecoder<'a> {
             (None, _) => {
                 self.registry?;
                 let headers = record.headers.iter();
-                let header = headers.filter(|header| header.key == header_name.as_bytes()).last();
-                match header.and_then(|header| SchemaId::from_header(header.value?)) {
-                    // In a header, the schema ID is followed by the Protobuf message indexes, if there are any.
-                    Some((id, indexes)) => (Format::Registered(id), [indexes, payload]),
-                    None => SchemaId::from_prefix(payload).map(|(id, rest)| (Format::Registered(id), [&[], rest]))?,
-                }
+                let header = headers.filter(|header| header.key == part.header_name()).last();
+                let envelope = Envelope::parse(header.and_then(|header| header.value), payload)?;
+                let format = Format::Registered {
+                    id: envelope.id,
+                    part,
+                    header_bytes: envelope.header_rest.map(<[u8]>::len),
+                };
+                (format, [envelope.header_rest.unwrap_or_default(), envelope.body])
             }
         };
         let bytes = (pieces[0].len() + pieces[1].len() <= INPUT_BYTES_MAX).then(|| pieces.concat());
@@ -135,22 +143,50 @@ impl<'a> RecordDecoder<'a> {
             self.yielded_at = self.io.clock.monotonic();
         }
         match encoded.format {
-            Format::Registered(id) => self.schema(id).await?.decode(id, bytes),
+            Format::Registered { id, part, header_bytes } => {
+                let (header_rest, body) = bytes.split_at(header_bytes.unwrap_or(0));
+                let header_rest = header_bytes.map(|_| header_rest);
+                self.decode_registered(&Envelope { id, header_rest, body }, part).await
+            }
             Format::InternalKey(topic) => topic.decode_key(bytes),
             Format::InternalValue(topic, record_type) => topic.decode_value(record_type, bytes),
         }
     }
 
-    async fn schema(&mut self, id: SchemaId) -> Result<Arc<Schema>, String> {
-        if let Some(known) = self.schemas.get(&id) {
+    async fn decode_registered(&mut self, envelope: &Envelope<'_>, part: RecordPart) -> Result<DecodedPayload, String> {
+        let id = envelope.id;
+        let decoder = self.decoder(id, part).await?;
+        let schema = decoder.schema();
+        let format = schema.schema_type().title();
+        let content = if schema.is_raw_bytes() {
+            Ok(envelope.body.to_vec())
+        } else {
+            decoder.decode(envelope, JSON_BYTES_MAX)
+        };
+        let content = content.map_err(|error| format!("Cannot decode the {format} data with {id}: {error}."))?;
+        let name = schema.record_name(envelope).ok().flatten();
+        Ok(DecodedPayload {
+            format,
+            origin: name.map_or_else(|| id.to_string(), |name| format!("{name}, {id}")),
+            schema: Some(SchemaLink {
+                id,
+                subject: part.subject(&self.topic),
+            }),
+            content,
+        })
+    }
+
+    async fn decoder(&mut self, id: SchemaId, part: RecordPart) -> Result<PayloadDecoder, String> {
+        if let Some(known) = self.schemas.get(&(id, part)) {
             return known.clone();
         }
         let registry = self.registry.filter(|_| self.schemas.len() < PAGE_SCHEMAS_MAX);
         let registry = registry.ok_or_else(|| format!("One page looks up at most {PAGE_SCHEMAS_MAX} schemas."))?;
         let time_left = self.deadline.since(self.io.clock.monotonic());
-        let found = time::timeout(time_left, registry.schema(id, self.shows_registry_urls)).await;
+        let subject = part.subject(&self.topic);
+        let found = time::timeout(time_left, Box::pin(registry.decoder(self.visitor, id, &subject))).await;
         let found = found.unwrap_or_else(|_| Err(TIME_IS_UP.to_owned()));
-        self.schemas.insert(id, found.clone());
+        self.schemas.insert((id, part), found.clone());
         found
     }
 }
@@ -182,7 +218,8 @@ mod tests {
     fn decoding_stops_at_the_time_limit_of_the_page() {
         sim::run(1, |simulation| async move {
             let io = simulation.host("node").io();
-            let mut decoder = RecordDecoder::new(&io, None, "__transaction_state", Duration::from_secs(2));
+            let visitor = Visitor::default();
+            let mut decoder = RecordDecoder::new(&io, None, &visitor, "__transaction_state", Duration::from_secs(2));
             let key = EncodedPayload {
                 format: Format::InternalKey(InternalTopic::Transactions),
                 bytes: Some(b"\0\0\0\x01t".to_vec()),

@@ -5,13 +5,13 @@ use std::time::Duration;
 use axum::extract::{Path, Query};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
+use klamm_schema::SchemaId;
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{FormResult, PageResult, Visit, confirmation, topic};
 use crate::cluster::is_internal;
 use crate::cluster::message::{Message, MessageKind, RecordLimits};
-use crate::decoding::SchemaId;
 use crate::failure::Failure;
 use crate::render::{PayloadStyle, PayloadView, count, figure, name, or_dash, plural, table, time, topic_url};
 use crate::visitor::Permission;
@@ -65,7 +65,7 @@ pub(crate) async fn page(
             }
             (PayloadView(message.value.as_ref(), PayloadStyle::Block))
             @if let Some((id, _)) = schema_id {
-                p.faint { "This value may start with " (id) ". Set klamm.console.schema.registry.url to decode it." }
+                p.faint { "This value may start with " (id) ". Set klamm.console.schema.registry.url or klamm.schema.registry.listeners to decode it." }
             }
             h2 { (plural(message.headers_count, "header")) }
             @if message.headers_count > 0 { (table("Headers", html! { th { "Name" } th { "Value" } }, headers)) }

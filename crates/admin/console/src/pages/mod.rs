@@ -21,6 +21,8 @@ pub(crate) mod overview;
 pub(crate) mod produce;
 pub(crate) mod quotas;
 mod streams;
+pub(crate) mod subject;
+pub(crate) mod subjects;
 pub(crate) mod topic;
 pub(crate) mod topic_forms;
 pub(crate) mod topics;
@@ -60,6 +62,7 @@ pub(crate) enum Section {
     Cluster,
     Topics,
     Groups,
+    Schemas,
     Balance,
     Changes,
     Acls,
@@ -110,7 +113,9 @@ impl Page {
     }
 
     /// Wraps the page in the layout. `warning` is shown above the content.
-    pub(crate) fn in_layout(self, visitor: &Visitor, warning: Option<&str>) -> Markup {
+    pub(crate) fn in_layout(self, visitor: &Visitor, warning: Option<&str>, has_schema_registry: bool) -> Markup {
+        let is_shown =
+            |section: Section| section.is_open_to(visitor) && (has_schema_registry || section != Section::Schemas);
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -127,7 +132,7 @@ impl Page {
                         a.skip href="#main" { "Skip to content" }
                         a.brand href="/" { img src="/assets/icon.svg" alt="" width="24" height="24"; "Klamm" }
                         nav aria-label="Main" {
-                            @for (section, path, label) in SECTIONS.into_iter().filter(|(section, ..)| section.is_open_to(visitor)) {
+                            @for (section, path, label) in SECTIONS.into_iter().filter(|(section, ..)| is_shown(*section)) {
                                 a href=(path) aria-current=[(section == self.section).then_some("true")] { (label) }
                             }
                         }
@@ -158,7 +163,7 @@ impl Section {
             Self::Balance | Self::Changes => &[Permission::DescribeCluster, Permission::DescribeClusterConfigs],
             Self::Acls => &[Permission::DescribeCluster],
             Self::Quotas => &[Permission::DescribeClusterConfigs],
-            Self::Cluster | Self::Topics | Self::Groups | Self::None => &[],
+            Self::Cluster | Self::Topics | Self::Groups | Self::Schemas | Self::None => &[],
         }
     }
 
@@ -306,10 +311,11 @@ fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -
     html! { th.n[is_number] aria-sort=[is_selected.then_some(order)] { a href=(url) { (label) } } }
 }
 
-const SECTIONS: [(Section, &str, &str); 7] = [
+const SECTIONS: [(Section, &str, &str); 8] = [
     (Section::Cluster, "/", "Cluster"),
     (Section::Topics, "/topics", "Topics"),
     (Section::Groups, "/groups", "Groups"),
+    (Section::Schemas, "/subjects", "Schemas"),
     (Section::Balance, "/balance", "Balance"),
     (Section::Changes, "/changes", "Changes"),
     (Section::Acls, "/acls", "ACLs"),

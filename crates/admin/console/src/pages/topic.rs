@@ -3,6 +3,7 @@
 use axum::extract::{Path, Query};
 use klamm_config::keys;
 use klamm_metadata::TopicImage;
+use klamm_registry_client::RecordPart;
 use klamm_server::Tiering;
 use klamm_types::PartitionId;
 use maud::{Markup, html};
@@ -57,6 +58,9 @@ pub(crate) async fn page(
                 (figure("Produced", or_dash(rates.map(|rates| format!("{}/s", bytes(rates.bytes_in.into()))))))
                 (figure("Consumed", or_dash(rates.map(|rates| format!("{}/s", bytes(rates.bytes_out.into()))))))
                 (figure("Retention", topics::visible_retention(cluster, &visitor, &name)))
+            }
+            @if cluster.has_schema_registry() && visitor.sees_subject(&RecordPart::Value.subject(&name)) {
+                p { a.button href=(url("/subjects", &[("topic", &name)])) { "Schemas of this topic" } }
             }
             section { h2 { "Groups" } (freshness("Lag", lags.as_ref())) @if let Some(lags) = &lags { (consumer_groups(lags, &name, &params.groups)) } }
             section {

@@ -1,12 +1,15 @@
-//! Rendering shared by all pages: numbers, times, names, links, pagination, charts and message payloads.
+//! Rendering shared by all pages: numbers, times, names, links, pagination, charts, message payloads and schemas.
 //!
 //! All output goes through [`maud::Markup`], which escapes its input, so client-supplied text never becomes HTML.
 
 mod chart;
+mod line_diff;
 mod paging;
 mod payload;
+mod schema;
 mod units;
 
+use klamm_schema::is_bidi_control;
 use klamm_types::NodeId;
 use maud::{Markup, Render, html};
 
@@ -16,6 +19,7 @@ use crate::survey::SurveyResult;
 pub(crate) use chart::{Chart, Series, sparkline};
 pub(crate) use paging::Paging;
 pub(crate) use payload::{PayloadStyle, PayloadView};
+pub(crate) use schema::{schema_difference, schema_text};
 pub(crate) use units::{bytes, count, duration, parse_time, plural, rate, time};
 
 /// Client-supplied text, truncated to a number of characters. Control and bidirectional control characters are escaped.
@@ -45,10 +49,6 @@ pub(crate) fn name(text: &str) -> Name<'_> {
 /// Renders the host of a `host:port` pair, with brackets around an IPv6 address.
 pub(crate) fn endpoint_host(host: &str) -> Markup {
     html! { @if host.contains(':') { "[" (name(host)) "]" } @else { (name(host)) } }
-}
-
-pub(crate) fn is_bidi_control(character: char) -> bool {
-    matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Builds a URL from a path and the query pairs that have a value.

@@ -4,12 +4,13 @@
 //! JSON is colored and indented token by token and never parsed into values. Large numbers, key order and duplicate
 //! keys thus stay as the producer wrote them, and a truncated document can be shown.
 
+use klamm_schema::SchemaId;
 use maud::{Markup, Render, html};
 use serde::de::IgnoredAny;
 
-use super::{Name, bytes, is_bidi_control};
+use super::{Name, bytes, is_bidi_control, url};
 use crate::cluster::message::{Decoding, Payload};
-use crate::decoding::unescape_json;
+use crate::decoding::{SchemaLink, unescape_json};
 
 /// A payload to render. `None` is shown as null.
 pub(crate) struct PayloadView<'a>(pub(crate) Option<&'a Payload>, pub(crate) PayloadStyle);
@@ -37,8 +38,11 @@ impl Render for PayloadView<'_> {
         html! {
             @match (payload.decoding.as_deref(), style) {
                 (Some(Decoding::Done { format, content, .. }), PayloadStyle::Line) => { (render_bytes(content, style)) " " span.tag { (format) } },
-                (Some(Decoding::Done { format, origin, content }), PayloadStyle::Block) => {
-                    p { span.tag { (format) } " " (Name(origin, 1000)) }
+                (Some(Decoding::Done { format, origin, schema, content }), PayloadStyle::Block) => {
+                    p {
+                        span.tag { (format) } " "
+                        @if let Some(schema) = schema { a href=(schema_url(schema)) { (Name(origin, 1000)) } } @else { (Name(origin, 1000)) }
+                    }
                     (render_bytes(content, style))
                     details { summary { "Raw bytes" } (render_bytes(payload, style)) }
                 },
@@ -48,6 +52,14 @@ impl Render for PayloadView<'_> {
             }
         }
     }
+}
+
+fn schema_url(schema: &SchemaLink) -> String {
+    let id = match schema.id {
+        SchemaId::Number(number) => number.to_string(),
+        SchemaId::Guid(guid) => guid.to_string(),
+    };
+    url("/schema", &[("id", &id), ("name", &schema.subject)])
 }
 
 fn render_bytes(payload: &Payload, style: PayloadStyle) -> Markup {
@@ -61,7 +73,7 @@ fn render_bytes(payload: &Payload, style: PayloadStyle) -> Markup {
         _ => payload.bytes.len(),
     };
     let (kind, body) = match content {
-        Content::Json(text) => ("JSON", json(text, style)),
+        Content::Json(text) => ("JSON", highlight_json(text, style, DEPTH_MAX)),
         Content::Text(text) => ("text", html! { (text.replace(ESCAPE, "␛")) }),
         Content::Binary => ("binary", html! { (hex(&payload.bytes[..shown_bytes], style)) }),
     };
@@ -110,32 +122,38 @@ fn content_of(payload: &Payload) -> Content<'_> {
     }
 }
 
-fn json(text: &str, style: PayloadStyle) -> Markup {
-    let tokens = tokens(text);
-    let mut depth = 0_usize;
-    let mut gap_before = |at: usize| {
-        let before = at.checked_sub(1).map_or("", |at| tokens[at]);
-        let token = tokens[at];
-        let has_opened = matches!(before, "{" | "[");
-        let closes = matches!(token, "}" | "]");
-        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
-        match before {
-            _ if style == PayloadStyle::Block && (has_opened != closes || before == ",") => {
-                format!("\n{}", "  ".repeat(depth.min(DEPTH_MAX)))
-            }
-            ":" | "," => " ".to_owned(),
-            _ => String::new(),
-        }
-    };
+/// Renders JSON with colors. In a block, it is indented by up to `depth_max` levels.
+pub(super) fn highlight_json(text: &str, style: PayloadStyle, depth_max: usize) -> Markup {
+    let mut tokens = spaced_tokens(text, style, depth_max).peekable();
     html! {
-        @for (at, token) in tokens.iter().enumerate() {
-            (gap_before(at))
-            @if token.starts_with('"') && tokens.get(at + 1) == Some(&":") { b { (readable_string(token)) } }
+        @while let Some((gap, token)) = tokens.next() {
+            (gap)
+            @if token.starts_with('"') && tokens.peek().is_some_and(|(_, next)| *next == ":") { b { (readable_string(token)) } }
             @else if token.starts_with('"') { i { (readable_string(token)) } }
             @else if token.starts_with(PUNCTUATION) { (token) }
             @else { u { (token) } }
         }
     }
+}
+
+/// Returns each token of JSON text with the whitespace to show before it.
+pub(super) fn spaced_tokens(text: &str, style: PayloadStyle, depth_max: usize) -> impl Iterator<Item = (String, &str)> {
+    let mut depth = 0_usize;
+    let mut previous = "";
+    tokens(text).into_iter().map(move |token| {
+        let before = std::mem::replace(&mut previous, token);
+        let has_opened = matches!(before, "{" | "[");
+        let closes = matches!(token, "}" | "]");
+        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+        let gap = match before {
+            _ if style == PayloadStyle::Block && (has_opened != closes || before == ",") => {
+                format!("\n{}", "  ".repeat(depth.min(depth_max)))
+            }
+            ":" | "," => " ".to_owned(),
+            _ => String::new(),
+        };
+        (gap, token)
+    })
 }
 
 /// Replaces the escape sequences in a string token, except for those that JSON requires or that could reorder the page's text.

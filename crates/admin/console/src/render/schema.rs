@@ -1,0 +1,121 @@
+//! Renders the text of a schema, and the difference between two schemas. Registries store JSON on one line, so it is
+//! indented first.
+
+use std::borrow::Cow;
+
+use maud::{Markup, html};
+use serde::de::IgnoredAny;
+
+use super::line_diff::{self, Edit};
+use super::payload::{PayloadStyle, highlight_json, spaced_tokens};
+use super::{count, is_bidi_control, plural};
+
+pub(crate) fn schema_text(text: &str) -> Markup {
+    let readable = readable_text(text);
+    let end = readable
+        .match_indices('\n')
+        .nth(LINES_MAX - 1)
+        .map_or(readable.len(), |(at, _)| at + 1);
+    let shown = &readable[..end];
+    html! {
+        @if end < readable.len() { p.faint { "The first " (count(LINES_MAX)) " lines are shown." } }
+        pre.payload tabindex="0" { code { @if is_json(text) { (highlight_json(shown, PayloadStyle::Block, DEPTH_MAX)) } @else { (shown) } } }
+    }
+}
+
+/// Renders the changed lines with the lines around them.
+pub(crate) fn schema_difference(old: &str, new: &str) -> Markup {
+    let old = readable_text(old);
+    let new = readable_text(new);
+    let lines = line_diff::compare(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
+    let total = |kind| lines.iter().filter(|(edit, _)| *edit == kind).count();
+    if total(Edit::Kept) == lines.len() {
+        return html! { p.notice { "The text is the same." } };
+    }
+    let is_near_change = |at: usize| {
+        let nearby = &lines[at.saturating_sub(CONTEXT_LINES)..lines.len().min(at + CONTEXT_LINES + 1)];
+        nearby.iter().any(|(edit, _)| *edit != Edit::Kept)
+    };
+    // The first line of each omitted range is replaced by an ellipsis.
+    let shown: Vec<usize> = (0..lines.len())
+        .filter(|at| *at == 0 || is_near_change(*at) || is_near_change(at - 1))
+        .take(LINES_MAX + 1)
+        .collect();
+    html! {
+        p.faint {
+            (plural(total(Edit::Added), "line")) " added, " (count(total(Edit::Removed))) " removed."
+            @if shown.len() > LINES_MAX { " The first " (count(LINES_MAX)) " lines are shown. Download both versions to compare the rest." }
+        }
+        pre.payload tabindex="0" {
+            code {
+                @for at in shown.into_iter().take(LINES_MAX) {
+                    @match lines[at] {
+                        (Edit::Added, line) => { ins.good { "+ " (line) "\n" } },
+                        (Edit::Removed, line) => { del.bad { "- " (line) "\n" } },
+                        (Edit::Kept, line) => { @if is_near_change(at) { "  " (line) "\n" } @else { span.faint { "  …\n" } } },
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Indents JSON, and escapes the characters that are invisible or change the direction of the text.
+fn readable_text(text: &str) -> String {
+    let text = if is_json(text) {
+        Cow::Owned(
+            spaced_tokens(text, PayloadStyle::Block, DEPTH_MAX)
+                .map(|(gap, token)| gap + token)
+                .collect::<String>(),
+        )
+    } else {
+        Cow::Borrowed(text)
+    };
+    let mut readable = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() && !matches!(character, '\n' | '\r' | '\t') || is_bidi_control(character) {
+            readable.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            readable.push(character);
+        }
+    }
+    readable
+}
+
+fn is_json(text: &str) -> bool {
+    text.len() <= INDENTED_BYTES_MAX && serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+const LINES_MAX: usize = 10_000;
+const CONTEXT_LINES: usize = 6;
+/// The maximum indentation depth. Each nested Avro record takes three or four levels.
+const DEPTH_MAX: usize = 24;
+/// The size above which text is shown as it is stored, because indentation multiplies it.
+const INDENTED_BYTES_MAX: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schema_text_stays_text() {
+        for text in ["{\"doc\":\"</pre><a>\u{202e}\"}", "option o = \"</pre><a>\u{202e}\";"] {
+            for markup in [
+                schema_text(text),
+                schema_difference("", text),
+                schema_difference(text, ""),
+            ] {
+                assert!(markup.0.contains(r"&lt;/pre&gt;&lt;a&gt;\u202e"), "{}", markup.0);
+            }
+        }
+    }
+
+    #[test]
+    fn a_long_schema_is_truncated_but_compared_completely() {
+        let old = "line\n".repeat(LINES_MAX + 1);
+        assert!(schema_text(&old).0.contains("The first 10,000 lines are shown."));
+        let difference = schema_difference(&old, &format!("{old}last")).0;
+        assert!(difference.contains("1 line added, 0 removed.") && difference.contains("+ last"));
+        assert_eq!(difference.matches("line\n").count(), CONTEXT_LINES);
+    }
+}
