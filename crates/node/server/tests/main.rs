@@ -23,6 +23,7 @@ mod quotas;
 mod read_errors;
 mod request_costs;
 mod sasl;
+mod schema_validation;
 mod share_groups;
 mod share_idle_partitions;
 mod share_progress;

@@ -13,7 +13,7 @@ use klamm_coordinator_runtime::{CoordinatorShards, Coordinators};
 use klamm_io::sim::{self, SimHost, Simulation};
 use klamm_io::{Io, TaskKind};
 use klamm_lifecycle::{
-    AdvertisedListener, BrokerLifecycle, BrokerLifecycleConfig, BrokerSession, ControllerChannel,
+    AdvertisedListener, BrokerChannels, BrokerLifecycle, BrokerLifecycleConfig, BrokerSession, ControllerChannel,
     ControllerChannelConfig, ControllerRegistrar, ControllerRegistrationConfig, start_alter_partition_sender,
 };
 use klamm_log::LogDir;
@@ -24,6 +24,7 @@ use klamm_quorum::{
     QuorumHandle, SnapshotConfig, format,
 };
 use klamm_raft::{ReplicaKey, Voter, VoterSet};
+use klamm_registry_runtime::{Registry, RegistryParts};
 use klamm_replica::{Directory, ReplicaManager};
 use klamm_server::{
     Apis, Audit, Authorization, BoundListener, Broker, BrokerParts, ControllerNode, ControllerParts, DynamicConfigs,
@@ -136,6 +137,17 @@ fn channel(io: &Io, quorum: &QuorumHandle, name: &'static str) -> ControllerChan
     ControllerChannel::new(io, config, quorum.watch())
 }
 
+fn registry(io: &Io, metadata: &MetadataCache) -> Registry {
+    Registry::new(RegistryParts {
+        io: io.clone(),
+        metadata: metadata.clone(),
+        brokers: BrokerChannels::new(io, metadata.clone(), "PLAINTEXT", ConnectionConfig::default()),
+        topic: "_schemas".to_owned(),
+        group: "schema-registry".to_owned(),
+        accepted_start_offset: 0,
+    })
+}
+
 impl Node {
     async fn start(simulation: &Simulation, extra_properties: &str) -> Self {
         let host = simulation.host("node");
@@ -158,8 +170,7 @@ impl Node {
         let share_partitions = SharePartitions::new(&io, metadata.clone(), replicas.clone(), &coordinators);
         apply_metadata_updates(&io, replica_updates, &replicas, &configs, &sockets, shards);
         register_controller(&io, &quorum, registrar_updates);
-        let isr_channel = channel(&io, &quorum, "alter-partition");
-        start_alter_partition_sender(replicas.clone(), metadata.clone(), isr_channel, &io.tasks);
+        send_isr_changes(&io, &quorum, &replicas, &metadata);
         let lifecycle = start_lifecycle(&io, &quorum, session, &replicas, &configs, broker_updates);
         let log_levels = log_levels();
         let audit = Audit::start(&io, &config, CLUSTER_ID).unwrap();
@@ -177,6 +188,7 @@ impl Node {
             quorum: quorum.clone(),
             coordinators,
             share_partitions: share_partitions.clone(),
+            registry: registry(&io, &metadata),
             security,
             authorization: authorization.clone(),
             audit: audit.clone(),
@@ -266,6 +278,11 @@ fn start_controller(io: &Io, config: &Arc<NodeConfig>, quorum: &QuorumHandle) ->
     };
     let controller_config = ControllerConfig::new(config.clone(), CLUSTER_ID);
     ControllerHandle::start(io, quorum.clone(), controller_config, activation).unwrap()
+}
+
+fn send_isr_changes(io: &Io, quorum: &QuorumHandle, replicas: &Arc<ReplicaManager>, metadata: &MetadataCache) {
+    let isr_channel = channel(io, quorum, "alter-partition");
+    start_alter_partition_sender(replicas.clone(), metadata.clone(), isr_channel, &io.tasks);
 }
 
 fn start_lifecycle(

@@ -15,7 +15,7 @@ use tokio::io::AsyncReadExt;
 
 use super::node::{CLIENT_PORT, Node, with_node};
 
-const VERSION: i16 = 9;
+pub(crate) const VERSION: i16 = 9;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn produce(id: i32, acks: i16, partitions: &[(i32, &str)]) -> Vec<u8> {
@@ -42,7 +42,7 @@ pub(crate) async fn connect(node: &Node) -> Stream {
 }
 
 /// Reads the next response without its size prefix. Returns `None` once the connection is closed.
-async fn reply(stream: &mut Stream) -> Option<Vec<u8>> {
+pub(crate) async fn reply(stream: &mut Stream) -> Option<Vec<u8>> {
     let length = stream.read_u32().await.ok()?;
     let mut reply = vec![0; length as usize];
     stream.read_exact(&mut reply).await.ok()?;
@@ -50,7 +50,7 @@ async fn reply(stream: &mut Stream) -> Option<Vec<u8>> {
 }
 
 /// Returns the correlation ID of a response, and the error and base offset of each partition.
-fn parse_response(reply: &[u8]) -> (i32, Vec<(ErrorCode, i64)>) {
+pub(crate) fn parse_response(reply: &[u8]) -> (i32, Vec<(ErrorCode, i64)>) {
     let mut d = Decoder::new(reply);
     let header = decode_response_header(&mut d, ApiKey::Produce, VERSION).unwrap();
     let response = ProduceResponse::decode(&mut d, VERSION).unwrap();

@@ -12,7 +12,7 @@ use klamm_types::{ErrorCode, Timestamp};
 use super::fetch::{self, fetch, id, partitions};
 use super::node::{CLIENT_PORT, Node, with_node};
 
-const PROPERTIES: &str = "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+pub(crate) const PROPERTIES: &str = "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
                           offsets.topic.replication.factor=1\n";
 
 /// Whether a producer adds partitions to its transaction itself or leaves that to the brokers (KIP-890).
@@ -30,6 +30,7 @@ pub(crate) struct TransactionalProducer {
     sequence: i32,
     /// The timestamp of the producer's records.
     pub(crate) now: Timestamp,
+    pub(crate) value: &'static [u8],
 }
 
 impl TransactionProtocol {
@@ -62,6 +63,7 @@ impl TransactionalProducer {
                         epoch: started.producer_epoch,
                         sequence: 0,
                         now: node.io().clock.wall(),
+                        value: b"a record",
                     };
                 }
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::NOT_COORDINATOR => {
@@ -79,14 +81,14 @@ impl TransactionalProducer {
         ErrorCode(results[0].partition_error_code)
     }
 
-    async fn write(&mut self, partition: i32, version: i16) -> ErrorCode {
+    pub(crate) async fn write(&mut self, partition: i32, version: i16) -> ErrorCode {
         self.write_to(&[partition], version).await[0]
     }
 
     /// Writes a record to each of these partitions.
     async fn write_to(&mut self, partitions: &[i32], version: i16) -> Vec<ErrorCode> {
         let mut batch = BatchBuilder::new(batches::transactional(self.producer_id, self.epoch, self.sequence));
-        batch.push(self.now, None, Some(b"a record"));
+        batch.push(self.now, None, Some(self.value));
         let batch = batch.build();
         let partition_data = partitions
             .iter()

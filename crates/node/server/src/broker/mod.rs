@@ -19,6 +19,8 @@ use klamm_io::metrics::{Collect, Sample};
 use klamm_io::sharding::Striped;
 use klamm_lifecycle::{BrokerLifecycle, ControllerChannel};
 use klamm_quorum::{MetadataCache, QuorumHandle};
+use klamm_registry_runtime::Registry;
+use klamm_registry_runtime::validation::SchemaValidator;
 use klamm_replica::ReplicaManager;
 use klamm_share_partitions::SharePartitions;
 use klamm_types::NodeId;
@@ -75,6 +77,7 @@ pub struct BrokerState {
     pub(crate) log_levels: Arc<dyn LogLevels>,
     /// The rate limiter for the log lines about rejected record batches.
     pub(crate) rejected_batches: FailureLog,
+    pub(crate) schema_validator: SchemaValidator,
     pub(crate) forwarder: Forwarder,
     pub(crate) quotas: Arc<ClientQuotaManager>,
     pub(crate) producer_ids: ProducerIds,
@@ -109,6 +112,8 @@ pub struct BrokerParts {
     pub quorum: QuorumHandle,
     pub coordinators: Coordinators,
     pub share_partitions: SharePartitions,
+    /// The schema registry, which validation starts on demand even if the broker has no listener for it.
+    pub registry: Registry,
     pub security: NodeSecurity,
     /// `None` if no authorizer is configured.
     pub authorization: Option<Authorization>,
@@ -124,7 +129,6 @@ impl Broker {
             metadata,
             replicas,
             configs,
-            log_levels,
             controller,
             lifecycle,
             quorum,
@@ -132,7 +136,7 @@ impl Broker {
             share_partitions,
             security,
             authorization,
-            audit,
+            ..
         } = parts;
         let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
         let slots = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
@@ -165,6 +169,7 @@ impl Broker {
             offers_streams_groups: protocols.iter().any(|name| name.eq_ignore_ascii_case("streams")),
             producer_ids: ProducerIds::new(&io, config.node_id(), controller.clone(), lifecycle.watch()),
             rejected_batches: FailureLog::new(Arc::default(), io.clock.clone()),
+            schema_validator: SchemaValidator::new(&io, parts.registry),
             forwarder: Forwarder::new(controller),
             creates_topics: config.get(keys::AUTO_CREATE_TOPICS_ENABLE),
             partitions_per_response_max: config.get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT),
@@ -175,11 +180,11 @@ impl Broker {
             cluster_id,
             resources,
             configs,
-            log_levels,
+            log_levels: parts.log_levels,
             quorum,
             lifecycle,
             security,
-            audit,
+            audit: parts.audit,
         });
         state.io.metrics.register(&state);
         Arc::new(Self(state))

@@ -219,6 +219,7 @@ impl Apis {
             connection: client.connection,
             software: client.software,
             is_klamm: client.is_klamm,
+            expected_retries: client.expected_retries,
             entry: client.entry,
             ..Client::with_principal(client.listener, client.peer, principal, self.authorization())
         }

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use klamm_authorizer::java_host_address;
+use parking_lot::Mutex;
 
 use super::connected_clients::ConnectionEntry;
+use super::expected_retries::ExpectedRetries;
 use crate::audit::Requester;
 use crate::authorization::{Access, Authorization, Principal};
 
@@ -27,6 +29,7 @@ pub(crate) struct Client {
     pub(crate) software: Option<Arc<OnceLock<ClientSoftware>>>,
     /// Whether the peer named Klamm as its software. Other nodes may pause for garbage collection.
     pub(crate) is_klamm: Arc<AtomicBool>,
+    pub(crate) expected_retries: Arc<Mutex<ExpectedRetries>>,
 }
 
 /// The name and version of a client's library (KIP-511).
@@ -78,6 +81,7 @@ impl Client {
             principal: Arc::new(principal),
             software: None,
             is_klamm: Arc::default(),
+            expected_retries: Arc::default(),
             entry: None,
         }
     }

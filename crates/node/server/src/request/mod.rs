@@ -8,6 +8,7 @@ mod client;
 mod connected_clients;
 mod duplicates;
 mod error;
+mod expected_retries;
 mod failure_log;
 mod frame;
 mod gate;

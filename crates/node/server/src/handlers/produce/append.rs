@@ -1,4 +1,4 @@
-//! Stage 4 of Produce: validates and appends the batches of requests that arrived together, partition by partition.
+//! Stage 5 of Produce: validates and appends the batches of requests that arrived together, partition by partition.
 
 use std::mem;
 use std::sync::Arc;
@@ -21,6 +21,9 @@ pub(super) type PostponedBatches = Vec<(usize, CopiedRecords)>;
 
 /// Validates the records on the network thread. Returns `false` if validation would exceed that thread's work budget.
 pub(super) fn check_within(append: &PartitionAppend, budget: &mut Budget, records: &mut Submission<'_>) -> bool {
+    if records.checked.is_some() {
+        return true;
+    }
     let partition = append.partition.as_ref();
     let Some(check) = partition.and_then(|partition| partition.batch_check().ok()) else {
         // Skip validation, because the partition has no log. The append reports that error later.

@@ -1,4 +1,4 @@
-//! Stage 5 of Produce: waits for the in-sync replicas, or with acks=1 for the leader's flush if `flush.messages`
+//! Stage 6 of Produce: waits for the in-sync replicas, or with acks=1 for the leader's flush if `flush.messages`
 //! requires one.
 
 use std::time::Duration;

@@ -14,6 +14,7 @@
 //! | [`parsing`] | decodes, authorizes and finds the partitions | |
 //! | [`metadata_wait`] | waits for partitions that this broker does not know yet | all are known |
 //! | [`verification`] | verifies transactions with their coordinators | they have already written to the partitions |
+//! | [`schemas`] | validates records against the schema registry | no topic enables it |
 //! | [`mod@append`] | validates and appends the batches | |
 //! | [`commit_wait`] | waits for replication or a flush | the records are already committed |
 //! | [`response`] | encodes each response | |
@@ -24,13 +25,16 @@ mod metadata_wait;
 mod parsing;
 mod rejection_log;
 mod response;
+mod schemas;
 mod state;
 mod verification;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_records::validate::Budget;
+use klamm_registry_runtime::validation::Stage;
 use klamm_replica::Submission;
 
 use self::append::{PostponedBatches, append_all, append_postponed, check_within, split_by_partition};
@@ -38,6 +42,7 @@ use self::commit_wait::{is_complete, wait_for_commits};
 use self::metadata_wait::{has_pending_partitions, wait_for_partitions};
 use self::parsing::add_request;
 use self::response::respond;
+use self::schemas::{fail_overtaking_batches, fail_remaining, has_validated_topics, run_stage};
 use self::state::{CopiedRecords, RequestGroup};
 use self::verification::{PendingVerification, collect_claims, verify_claims};
 use crate::broker::Broker;
@@ -90,7 +95,7 @@ pub(crate) fn handle_together(
         let appending = verify_and_append(group, broker.clone(), claims, copy_records(records));
         return Ok(HandlerOutcome::defer_responses(appending));
     }
-    validate_and_append(group, broker, records, out)
+    check_schemas_and_append(group, broker, records, out)
 }
 
 /// Waits until the metadata has all requested partitions or a timeout expires, and then continues with the append.
@@ -113,8 +118,85 @@ async fn verify_and_append(
 ) -> DeferredResponses {
     verify_claims(&mut group, &broker, &claims).await;
     let mut responses = ResponseBuffer::default();
-    let next = validate_and_append(group, &broker, to_submissions(&mut records), &mut responses);
+    let next = check_schemas_and_append(group, &broker, to_submissions(&mut records), &mut responses);
     DeferredResponses { responses, next }
+}
+
+/// Validates the schemas of the topics that require it, and continues with the append.
+fn check_schemas_and_append(
+    mut group: RequestGroup,
+    broker: &Arc<Broker>,
+    mut records: Vec<Submission<'_>>,
+    out: &mut ResponseBuffer,
+) -> Result<HandlerOutcome, RequestError> {
+    if has_validated_topics(&group) {
+        fail_overtaking_batches(&mut group, broker, &records);
+        if !run_stage(&mut group, broker, &mut records, Stage::Inline) {
+            return Ok(offload_schemas(
+                group,
+                broker.clone(),
+                copy_records(records),
+                Stage::Offloaded,
+            ));
+        }
+    }
+    validate_and_append(group, broker, records, out)
+}
+
+/// Runs a stage of schema validation on another thread, and continues with the next stage or the append.
+fn offload_schemas(
+    mut group: RequestGroup,
+    broker: Arc<Broker>,
+    mut records: Vec<CopiedRecords>,
+    stage: Stage,
+) -> HandlerOutcome {
+    let job_broker = broker.clone();
+    let job = move || {
+        let mut batches = to_submissions(&mut records);
+        let is_complete = run_stage(&mut group, &job_broker, &mut batches, stage);
+        let results: Vec<_> = batches.into_iter().map(|batch| batch.checked).collect();
+        for ((_, checked), result) in records.iter_mut().zip(results) {
+            *checked = result;
+        }
+        (group, records, is_complete)
+    };
+    HandlerOutcome::offload(async move {
+        let (group, mut records, is_complete) = broker.io.disk_threads.compute(job).await;
+        let mut responses = ResponseBuffer::default();
+        let next = if is_complete {
+            validate_and_append(group, &broker, to_submissions(&mut records), &mut responses)
+        } else {
+            assert_eq!(stage, Stage::Offloaded, "the last stage must give every batch a result");
+            Ok(defer_until_registry_is_current(group, broker, records))
+        };
+        DeferredResponses { responses, next }
+    })
+}
+
+/// Waits for the registry's barrier. The connection releases its request memory, which the registry's own requests need.
+fn defer_until_registry_is_current(
+    mut group: RequestGroup,
+    broker: Arc<Broker>,
+    mut records: Vec<CopiedRecords>,
+) -> HandlerOutcome {
+    // Half of the timeout remains for replication, and for the response to arrive before the producer stops waiting.
+    let timeout = group
+        .requests
+        .front()
+        .map_or(Duration::ZERO, |request| request.timeout / 2);
+    HandlerOutcome::defer_responses(async move {
+        let barrier = broker.schema_validator.barrier(timeout.max(BARRIER_TIMEOUT_MIN)).await;
+        let mut responses = ResponseBuffer::default();
+        let next = match barrier {
+            Ok(()) => Ok(offload_schemas(group, broker, records, Stage::AfterBarrier)),
+            Err(reason) => {
+                let mut batches = to_submissions(&mut records);
+                fail_remaining(&mut group, &broker, &mut batches, &reason);
+                validate_and_append(group, &broker, batches, &mut responses)
+            }
+        };
+        DeferredResponses { responses, next }
+    })
 }
 
 /// Appends the records of all partitions and writes the responses that are ready.
@@ -235,3 +317,6 @@ fn to_submissions(records: &mut [CopiedRecords]) -> Vec<Submission<'_>> {
     });
     submissions.collect()
 }
+
+/// The minimum wait for the registry, because a producer that does not wait for replication may send a timeout of 0.
+const BARRIER_TIMEOUT_MIN: Duration = Duration::from_secs(1);

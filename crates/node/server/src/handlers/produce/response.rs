@@ -1,4 +1,4 @@
-//! Stage 6 of Produce: builds the response to one request.
+//! Stage 7 of Produce: builds the response to one request.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
