@@ -12,6 +12,7 @@ mod remote_storage;
 mod report;
 mod rollback;
 mod rollback_settings;
+mod schema_validation;
 mod security;
 mod storage;
 mod upgrade_notes;
@@ -108,6 +109,7 @@ async fn check_node(io: &Io, options: &CheckOptions, report: &mut Report) {
     metadata::check_features(&settings, report);
     let effective = metadata::check_dynamic_configs(config, &settings, report);
     upgrade_notes::check(&effective, &settings, report);
+    schema_validation::check(&effective, &settings, options.rollback_to, report);
     if let Some(release) = options.rollback_to {
         rollback_settings::check(&effective, &settings, release, report);
         rollback::check(io, &effective, &settings, release, report);
