@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::{ClientError, PartitionClient};
-use klamm_io::{Backoff, time};
+use klamm_io::Backoff;
 use klamm_registry::Record;
 use klamm_types::{ErrorCode, Sequence};
 
