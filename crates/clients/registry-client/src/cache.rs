@@ -140,7 +140,7 @@ mod tests {
             assert_eq!(decode(&cache, "c").await, Err(ErrorKind::NotFound));
 
             *registry.0.lock() = Value::Null;
-            time::sleep(SCHEMA_LIFETIME).await;
+            time::sleep(2 * SCHEMA_LIFETIME).await;
             assert_eq!(decode(&cache, "a").await.unwrap(), "0");
             assert_eq!(decode(&cache, "c").await, Err(ErrorKind::Unavailable));
 

@@ -34,7 +34,7 @@ pub(crate) struct SchemaRegistry {
 
 enum Backend {
     Local(Registry),
-    External(RegistryClient),
+    External(Box<RegistryClient>),
 }
 
 /// Calls the node's own registry.
@@ -60,7 +60,7 @@ impl SchemaRegistry {
         } else {
             // Decoding has its own client, so that a slow list of subjects does not start an outage backoff for it.
             (
-                Backend::External(external_client(io, &config, PAGE_REQUEST_TIMEOUT)),
+                Backend::External(Box::new(external_client(io, &config, PAGE_REQUEST_TIMEOUT))),
                 external_client(io, &config, LOOKUP_TIMEOUT),
             )
         };
@@ -75,7 +75,7 @@ impl SchemaRegistry {
 
     pub(super) fn client_for(&self, visitor: &Visitor) -> RegistryClient {
         match &self.backend {
-            Backend::External(client) => client.clone(),
+            Backend::External(client) => RegistryClient::clone(client),
             Backend::Local(registry) => RegistryClient::new(
                 &self.io,
                 LocalTransport {
