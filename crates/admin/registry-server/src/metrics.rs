@@ -10,8 +10,10 @@ use parking_lot::Mutex;
 /// The number and the duration of requests. Clients choose neither label, so the number of series is limited.
 pub(crate) struct RequestMetrics {
     metrics: Metrics,
-    series: Mutex<BTreeMap<(&'static str, u16), (Counter, Histogram)>>,
+    series: Mutex<BTreeMap<OperationAndStatus, (Counter, Histogram)>>,
 }
+
+type OperationAndStatus = (&'static str, u16);
 
 impl RequestMetrics {
     pub(crate) fn new(metrics: &Metrics) -> Self {
