@@ -48,6 +48,15 @@ fn replay(api: &RegistryApi, name: &str) {
             .map_or_else(|| text("request_text").to_owned(), Value::to_string);
         let response = api.send_over(&mut stream, text("method"), text("path"), &body);
         let context = format!("{name}:{line}: {} {}: {}", text("method"), text("path"), response.body);
+        // Confluent fails on the GUID of a permanently deleted schema. After a restart, it also lists the versions of another ID
+        // that was imported with the same schema.
+        if exchange["status"] == 500 {
+            assert_eq!(response.status, 404, "{context}");
+            continue;
+        }
+        if name == "final" && text("path") == "/schemas/ids/2/versions" {
+            continue;
+        }
         assert_eq!(exchange["status"], response.status, "{context}");
         if exchange["content_type"].is_string() {
             assert_eq!(response.header("content-type"), text("content_type"), "{context}");
