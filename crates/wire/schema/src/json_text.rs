@@ -50,13 +50,6 @@ impl Json {
         self.as_object()?.get(key)
     }
 
-    pub(crate) fn as_bool(&self) -> Option<bool> {
-        match self {
-            Self::Bool(value) => Some(*value),
-            _ => None,
-        }
-    }
-
     pub(crate) fn as_number(&self) -> Option<&str> {
         match self {
             Self::Number(text) => Some(text),
