@@ -26,7 +26,7 @@ const ROUNDS: i32 = 15;
 type Cost = [u64; 3];
 
 /// Sends a request, and returns its cost and its response without the size prefix.
-async fn measure(node: &Node, stream: &mut Stream, request: &[u8]) -> (Cost, Vec<u8>) {
+pub(crate) async fn measure(node: &Node, stream: &mut Stream, request: &[u8]) -> (Cost, Vec<u8>) {
     let mut response = Vec::with_capacity(64 << 10);
     let is_complete = |bytes: &[u8]| {
         let frame = bytes.split_first_chunk::<4>();

@@ -10,6 +10,7 @@ use klamm_types::{ErrorCode, Timestamp};
 
 use super::node::{Node, with_node};
 use super::produce::{VERSION, connect, parse_response, reply};
+use super::request_costs::measure;
 use super::transactions::{PROPERTIES, TransactionProtocol, TransactionalProducer};
 
 const OK: ErrorCode = ErrorCode::NONE;
@@ -118,6 +119,26 @@ fn pipelined_requests_keep_their_order_while_one_waits() {
 }
 
 #[test]
+fn a_known_schema_id_costs_no_allocation() {
+    with_node("", |node| async move {
+        set_up(&node).await;
+        assert_eq!(create_topic(&node, "u", &[]).await, OK);
+        let mut stream = connect(&node).await;
+        let mut allocations_min = [u64::MAX; 2];
+        for offset in 0..10 {
+            for (topic, minimum) in ["t", "u"].into_iter().zip(&mut allocations_min) {
+                let request = requests::produce(topic, 0, plain(1), -1, 30_000);
+                let request = frame::request(&request, VERSION, 0, None).unwrap();
+                let ([allocations, ..], response) = measure(&node, &mut stream, &request).await;
+                assert_eq!(parse_response(&response).1, [(OK, offset)]);
+                *minimum = allocations.min(*minimum);
+            }
+        }
+        assert!(allocations_min[0] <= allocations_min[1], "{allocations_min:?}");
+    });
+}
+
+#[test]
 fn a_retry_gets_its_offset_after_the_schema_is_deleted() {
     with_node("", |node| async move {
         set_up(&node).await;
@@ -159,8 +180,8 @@ fn compressed_batches_are_validated_within_limits() {
         }
         for (ids, payload_bytes, code, errors_count) in [
             (&[1][..], 3 << 20, OK, 0),
-            (&[1], 16 << 20, ErrorCode::INVALID_RECORD, 0),
-            (&[2; 1_500], 1, ErrorCode::INVALID_RECORD, 1_000),
+            (&[1][..], 16 << 20, ErrorCode::INVALID_RECORD, 0),
+            (&[2; 1_500][..], 1, ErrorCode::INVALID_RECORD, 1_000),
         ] {
             let response = produce(
                 &node,
