@@ -240,6 +240,22 @@ fn corrupt_and_oversized_payloads_are_rejected() {
 }
 
 #[test]
+fn a_schema_may_redefine_built_in_types() {
+    let fields = "message M { Value v = 1; Timestamp t = 2; repeated bool packed = 3; }";
+    let types = "message Value { Value next = 1; } message Timestamp { string nanos = 1; }";
+    let schema = proto3(&format!("package google.protobuf; {fields} {types}"));
+    check_decode(
+        &schema,
+        &[0, 0x0a, 0, 0x12, 0],
+        Ok("{'v': null, 't': {'nanos': ''}, 'packed': []}"),
+    );
+    let options = proto3(&format!(
+        "package google.protobuf; {fields} message FieldOptions {{ M m = 2; }}"
+    ));
+    check_decode(&options, &[0], Err("the schema is invalid"));
+}
+
+#[test]
 fn invalid_and_oversized_schemas_are_rejected() {
     let level = "message M { /* } */ option o = '\\'}'; // }\n";
     for (text, expected) in [

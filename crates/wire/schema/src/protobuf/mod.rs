@@ -81,15 +81,15 @@ impl ProtobufSchema {
 
 impl Format for ProtobufSchema {
     fn parse(text: &str, references: &[ResolvedReference<'_>], strictness: Strictness) -> Result<Self, SchemaError> {
-        let mut token_budget = Budget::new(tokens::TOKENS_MAX);
+        let mut references_budget = Budget::new(tokens::TOKENS_MAX);
         let mut schema = Self {
-            file: parse_file(text, &mut token_budget)?,
+            file: parse_file(text, &mut Budget::new(tokens::TOKENS_MAX))?,
             references: IndexMap::new(),
             declaration_count: 0,
             linked: OnceLock::new(),
         };
         for ResolvedReference { name, text } in references {
-            let file = parse_file(text, &mut token_budget).map_err(|error| format!("{name}: {error}"))?;
+            let file = parse_file(text, &mut references_budget).map_err(|error| format!("{name}: {error}"))?;
             schema.references.insert((*name).to_owned(), file);
         }
         schema.declaration_count = schema

@@ -39,7 +39,7 @@ pub(super) fn tokenize<'a>(source: &'a str, budget: &mut Budget) -> Result<Vec<T
         if is_token {
             budget
                 .spend(1)
-                .map_err(|_| format!("the schema and its references exceed {TOKENS_MAX} tokens"))?;
+                .map_err(|_| format!("the declarations exceed {TOKENS_MAX} tokens"))?;
             // A name may contain spaces around its dots.
             if first != '.' && !tokens.last().is_some_and(|last: &Token| last.text.ends_with('.')) {
                 name_bytes = 0;
@@ -336,7 +336,7 @@ pub(super) const ESCAPES: [(u8, u8); 7] = [
     (b'f', 12),
     (b'r', 13),
 ];
-/// The maximum number of tokens in a schema and its references. The parser needs several hundred bytes for each.
+/// The maximum number of tokens in a schema, and in all of its references together, which limits the parser's memory.
 pub(super) const TOKENS_MAX: usize = 400_000;
 /// The maximum nesting of declarations, of an option's value and of packages.
 const NESTING_MAX: usize = DEPTH_MAX / 2;
