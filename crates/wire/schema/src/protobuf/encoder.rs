@@ -1,7 +1,7 @@
 //! Encodes JSON as a message. The input is the decoder's output, or follows Protobuf's JSON mapping.
 //!
-//! Equal input gives equal bytes, which partitioning and compaction need for keys. prost-reflect cannot do that, because it writes
-//! maps in a random order.
+//! Equal input gives equal bytes, which partitioning and compaction need for keys. prost-reflect cannot do that,
+//! because it writes maps in a random order.
 
 use std::collections::BTreeMap;
 
