@@ -18,7 +18,7 @@ use crate::process;
 /// The directory in which a block runs. It is inside the project, so that cargo finds it, and has copies of `bin` and
 /// `config`.
 ///
-/// The only differences from a reader's terminal are that ports 9092 to 9095 are remapped, `/tmp/kraft-…` is inside the
+/// The only differences from a reader's terminal are that ports 8081 and 9092 to 9095 are remapped, `/tmp/kraft-…` is inside the
 /// directory, and `cargo xtask dev` runs the binary built for the tests. A sandbox that is [as
 /// written](Place::as_written) uses the real cargo and the documented ports.
 pub(crate) struct Sandbox {
@@ -79,7 +79,11 @@ impl Sandbox {
 
     pub(crate) fn adapt(&self, text: &str) -> String {
         let local = self.dir.path().join("kraft-").display().to_string();
-        let mut text = text.replace("/tmp/kraft-", &local);
+        // The schema registry takes the last of the remapped ports.
+        let mut text = text
+            .replace(":8081", ":9095")
+            .replace(" 8081", " 9095")
+            .replace("/tmp/kraft-", &local);
         for (written, port) in (9092..=9095).zip(self.port..) {
             text = text.replace(&written.to_string(), &port.to_string());
         }
