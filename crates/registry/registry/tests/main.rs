@@ -1,1 +1,10 @@
-//! The integration tests of `klamm-registry`.
+//! Tests the registry's rules through its public API.
+
+mod access;
+mod compaction;
+mod foreign_records;
+mod harness;
+mod ids;
+mod recordings;
+mod reports;
+mod requests;

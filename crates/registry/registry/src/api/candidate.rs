@@ -1,0 +1,245 @@
+//! The schema in a request: its stored form, and the existing version that equals it.
+
+use std::cell::OnceCell;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use klamm_schema::{Guid, Schema, SchemaType, Strictness};
+
+use super::Call;
+use crate::access::Unrestricted;
+use crate::content::{Attachments, Content, Metadata, Reference};
+use crate::error::{ApiError, ApiResult, code};
+use crate::request::SchemaRequest;
+use crate::settings::{Config, Mode};
+use crate::source::{SchemaSource, check_reference_count, resolve_reference};
+use crate::state::{Entry, Version};
+
+pub(super) struct Candidate<'a> {
+    call: &'a Call<'a>,
+    pub(super) subject: &'a str,
+    pub(super) request: &'a SchemaRequest,
+    pub(super) config: Config,
+    pub(super) is_import: bool,
+    is_normalized: bool,
+    /// The submitted text with its resolved references.
+    submitted: Arc<Content>,
+    /// The metadata after inheritance and the config's defaults and overrides.
+    pub(super) metadata: Option<Metadata>,
+    /// The parsed schema and its stored text. A request that repeats a stored text needs neither.
+    parsed: OnceCell<ApiResult<(Schema, String)>>,
+}
+
+impl<'a> Candidate<'a> {
+    /// Resolves a request. Without a schema, it means the subject's latest one, so that a client can change only metadata.
+    pub(super) fn new(call: &'a Call<'a>, subject: &'a str, request: &'a SchemaRequest) -> ApiResult<Self> {
+        let config = call.state.effective_config(subject);
+        let is_import = call.state.effective_mode(subject) == Mode::Import;
+        let latest = call.state.latest(subject).map(|entry| &entry.version.content);
+        let text = request.schema.as_ref().filter(|text| !text.trim().is_empty());
+        let is_normalized = text.is_some() && (call.query.flag("normalize") || config.normalize == Some(true));
+        let submitted = match text {
+            Some(text) => {
+                let references = resolve_references(call, subject, &request.references, is_normalized)?;
+                let attachments = Attachments {
+                    references,
+                    ..Attachments::default()
+                };
+                Arc::new(Content::new(parse_type(request)?, text.clone(), attachments))
+            }
+            None => Arc::clone(latest.ok_or_else(|| ApiError::invalid_schema("the schema is empty"))?),
+        };
+        let metadata = if is_import {
+            request.metadata.clone()
+        } else {
+            let specific = request.metadata.as_ref().or_else(|| latest?.metadata());
+            Metadata::merge([
+                config.default_metadata.as_deref(),
+                specific,
+                config.override_metadata.as_deref(),
+            ])
+        };
+        Ok(Self {
+            call,
+            subject,
+            request,
+            config,
+            is_import,
+            is_normalized,
+            submitted,
+            metadata,
+            parsed: OnceCell::new(),
+        })
+    }
+
+    /// Returns the schema and the text to store. An import accepts every schema that another registry may have stored.
+    pub(super) fn parse(&self) -> ApiResult<&(Schema, String)> {
+        let strictness = if self.is_import {
+            Strictness::Lenient
+        } else {
+            Strictness::Strict
+        };
+        self.parsed
+            .get_or_init(|| self.parse_with(strictness))
+            .as_ref()
+            .map_err(Clone::clone)
+    }
+
+    /// Finds the latest eligible version with this schema. Fails if there is none and the schema is invalid.
+    pub(super) fn find_version(&self, is_eligible: &dyn Fn(&Version) -> bool) -> ApiResult<Option<Entry<'a>>> {
+        let state = self.call.state;
+        let versions = || state.versions(self.subject).rev().filter(|entry| is_eligible(entry));
+        let is_similar = |entry: &Entry<'_>| self.matches_attachments(&entry.content) && state.owns_id(entry);
+        let find_text = |text: &str| versions().find(|entry| *entry.content.text == *text && is_similar(entry));
+        let verbatim = find_text(&self.submitted.text);
+        if verbatim.is_some() && (!self.is_normalized || self.parse().is_err()) {
+            return Ok(verbatim);
+        }
+        let lenient;
+        let (_, text) = match self.parse() {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                lenient = self.parse_with(Strictness::Lenient).map_err(|_| error)?;
+                &lenient
+            }
+        };
+        if let Some(entry) = find_text(text) {
+            return Ok(Some(entry));
+        }
+        // Other registries, and older releases of Confluent's, store other layouts.
+        let hash = hash_text(text);
+        for entry in versions() {
+            let cached = entry.content.reprinted_hash.load(Ordering::Relaxed);
+            if (cached == 0 || cached == hash)
+                && is_similar(&entry)
+                && reprint(self.call, entry)?.as_ref() == Some(text)
+            {
+                return Ok(Some(entry));
+            }
+        }
+        self.parse().map(|_| None)
+    }
+
+    /// Builds the content of a new version. Like Confluent's free server, it drops the request's rules. It keeps those of
+    /// the previous version, because they may make clients encrypt fields.
+    pub(super) fn to_content(&self, version: i32) -> ApiResult<Content> {
+        let mut attachments = Attachments {
+            references: self.submitted.references().into(),
+            metadata: self.metadata.clone().map(Box::new),
+            rule_set: None,
+        };
+        if !self.is_import {
+            if self.request.version.is_some_and(|version| version != 0)
+                || (has_version(self.metadata.as_ref()) && !self.names_version())
+            {
+                let properties = &mut attachments.metadata.get_or_insert_default().properties;
+                properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
+            }
+            let latest = self.call.state.latest(self.subject);
+            attachments.rule_set = latest.and_then(|entry| entry.content.rule_set().cloned().map(Box::new));
+        }
+        Ok(Content::new(
+            self.submitted.schema_type,
+            self.parse()?.1.clone(),
+            attachments,
+        ))
+    }
+
+    /// Returns the request's content unchanged if it has its own GUID, which shows that a registry stored it in this form.
+    /// Reformatting would change the GUID, which records may contain.
+    pub(super) fn to_verbatim_content(&self) -> Option<Content> {
+        let guid = Guid::parse(self.request.guid.as_deref()?)?;
+        let attachments = Attachments {
+            references: self.request.references.as_slice().into(),
+            metadata: self.request.metadata.clone().map(Box::new),
+            rule_set: self.request.rule_set.clone().filter(|rule_set| rule_set.is_object()),
+        };
+        let content = Content::new(self.submitted.schema_type, self.submitted.text.to_string(), attachments);
+        (content.guid() == guid).then_some(content)
+    }
+
+    fn parse_with(&self, strictness: Strictness) -> ApiResult<(Schema, String)> {
+        let source = SchemaSource::collect(self.call.state, self.subject, &self.submitted, self.call.access)?;
+        let schema = source.parse_with(strictness)?;
+        let text = if self.is_normalized {
+            schema.normalized_text()
+        } else {
+            schema.stored_text()
+        }?;
+        Ok((schema, text))
+    }
+
+    /// Compares everything but the text. The registry sets `confluent:version`, so it only counts if the request has it.
+    fn matches_attachments(&self, stored: &Content) -> bool {
+        let without_version = |metadata: Option<&Metadata>| {
+            let mut metadata = metadata.cloned().unwrap_or_default();
+            metadata.properties.remove(VERSION_PROPERTY);
+            metadata
+        };
+        let matches = |wanted: Option<&Metadata>| {
+            stored.metadata() == wanted
+                || (!self.names_version() && without_version(stored.metadata()) == without_version(wanted))
+        };
+        stored.schema_type == self.submitted.schema_type
+            && stored.references() == self.submitted.references()
+            && (matches(self.metadata.as_ref()) || matches(self.request.metadata.as_ref()))
+    }
+
+    fn names_version(&self) -> bool {
+        has_version(self.request.metadata.as_ref())
+    }
+}
+
+fn has_version(metadata: Option<&Metadata>) -> bool {
+    metadata.is_some_and(|metadata| metadata.properties.contains_key(VERSION_PROPERTY))
+}
+
+fn parse_type(request: &SchemaRequest) -> ApiResult<SchemaType> {
+    let name = request.schema_type.as_deref().filter(|name| !name.is_empty());
+    let schema_type = name.map_or(Some(SchemaType::Avro), SchemaType::from_name);
+    schema_type.ok_or_else(|| ApiError::invalid_schema("the schemaType must be AVRO, JSON or PROTOBUF"))
+}
+
+fn resolve_references(
+    call: &Call<'_>,
+    subject: &str,
+    references: &[Reference],
+    is_normalized: bool,
+) -> ApiResult<Box<[Reference]>> {
+    check_reference_count(references.len())?;
+    let mut references = references.to_vec();
+    for reference in &mut references {
+        reference.version = resolve_reference(call.state, subject, reference, call.access)?.number;
+    }
+    if is_normalized {
+        references.sort_by(|a, b| (&a.subject, a.version, &a.name).cmp(&(&b.subject, b.version, &b.name)));
+        references.dedup();
+    }
+    Ok(references.into())
+}
+
+/// Prints a stored schema in Klamm's layout and caches the hash. Returns `None` if it cannot be parsed.
+fn reprint(call: &Call<'_>, entry: Entry<'_>) -> ApiResult<Option<String>> {
+    let source = SchemaSource::of(call.state, entry, &Unrestricted)?;
+    if !call.may_parse(&source) {
+        let message = format!(
+            "The versions of subject '{}' are still being indexed. Retry the request",
+            entry.subject
+        );
+        return Err(ApiError::new(code::TIMEOUT, message));
+    }
+    let text = source.parse().ok().and_then(|schema| schema.stored_text().ok());
+    entry
+        .content
+        .reprinted_hash
+        .store(hash_text(text.as_deref().unwrap_or_default()), Ordering::Relaxed);
+    Ok(text)
+}
+
+/// Returns a hash that is never 0.
+fn hash_text(text: &str) -> u32 {
+    foldhash::quality::FixedState::default().hash_one(text) as u32 | 1
+}
+
+const VERSION_PROPERTY: &str = "confluent:version";
