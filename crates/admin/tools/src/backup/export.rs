@@ -11,9 +11,11 @@ use klamm_client::{Admin, ClientError, ClusterView};
 use super::destination::Destination;
 use super::file::{Backup, VERSION};
 use super::inventory::{Topics, read_topics};
+use super::schemas::{self, RegistryLocator};
 use super::section::Section;
 use super::{
-    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets, quotas, topics,
+    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, SCHEMA_REGISTRY_URL, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets,
+    quotas, topics,
 };
 use crate::failure::{Failure, Outcome};
 use crate::java;
@@ -23,13 +25,14 @@ use crate::terminal::{Terminal, printable};
 pub(crate) const OPTIONS: &[Opt] = &[
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
+    SCHEMA_REGISTRY_URL,
     ONLY,
     UNVERIFIED,
     flag("dry-run", "Read the cluster and print the summary, but write no file."),
 ];
 
 const ABOUT: &str = "Usage: klamm export [FILE] --bootstrap-server HOST:PORT\n\
-                     Writes the topics, configs, ACLs, quotas and group offsets of a cluster to FILE or standard output.";
+                     Writes the topics, schemas, configs, ACLs, quotas and group offsets of a cluster to FILE or standard output.";
 
 pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome {
     let options = Options::parse(OPTIONS, args)?;
@@ -37,14 +40,14 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let sections = Section::selected(&options)?;
     let file = super::file_operand(&options)?.filter(|path| *path != STANDARD_STREAM);
     let destination = Destination::resolve(&terminal.io, file)?;
-    let admin = super::connect(&options, terminal)?;
+    let (admin, registry) = super::connect(&options, terminal)?;
     let spinner = if terminal.is_interactive {
         ProgressBar::new_spinner()
     } else {
         ProgressBar::hidden()
     };
     spinner.enable_steady_tick(SPINNER_INTERVAL);
-    let backup = read_cluster(&admin, options.has("unverified"), &sections, &spinner).await;
+    let backup = read(admin.as_ref(), &registry, &options, &sections, &spinner).await;
     spinner.finish_and_clear();
     let backup = backup?;
     let is_dry_run = options.has("dry-run");
@@ -55,6 +58,30 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     super::import::print_not_exported(&backup, terminal)?;
     let verb = if is_dry_run { "Would export" } else { "Exported" };
     Ok(terminal.error_line(format!("{verb} {}.", summarize(&backup)))?)
+}
+
+async fn read(
+    admin: Option<&Admin>,
+    registry: &RegistryLocator,
+    options: &Options,
+    sections: &BTreeSet<Section>,
+    spinner: &ProgressBar,
+) -> Result<Backup, Failure> {
+    let mut backup = match admin {
+        Some(admin) => read_cluster(admin, options.has("unverified"), sections, spinner).await?,
+        None => Backup {
+            version: VERSION,
+            ..Backup::default()
+        },
+    };
+    // The schemas are read last, so that they cover every record from before `exported_at`.
+    if sections.contains(&Section::Schemas) {
+        spinner.set_message("Reading the schemas");
+        let result = Box::pin(schemas::export(registry, admin, options.has("only"), &mut backup)).await;
+        result.map_err(|failure| section_failure(Section::Schemas, &failure.to_string()))?;
+    }
+    backup.not_exported.sort();
+    Ok(backup)
 }
 
 async fn read_cluster(
@@ -86,14 +113,7 @@ async fn read_cluster(
         spinner.set_message(format!("Reading the {}", section.name()));
         read_section(admin, section, &existing, &mut backup)
             .await
-            .map_err(|error| {
-                let name = section.name();
-                let reason = java::error_message(&error);
-                Failure::message(printable(&format!(
-                    "Cannot export the {name}: {}. No backup was written. To export the other sections, use --only.",
-                    reason.trim_end_matches('.')
-                )))
-            })?;
+            .map_err(|error| section_failure(section, &java::error_message(&error)))?;
     }
     let names = backup.topic_names();
     existing.retain(|name, topic| names.contains(name.as_str()) && !topic.id.is_zero());
@@ -105,7 +125,6 @@ async fn read_cluster(
     let now = jiff::Timestamp::from_second(admin.client.io().clock.wall().0 / 1000);
     backup.exported_at = now.unwrap_or_default().to_string();
     backup.configs.sort_by_key(|entry| entry.kind as u8);
-    backup.not_exported.sort();
     Ok(backup)
 }
 
@@ -119,17 +138,30 @@ async fn read_section(
         Section::Configs => configs::export_cluster_wide(admin, backup).await,
         Section::BrokerConfigs => configs::export_per_broker(admin, backup).await,
         Section::Topics => topics::export(admin, existing, backup).await,
+        Section::Schemas => Ok(()),
         Section::Quotas => quotas::export(admin, backup).await,
         Section::Offsets => offsets::export(admin, existing, backup).await,
         Section::Acls => acls::export(admin, backup).await,
     }
 }
 
+fn section_failure(section: Section, reason: &str) -> Failure {
+    Failure::message(printable(&format!(
+        "Cannot export the {}: {}. No backup was written. To export the other sections, use --only.",
+        section.name(),
+        reason.trim_end_matches('.')
+    )))
+}
+
 fn summarize(backup: &Backup) -> String {
     let partitions: i64 = backup.topics.iter().map(|topic| i64::from(topic.partitions)).sum();
     let groups: BTreeSet<&str> = backup.offsets.iter().map(|entry| entry.group.as_str()).collect();
+    let schemas = match backup.schemas.versions.len() {
+        0 => String::new(),
+        count => format!(", schema versions: {count}"),
+    };
     format!(
-        "topics: {} (partitions: {partitions}), config entries: {}, ACLs: {}, quotas: {}, groups with offsets: {}",
+        "topics: {} (partitions: {partitions}), config entries: {}, ACLs: {}, quotas: {}, groups with offsets: {}{schemas}",
         backup.topics.len(),
         backup.configs.len(),
         backup.acls.len(),

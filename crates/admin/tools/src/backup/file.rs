@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::fingerprints::Fingerprint;
+use super::schemas::Snapshot;
 use super::{acls, inventory};
 use crate::text_file;
 
@@ -42,6 +43,8 @@ pub(super) struct Backup {
     pub(super) topic_ids: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) fingerprints: Vec<Fingerprint>,
+    #[serde(default)]
+    pub(super) schemas: Snapshot,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -149,6 +152,7 @@ impl Backup {
         backup.validate_topics()?;
         backup.validate_settings()?;
         backup.validate_offsets()?;
+        backup.schemas.validate()?;
         Ok(backup)
     }
 
@@ -172,6 +176,9 @@ impl Backup {
         if !self.topic_ids.is_empty() {
             let ids = serde_json::to_string_pretty(&self.topic_ids)?.replace('\n', "\n  ");
             json.extend(format!(",\n  \"topic_ids\": {ids}").bytes());
+        }
+        if !self.schemas.is_empty() {
+            json.extend(format!(",\n  \"schemas\": {}", self.schemas.to_json()?).bytes());
         }
         json.extend(b"\n}\n");
         Ok(json)
@@ -310,7 +317,7 @@ fn write_list<T: Serialize>(json: &mut Vec<u8>, name: &str, entries: &[T]) -> Re
     Ok(())
 }
 
-fn reject_duplicates<T: Ord + Display>(noun: &str, names: impl Iterator<Item = T>) -> Result<(), String> {
+pub(super) fn reject_duplicates<T: Ord + Display>(noun: &str, names: impl Iterator<Item = T>) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     for name in names {
         if let Some(duplicate) = seen.replace(name) {
@@ -331,7 +338,7 @@ fn config_values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<
 }
 
 /// Reads an object and rejects a repeated key, of which a plain map would keep only the last value.
-fn unique_keys<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
+pub(super) fn unique_keys<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,
     K: Deserialize<'de> + Ord + Display,

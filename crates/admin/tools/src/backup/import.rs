@@ -13,10 +13,11 @@ use klamm_io::{Io, OpenMode};
 use super::file::{Backup, ConfigEntry, ConfigKind};
 use super::inventory::Inventory;
 use super::journal::Journal;
+use super::schemas::{RegistryLocator, SchemaImport};
 use super::section::Section;
 use super::{
-    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets, old_configs, quotas,
-    topics,
+    BOOTSTRAP_SERVER, COMMAND_CONFIG, ONLY, SCHEMA_REGISTRY_URL, STANDARD_STREAM, UNVERIFIED, acls, configs, offsets,
+    old_configs, quotas, topics,
 };
 use crate::failure::{Failure, Outcome, bail, failure};
 use crate::java;
@@ -26,6 +27,7 @@ use crate::terminal::{Terminal, printable};
 pub(crate) const OPTIONS: &[Opt] = &[
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
+    SCHEMA_REGISTRY_URL,
     ONLY,
     UNVERIFIED,
     text(
@@ -36,7 +38,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     flag("dry-run", "Print and validate the changes without applying them."),
     flag(
         "overwrite",
-        "Also change configs, quotas and offsets that have another value in the cluster, and the configs and partition counts of existing topics.",
+        "Also change configs, quotas, offsets, registry modes and soft deletions that have another value in the cluster, and the configs and partition counts of existing topics.",
     ),
     flag(
         "exact-offsets",
@@ -58,7 +60,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
 ];
 
 const ABOUT: &str = "Usage: klamm import FILE --bootstrap-server HOST:PORT\n\
-                     Adds the topics, configs, ACLs, quotas and group offsets of a file from klamm export to a cluster.";
+                     Adds the topics, schemas, configs, ACLs, quotas and group offsets of a file from klamm export to a cluster.";
 
 /// The cluster and the options of an import.
 pub(super) struct Importer {
@@ -87,7 +89,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     options.handle_help_and_version(ABOUT, terminal)?;
     let file = super::file_operand(&options)?;
     let file = file.ok_or_else(|| Failure::usage("Give the file to import, or - for standard input"))?;
-    let admin = super::connect(&options, terminal)?;
+    let (admin, registry) = super::connect(&options, terminal)?;
     let is_dry_run = options.has("dry-run");
     let import = ImportOptions {
         is_dry_run,
@@ -108,29 +110,45 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     let mut backup =
         backup.map_err(|reason| Failure::message(printable(&format!("Cannot import {file}: {reason}"))))?;
     drop(bytes);
-    // An import of only quotas and ACLs needs no permission on the file's topics.
-    if import.sections.is_subset(&[Section::Quotas, Section::Acls].into()) {
+    // An import of only schemas, quotas and ACLs needs no permission on the file's topics.
+    if import
+        .sections
+        .is_subset(&[Section::Schemas, Section::Quotas, Section::Acls].into())
+    {
         backup.topics.clear();
         backup.offsets.clear();
     }
 
     let mut signals = terminal.listen_for_signals()?;
     let mut journal = Journal::new(terminal, is_dry_run, import.count_entries(&backup));
+    let mut has_started = false;
     let result = signals
-        .run_until_signal(Box::pin(apply(admin, import, &mut backup, &mut journal)))
+        .run_until_signal(Box::pin(apply(
+            admin,
+            &registry,
+            import,
+            &mut backup,
+            &mut journal,
+            &mut has_started,
+        )))
         .await;
     let has_failures = journal.finish()?;
     print_not_exported(&backup, terminal)?;
     if result.is_ok() && !has_failures {
         return Ok(());
     }
+    report_failure(result, is_dry_run || !has_started, terminal)
+}
+
+/// Prints why the import stopped or, if `result` is `Ok`, that some entries failed.
+fn report_failure(result: Outcome, is_unchanged: bool, terminal: &mut Terminal<'_>) -> Outcome {
     let cause = match &result {
         Ok(()) => "Some entries failed".to_owned(),
         Err(Failure::Client(error)) => format!("The import stopped: {}", java::error_message(error)),
         Err(Failure::Exit(_)) => "The import was interrupted".to_owned(),
         Err(failure) => format!("The import stopped: {failure}"),
     };
-    let state = match (is_dry_run, result.is_ok()) {
+    let state = match (is_unchanged, result.is_ok()) {
         (true, _) => "Nothing was changed.",
         (false, true) => "The other changes above were applied. Fix the cause and run the same command again.",
         (false, false) => {
@@ -144,7 +162,25 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
     })
 }
 
-async fn apply(admin: Admin, options: ImportOptions, backup: &mut Backup, journal: &mut Journal<'_, '_>) -> Outcome {
+/// Imports the selected sections. Sets `has_started` once the checks that precede all changes have passed.
+async fn apply(
+    admin: Option<Admin>,
+    registry: &RegistryLocator,
+    options: ImportOptions,
+    backup: &mut Backup,
+    journal: &mut Journal<'_, '_>,
+    has_started: &mut bool,
+) -> Outcome {
+    // A conflicting schema ID must stop the import before any section changes the cluster.
+    let snapshot = std::mem::take(&mut backup.schemas);
+    let mut schemas = None;
+    if options.sections.contains(&Section::Schemas) && !snapshot.is_empty() {
+        schemas = Some(Box::pin(SchemaImport::prepare(registry, admin.as_ref(), &snapshot, &options)).await?);
+    }
+    *has_started = true;
+    let Some(admin) = admin else {
+        return import_schemas(schemas, journal).await;
+    };
     let view = super::find_view(&admin, options.is_unverified).await?;
     let admin = view.as_ref().map_or(admin, ClusterView::admin);
     old_configs::upgrade(&admin, &options.sections, backup, journal).await?;
@@ -170,6 +206,7 @@ async fn apply(admin: Admin, options: ImportOptions, backup: &mut Backup, journa
             }
             Section::Configs | Section::BrokerConfigs => configs::import(importer, section, &entries, journal).await?,
             Section::Topics => planned = topics::import(importer, backup, journal).await?,
+            Section::Schemas => import_schemas(schemas.take(), journal).await?,
             Section::Quotas => quotas::import(importer, &backup.quotas, journal).await?,
             Section::Offsets => offsets::import(importer, backup, &planned, journal).await?,
             // ACLs are last, because they may deny this client the other changes.
@@ -179,12 +216,20 @@ async fn apply(admin: Admin, options: ImportOptions, backup: &mut Backup, journa
     Ok(())
 }
 
+async fn import_schemas(schemas: Option<SchemaImport<'_>>, journal: &mut Journal<'_, '_>) -> Outcome {
+    match schemas {
+        Some(schemas) => Box::pin(schemas.apply(journal)).await,
+        None => Ok(()),
+    }
+}
+
 impl ImportOptions {
     /// Returns the number of journal entries that a complete import produces, not counting changes to existing topics.
     fn count_entries(&self, backup: &Backup) -> usize {
         let count = |&section: &Section| match section {
             Section::Configs | Section::BrokerConfigs => config_entries(backup, section).len(),
             Section::Topics => backup.topics.len(),
+            Section::Schemas => backup.schemas.count_entries(),
             Section::Quotas => backup.quotas.len(),
             Section::Offsets => offsets::by_group(&backup.offsets).len(),
             Section::Acls => backup.acls.len(),

@@ -1,7 +1,7 @@
 //! `klamm export` and `klamm import`: an online backup of everything but records, as one JSON file.
 //!
-//! Kafka has no such tools. They use only Kafka's APIs, so either cluster may run Apache Kafka. Each of the modules
-//! `topics`, `configs`, `acls`, `quotas` and `offsets` exports and imports one part of the [`file`].
+//! Kafka has no such tools. Either cluster may run Apache Kafka and another schema registry. Each of the modules
+//! `topics`, `schemas`, `configs`, `acls`, `quotas` and `offsets` exports and imports one part of the [`file`].
 //!
 //! An import compares the file with the cluster and sends only the differences, so it can be repeated. It never deletes
 //! anything, and changes an existing value or a topic that is in use only with `--overwrite`.
@@ -21,11 +21,14 @@ mod offset_translation;
 mod offsets;
 mod old_configs;
 mod quotas;
+mod schemas;
 mod section;
 mod topics;
 
 use klamm_client::{Admin, ClusterView, EndpointKind, UnknownView};
 
+use self::schemas::RegistryLocator;
+use self::section::Section;
 use crate::failure::Failure;
 use crate::options::{Opt, Options, flag, text};
 use crate::terminal::{Terminal, printable};
@@ -38,21 +41,32 @@ const BOOTSTRAP_SERVER: Opt = text(
     "REQUIRED: The brokers to connect to.",
 );
 const COMMAND_CONFIG: Opt = common_options::COMMAND_CONFIG;
+const SCHEMA_REGISTRY_URL: Opt = text(
+    "schema-registry-url",
+    "URL",
+    "The schema registry. With --only schemas, it replaces --bootstrap-server. (default: the one that the brokers serve)",
+);
 const ONLY: Opt = text(
     "only",
     "section,...",
-    "Select some of topics, configs, broker-configs, acls, quotas and offsets. (default: all)",
+    "Select some of topics, schemas, configs, broker-configs, acls, quotas and offsets. (default: all)",
 );
 const UNVERIFIED: Opt = flag(
     "unverified",
     "Do not require proof that the broker's metadata is current and that ACLs hide no topic.",
 );
 
-fn connect(options: &Options, terminal: &Terminal<'_>) -> Result<Admin, Failure> {
-    options.require(&["bootstrap-server"])?;
+/// Creates the clients. There is no admin client if the command only concerns the registry at a given URL.
+fn connect(options: &Options, terminal: &Terminal<'_>) -> Result<(Option<Admin>, RegistryLocator), Failure> {
+    let url = options.value("schema-registry-url")?;
+    let needs_cluster = url.is_none() || Section::selected(options)? != [Section::Schemas].into();
+    if needs_cluster {
+        options.require(&["bootstrap-server"])?;
+    }
     let properties = properties::from_option(options, "command-config", terminal)?;
     let servers = options.value("bootstrap-server")?.unwrap_or_default();
-    admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties)
+    let admin = needs_cluster.then(|| admin::connect(&terminal.io, servers, EndpointKind::Brokers, &properties));
+    Ok((admin.transpose()?, RegistryLocator::new(&terminal.io, properties, url)))
 }
 
 /// Finds a broker with current metadata. Returns `None` if the user has accepted unverified metadata.

@@ -14,16 +14,19 @@ pub(super) enum Section {
     BrokerConfigs,
     /// The topics with their configs.
     Topics,
+    /// The contents of the schema registry. They follow the topics, because the registry would create its own topic.
+    Schemas,
     Quotas,
     Offsets,
     Acls,
 }
 
 impl Section {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Configs,
         Self::BrokerConfigs,
         Self::Topics,
+        Self::Schemas,
         Self::Quotas,
         Self::Offsets,
         Self::Acls,
@@ -34,6 +37,7 @@ impl Section {
             Self::Configs => "configs",
             Self::BrokerConfigs => "broker-configs",
             Self::Topics => "topics",
+            Self::Schemas => "schemas",
             Self::Quotas => "quotas",
             Self::Offsets => "offsets",
             Self::Acls => "acls",

@@ -1,0 +1,227 @@
+//! Applies the schemas of a file to a registry.
+//!
+//! The order makes an interrupted import repeatable: IDs, versions, configs and then modes, because an alias redirects
+//! registrations and a read-only mode rejects all other changes. For the same reason, the first failure stops the import.
+
+use std::collections::BTreeMap;
+
+use klamm_client::Admin;
+use klamm_registry::{Mode, ReservedId, SchemaValue};
+use klamm_registry_client::{ErrorKind, Method, RegistryError, encode_subject};
+use serde_json::{Value, json};
+
+use super::locator::RegistryLocator;
+use super::plan::{Plan, VersionChange, describe_scope};
+use super::reader::{Registry, settings_path};
+use super::snapshot::{Snapshot, describe, id_of, reservation_of};
+use crate::backup::import::ImportOptions;
+use crate::backup::journal::{HAS_OTHER_VALUE, Journal};
+use crate::backup::section::Section::Schemas;
+use crate::failure::{Failure, Outcome, bail, failure};
+
+/// An import that has no conflicts with the target registry.
+pub(in crate::backup) struct SchemaImport<'a> {
+    registry: Registry,
+    plan: Plan<'a>,
+    is_dry_run: bool,
+}
+
+impl<'a> SchemaImport<'a> {
+    /// Compares the file with the registry, without changing it.
+    pub(in crate::backup) async fn prepare(
+        locator: &RegistryLocator,
+        admin: Option<&Admin>,
+        file: &'a Snapshot,
+        options: &ImportOptions,
+    ) -> Result<Self, Failure> {
+        let prepared: Result<Self, Failure> = async {
+            let registry = locator.connect(locator.discover(admin).await?).await?;
+            let mut plan =
+                Plan::new(file, &registry.read(file).await?, options.overwrites).map_err(Failure::Message)?;
+            if !registry.is_klamm {
+                // Other registries may reject a reference to a deleted version, so the deletions come last, referrers first.
+                let deletions: Vec<_> = plan
+                    .versions
+                    .extract_if(.., |(change, _)| *change == VersionChange::SoftDelete)
+                    .collect();
+                plan.versions.extend(deletions.into_iter().rev());
+            }
+            Ok(Self {
+                registry,
+                plan,
+                is_dry_run: options.is_dry_run,
+            })
+        }
+        .await;
+        prepared.map_err(|failure| {
+            failure!(
+                "{}. To leave out the schemas, use --only",
+                failure.to_string().trim_end_matches('.')
+            )
+        })
+    }
+
+    pub(in crate::backup) async fn apply(&self, journal: &mut Journal<'_, '_>) -> Outcome {
+        (0..self.plan.unchanged).for_each(|_| journal.unchanged(Schemas));
+        for entry in &self.plan.skipped {
+            journal.skipped(Schemas, entry, HAS_OTHER_VALUE)?;
+        }
+        self.reserve_ids(journal).await?;
+        let mut remaining = self.plan.versions.len();
+        let imported = self.import_versions(&mut remaining, journal).await;
+        let restored = self.leave_import_mode(remaining).await;
+        imported.and(restored)?;
+        for (scope, config) in &self.plan.configs {
+            let update = config.to_update();
+            let change = format!("set the config of {} to {update}", describe_scope(scope));
+            let stored = self
+                .send(Method::PUT, &settings_path("config", scope), Some(&update))
+                .await
+                .map_err(cannot(&change))?;
+            journal.record(Schemas, &change, Ok(()))?;
+            for (name, value) in update.as_object().into_iter().flatten() {
+                if !value.is_null() && stored.get(name).is_none() {
+                    journal.skipped(Schemas, &format!("{name} of {}", describe_scope(scope)), UNSUPPORTED)?;
+                }
+            }
+        }
+        for (scope, mode) in &self.plan.modes {
+            self.set_mode(scope, Some(*mode)).await?;
+            journal.record(
+                Schemas,
+                &format!("set the mode of {} to {}", describe_scope(scope), json!(mode)),
+                Ok(()),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Reserves the deleted IDs, and the highest one of each context, so that no concurrent registration takes an ID of the file.
+    async fn reserve_ids(&self, journal: &mut Journal<'_, '_>) -> Outcome {
+        let deleted = &self.plan.reserved_ids;
+        let change = format!("reserve the IDs of permanently deleted schemas ({})", deleted.len());
+        if !self.registry.is_klamm {
+            if !deleted.is_empty() {
+                journal.skipped(Schemas, &change, UNSUPPORTED)?;
+            }
+            return Ok(());
+        }
+        let mut highest: BTreeMap<&str, &SchemaValue> = BTreeMap::new();
+        for (_, value) in &self.plan.versions {
+            let entry = highest.entry(id_of(value).0).or_insert(value);
+            if value.id > entry.id {
+                *entry = value;
+            }
+        }
+        let ids: Vec<ReservedId> = highest
+            .into_values()
+            .map(reservation_of)
+            .chain(deleted.iter().rev().cloned())
+            .collect();
+        for ids in ids.chunks(IDS_PER_REQUEST_MAX) {
+            self.send(Method::POST, "/klamm/ids", Some(&json!({"reserve": ids})))
+                .await
+                .map_err(cannot("reserve schema IDs"))?;
+        }
+        if !deleted.is_empty() {
+            journal.record(Schemas, &change, Ok(()))?;
+        }
+        Ok(())
+    }
+
+    /// Applies the changes to versions. `remaining` is the number of those that were not completed.
+    async fn import_versions(&self, remaining: &mut usize, journal: &mut Journal<'_, '_>) -> Outcome {
+        for subject in self.plan.subjects.keys() {
+            self.set_mode(subject, Some(Mode::Import)).await?;
+        }
+        for (change, value) in &self.plan.versions {
+            let description = self.change_version(*change, value).await?;
+            *remaining -= 1;
+            journal.record(Schemas, &description, Ok(()))?;
+        }
+        Ok(())
+    }
+
+    /// Applies one change, and returns its description.
+    async fn change_version(&self, change: VersionChange, value: &SchemaValue) -> Result<String, Failure> {
+        let path = format!("/subjects/{}/versions", encode_subject(&value.subject));
+        if change == VersionChange::SoftDelete {
+            let change = format!("soft-delete {}", describe(value));
+            self.send(Method::DELETE, &format!("{path}/{}", value.version), None)
+                .await
+                .map_err(cannot(&change))?;
+            return Ok(change);
+        }
+        let mut body = json!(value);
+        if let Some(fields) = body.as_object_mut() {
+            fields.retain(|name, _| name != "subject" && name != "deleted");
+            // With the GUID, Klamm stores the text without reformatting it.
+            fields.extend(
+                self.registry
+                    .is_klamm
+                    .then(|| ("guid".to_owned(), json!(reservation_of(value).guid))),
+            );
+        }
+        let change = format!("register {} with ID {}", describe(value), value.id);
+        let response = self
+            .send(Method::POST, &path, Some(&body))
+            .await
+            .map_err(cannot(&change))?;
+        if response["id"] != value.id
+            || response["version"]
+                .as_i64()
+                .is_some_and(|version| version != i64::from(value.version))
+        {
+            bail!("cannot {change}: the registry assigned another ID or version");
+        }
+        Ok(change)
+    }
+
+    /// Restores the subjects' modes. A subject with a pending soft delete stays in IMPORT mode, which makes the next
+    /// import complete the delete.
+    async fn leave_import_mode(&self, remaining: usize) -> Outcome {
+        let mut subjects = self.plan.subjects.clone();
+        for (change, value) in self.plan.versions.iter().rev().take(remaining) {
+            if *change == VersionChange::SoftDelete {
+                subjects.remove(value.subject.as_str());
+            }
+        }
+        for (subject, mode) in subjects {
+            self.set_mode(subject, mode).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_mode(&self, scope: &str, mode: Option<Mode>) -> Outcome {
+        let path = settings_path("mode", scope);
+        let result = match mode {
+            // Without `force`, entering IMPORT mode would purge the soft-deleted versions.
+            Some(mode) => {
+                self.send(Method::PUT, &format!("{path}?force=true"), Some(&json!({"mode": mode})))
+                    .await
+            }
+            None => self.send(Method::DELETE, &path, None).await,
+        };
+        match result {
+            Err(error) if mode.is_none() && error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result
+                .map(drop)
+                .map_err(cannot(&format!("change the mode of {}", describe_scope(scope)))),
+        }
+    }
+
+    /// Sends a change. A dry run returns the request's body, which a successful response repeats.
+    async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, RegistryError> {
+        if self.is_dry_run {
+            return Ok(body.cloned().unwrap_or_default());
+        }
+        self.registry.client.request(method, path, body).await
+    }
+}
+
+fn cannot(change: &str) -> impl FnOnce(RegistryError) -> Failure {
+    move |error| failure!("cannot {change}: {error}")
+}
+
+const UNSUPPORTED: &str = "the registry does not support it";
+const IDS_PER_REQUEST_MAX: usize = 500;

@@ -1,0 +1,52 @@
+//! Exports and imports the contents of a schema registry through its REST API.
+
+mod import;
+mod locator;
+mod plan;
+mod reader;
+mod snapshot;
+
+use klamm_client::Admin;
+
+pub(super) use self::import::SchemaImport;
+use self::locator::Discovery;
+pub(super) use self::locator::RegistryLocator;
+pub(super) use self::snapshot::Snapshot;
+use super::file::Backup;
+use crate::failure::{Outcome, bail};
+
+/// Adds the schemas to `backup`. Unless they are required, those of a registry with an unknown URL only count as omitted.
+pub(super) async fn export(
+    locator: &RegistryLocator,
+    admin: Option<&Admin>,
+    is_required: bool,
+    backup: &mut Backup,
+) -> Outcome {
+    let discovery = locator.discover(admin).await?;
+    if let Discovery::Brokers(brokers) = &discovery {
+        if !brokers.may_have_schemas().await? {
+            return Ok(());
+        }
+        if !brokers.serve_registry() && !is_required {
+            backup.not_exported.push(UNKNOWN_REGISTRY.to_owned());
+            return Ok(());
+        }
+    }
+    let registry = locator.connect(discovery).await?;
+    backup.schemas = registry.read(&Snapshot::default()).await?;
+    if let Err(reason) = backup
+        .schemas
+        .validate()
+        .and_then(|()| backup.schemas.in_import_order(&Snapshot::default()).map(drop))
+    {
+        bail!("the registry's contents are inconsistent or partly hidden: {reason}");
+    }
+    backup
+        .not_exported
+        .extend((!registry.is_klamm).then(|| UNLISTED_CONTENT.to_owned()));
+    Ok(())
+}
+
+const UNKNOWN_REGISTRY: &str = "the schemas, because no broker serves a schema registry; add --schema-registry-url";
+const UNLISTED_CONTENT: &str = "anything that the schema registry does not list: subjects hidden from this user, permanently \
+                                deleted IDs, and the settings of subjects without versions, such as aliases";
