@@ -29,7 +29,9 @@ const BANS: &[Ban] = &[
     ban_outside_tests(
         "std::net",
         "klamm_io::Net",
-        &["io", "xtask", "bench", "compat", "server", "client", "config", "sim"],
+        &[
+            "io", "xtask", "bench", "compat", "server", "client", "config", "launcher", "sim",
+        ],
     ),
     ban_outside_tests("Instant::now", "klamm_io::Clock::monotonic", MACHINE_ACCESS),
     ban_outside_tests("SystemTime::now", "klamm_io::Clock::wall", MACHINE_ACCESS),

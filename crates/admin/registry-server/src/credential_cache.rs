@@ -3,8 +3,8 @@
 //! A key is a salted hash of the credentials and the client's address, so the cache holds no secrets, and a client at another
 //! address cannot use it to guess passwords faster than the rate limit allows.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use klamm_io::Io;
