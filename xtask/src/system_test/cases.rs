@@ -40,10 +40,13 @@ pub(super) enum Group {
 impl Group {
     /// Returns the group that continuous integration runs for a history of this many commits.
     pub(super) fn in_turn(commits: usize) -> Self {
-        const TURNS: [Group; 5] = [Security, Applications, Storage, Suite, Builds];
         TURNS[commits % TURNS.len()]
     }
 }
+
+const TURNS: [Group; 5] = [Security, Applications, Storage, Suite, Builds];
+/// The number of its turns in which a group runs all its cases.
+const GROUP_PARTS: usize = 3;
 
 /// A filter, the Apache Kafka version to use, and the group.
 type Case = (&'static str, &'static str, Group);
@@ -153,7 +156,11 @@ impl Against {
 const SLOTS: [&str; 2] = ["1", "2"];
 
 /// The cases of some groups.
-pub(super) struct Selection<'a>(pub(super) &'a [Group]);
+pub(super) struct Selection<'a> {
+    pub(super) groups: &'a [Group],
+    /// The length of the history, if only the cases that are in turn are selected.
+    pub(super) commits: Option<usize>,
+}
 
 impl Selection<'_> {
     /// Installs the tools that the cases need. This is done in advance, because concurrently running cases must not install
@@ -183,20 +190,20 @@ impl Selection<'_> {
                 command::execute(short(version).arg(filter))
             });
         }
-        for (filter, _, group) in CONCURRENT.iter().chain(SERIAL) {
-            if !self.0.contains(group) {
+        for case @ (filter, ..) in CONCURRENT.iter().chain(SERIAL) {
+            if !self.contains(case) {
                 steps.skip(&format!("compat: {filter}"));
             }
         }
     }
 
-    /// Runs or skips each case of the harness that no table lists. With `commits`, runs the cases that are in turn.
-    pub(super) fn run_remaining(&self, steps: &mut Steps, commits: Option<usize>) -> Result<()> {
+    /// Runs or skips each case of the harness that no table lists.
+    pub(super) fn run_remaining(&self, steps: &mut Steps) -> Result<()> {
         let catalog = command::capture(compat::harness().arg("--list"))?;
         for (name, turn) in remaining_turns(&catalog) {
             let step = format!("compat: {name}");
-            let is_in_turn = turn == commits.map(|count| count % REMAINING_TURNS);
-            if turn.is_none() || !(is_in_turn || self.0.contains(&Group::Remaining)) {
+            let is_in_turn = turn == self.commits.map(|count| count % REMAINING_TURNS);
+            if turn.is_none() || !(is_in_turn || self.groups.contains(&Group::Remaining)) {
                 steps.skip(&step);
                 continue;
             }
@@ -214,11 +221,17 @@ impl Selection<'_> {
     }
 
     fn select(&self, cases: &[Case]) -> Vec<Case> {
-        cases
-            .iter()
-            .copied()
-            .filter(|(.., group)| self.0.contains(group))
-            .collect()
+        cases.iter().copied().filter(|case| self.contains(case)).collect()
+    }
+
+    fn contains(&self, case @ (.., group): &Case) -> bool {
+        let is_in_turn = |commits: usize| {
+            let members = CONCURRENT.iter().chain(SERIAL).filter(|(.., other)| other == group);
+            let parts = members.clone().count().min(GROUP_PARTS);
+            let mut part = members.skip(commits / TURNS.len() % parts).step_by(parts);
+            part.any(|member| member == case)
+        };
+        self.groups.contains(group) && (*group == Safety || self.commits.is_none_or(is_in_turn))
     }
 }
 
@@ -296,6 +309,27 @@ fn short(version: &str) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_rotation_runs_every_case_and_always_the_safety_cases() {
+        let length = TURNS.len() * GROUP_PARTS;
+        for case in CONCURRENT.iter().chain(SERIAL) {
+            let runs = (0..length).filter(|commits| {
+                let groups = &[Safety, Group::in_turn(*commits)];
+                Selection {
+                    groups,
+                    commits: Some(*commits),
+                }
+                .contains(case)
+            });
+            let expected = match case.2 {
+                Safety => length,
+                Suite => GROUP_PARTS,
+                _ => 1,
+            };
+            assert_eq!(runs.count(), expected, "{case:?}");
+        }
+    }
 
     #[test]
     fn a_case_that_no_table_lists_gets_a_turn() {

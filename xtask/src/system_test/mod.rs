@@ -22,7 +22,7 @@ pub(crate) struct Options {
     /// Run only these groups of cases [default: all]
     #[arg(long, value_delimiter = ',', value_name = "GROUPS")]
     only: Vec<Group>,
-    /// Run the group `safety`, one other group and a few cases of `remaining`, which change with each commit
+    /// Run the group `safety`, a third of another group and a few cases of `remaining`, which change with each commit
     #[arg(long, conflicts_with = "only")]
     rotate: bool,
     /// Also run 200 seeds of the cluster simulator, at the lowest priority
@@ -49,14 +49,14 @@ fn count_commits() -> Result<usize> {
 
 /// Runs the short form of the cases in `groups`, against Klamm only.
 fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, simulates: bool) -> Result<()> {
-    let selection = Selection(groups);
+    let selection = Selection { groups, commits };
     steps.require("build the node", optimized::build)?;
     let simulator = simulates.then(|| test::start_simulator(test::FIXED_SEED)).transpose()?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || selection.install())?;
     run_common_checks(steps, &optimized::path(optimized::NODE));
     selection.run(steps);
-    selection.run_remaining(steps, commits)?;
+    selection.run_remaining(steps)?;
     if groups.contains(&Group::Builds) {
         check_other_builds(steps);
     } else {
@@ -73,7 +73,8 @@ pub(crate) fn run_for_release(steps: &mut Steps) -> Result<()> {
     steps.require("build the node", compat::build_node)?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || {
-        Selection(Group::value_variants()).install()
+        let groups = Group::value_variants();
+        Selection { groups, commits: None }.install()
     })?;
     run_common_checks(steps, &target().join("release/klamm"));
     check_other_builds(steps);
