@@ -9,7 +9,7 @@ use klamm_io::time;
 use klamm_protocol::Request;
 use klamm_records::{BatchBuilder, BatchSpec, RecordHeader};
 use klamm_types::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Sequence};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::api::{Api, schema};
 use super::foreign::{ForeignRegistry, NOOP, schema_record};
@@ -22,14 +22,56 @@ use crate::swarm::Swarm;
 use crate::world::World;
 
 #[test]
+fn a_deleted_topic_is_restored_from_memory() {
+    for nodes in [1, 3] {
+        run(nodes, async |fixture| {
+            for (id, subject) in [(2, "second"), (3, "third")] {
+                fixture.administer(requests::delete_topic(TOPIC, 1000)).await;
+                time::sleep(Duration::from_secs(10)).await;
+                assert_eq!(fixture.register(subject).await.1["id"], id);
+            }
+            fixture.restart().await;
+            time::sleep(Duration::from_secs(10)).await;
+            assert_eq!(fixture.get("/subjects").await.1, json!(["first", "second", "third"]));
+        });
+    }
+}
+
+#[test]
 fn a_recreated_topic_is_not_an_empty_registry() {
     run(1, async |fixture| {
+        fixture.foreign.join().await;
         fixture.administer(requests::delete_topic(TOPIC, 1000)).await;
         fixture.check_loss("was deleted").await;
         let mut topic = requests::new_topic(TOPIC, 1, 1);
         topic.configs.push(requests::topic_config("cleanup.policy", "compact"));
         fixture.administer(requests::create_topic(topic, 1000)).await;
         fixture.check_loss("was deleted").await;
+
+        let (key, value) = schema_record(&Version {
+            id: 1,
+            ..second_version("other")
+        });
+        fixture.foreign.append(&key, Some(&value)).await;
+        fixture.foreign.leave().await;
+        time::sleep(Duration::from_secs(10)).await;
+        fixture.check_loss("other schemas under the same IDs").await;
+        let (_, page) = fixture.get("/klamm/export?subject=a&version=0").await;
+        assert_eq!(page["versions"][0]["schema"], schema("first"));
+    });
+}
+
+#[test]
+fn cleared_versions_get_no_tombstones_while_another_registry_runs() {
+    run(1, async |fixture| {
+        assert_eq!(fixture.api.call(HOST, "DELETE /subjects/first", "").await.0, 200);
+        fixture.foreign.join().await;
+        let key = r#"{"keytype":"CLEAR_SUBJECT","subject":"first","magic":0}"#;
+        fixture.foreign.append(key, Some(r#"{"subject":"first"}"#)).await;
+        assert!(!fixture.compact().await.is_empty());
+        fixture.foreign.leave().await;
+        time::sleep(Duration::from_secs(5)).await;
+        assert!(fixture.compact().await.is_empty());
     });
 }
 
@@ -54,9 +96,11 @@ fn a_delayed_batch_never_replaces_the_schema_of_another_registry() {
     run(1, async |fixture| {
         // Up to this offset, the offsets equal the registry's sequence numbers.
         let end = fixture.foreign.append(NOOP, None).await;
+        time::sleep(Duration::from_secs(2)).await;
         let winner = second_version("winner");
         let (key, value) = schema_record(&winner);
         fixture.foreign.append(&key, Some(&value)).await;
+        time::sleep(Duration::from_secs(2)).await;
         let (_, loser) = schema_record(&second_version("loser"));
         let change = [(key.as_str(), Some(loser.as_str())), (NOOP, None)];
         assert_eq!(
@@ -64,12 +108,8 @@ fn a_delayed_batch_never_replaces_the_schema_of_another_registry() {
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
         );
 
-        // Apache Kafka would have appended the batch. After a claim, Klamm does so too.
-        assert_eq!(
-            fixture.produce_as_peer(&[(NOOP, None)], end, end).await,
-            ErrorCode::NONE
-        );
-        assert_eq!(fixture.produce_as_peer(&change, end + 1, end).await, ErrorCode::NONE);
+        // The node has fenced each foreign record with a claim. This batch stands for one that reached Apache Kafka earlier.
+        assert_eq!(fixture.produce_as_peer(&change, end + 2, end).await, ErrorCode::NONE);
         assert_eq!(
             Version::from_json(&fixture.get("/subjects/second/versions/1").await.1),
             winner

@@ -1,24 +1,18 @@
-//! Tests that every node of a cluster accepts writes and reads those of the others, also after the topic's leader is killed.
+//! Tests that every node of a cluster accepts writes and reads those of the others, also after the topic's leader is killed,
+//! and that the nodes restore the records that the topic loses.
 
-use klamm_testkit::{ProcessCluster, eventually};
+use std::path::Path;
+
+use klamm_testkit::{ProcessCluster, RegistryApi, eventually};
 use serde_json::json;
 
-use super::registry_node::api_at;
+use super::registry_node::{RegistryNode, api_at};
 use crate::process::{klamm, reserve_port_pair};
 
 #[test]
 fn every_node_reads_every_write_before_and_after_a_failover() {
     let dir = tempfile::tempdir().unwrap();
-    let ports = [(); 3].map(|()| reserve_port_pair());
-    let mut cluster = ProcessCluster::start(dir.path(), 3, klamm, |id| {
-        format!(
-            "listener.security.protocol.map=CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT\noffsets.topic.num.partitions=1\n\
-             klamm.schema.registry.listeners=:{}",
-            ports[id - 1]
-        )
-    });
-    let mut apis = Vec::from(ports.map(api_at));
-    let schema = |size: usize| format!(r#"{{"type":"fixed","name":"F","size":{size}}}"#);
+    let (mut cluster, mut apis) = start_cluster(dir.path());
     for (size, writer) in (1..).zip(&apis) {
         let id = writer.register(&format!("s{size}"), "AVRO", &schema(size));
         assert_eq!(usize::try_from(id), Ok(size));
@@ -45,4 +39,68 @@ fn every_node_reads_every_write_before_and_after_a_failover() {
             assert_eq!(body["schema"], schema(size));
         }
     }
+}
+
+#[test]
+fn a_peer_restores_the_schemas_that_an_unclean_election_truncated() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, apis) = start_cluster(dir.path());
+    cluster.nodes[0].run_tool(
+        "topics --create --topic _schemas --replica-assignment 2:3 --config cleanup.policy=compact \
+         --config unclean.leader.election.enable=true",
+    );
+    assert_eq!(apis[0].register("s1", "AVRO", &schema(1)), 1);
+    cluster.nodes[2].stop();
+    assert_eq!(apis[0].register("s2", "AVRO", &schema(2)), 2);
+    cluster.nodes[1].stop();
+    cluster.nodes[2].start();
+    for api in [&apis[2], &apis[0]] {
+        eventually("the node lists both subjects", || {
+            (api.get("/subjects").1 == json!(["s1", "s2"])).then_some(())
+        });
+    }
+    assert_eq!(apis[2].register("s3", "AVRO", &schema(3)), 3);
+}
+
+#[test]
+fn deleted_records_are_exported_and_restored_before_the_start_offset_is_accepted() {
+    let mut node = RegistryNode::start("");
+    assert_eq!(node.api.register("first", "AVRO", &schema(1)), 1);
+    let offsets = node.dir.path().join("offsets.json");
+    let partitions = json!({"version": 1, "partitions": [{"topic": "_schemas", "partition": 0, "offset": 3}]});
+    std::fs::write(&offsets, partitions.to_string()).unwrap();
+    node.run("configs --alter --topic _schemas --add-config cleanup.policy=delete");
+    node.run(&format!("delete-records --offset-json-file {}", offsets.display()));
+    let setting = "klamm.schema.registry.accepted.start.offset=3";
+    eventually("the loss is reported", || {
+        node.api.get("/subjects").1.to_string().contains(setting).then_some(())
+    });
+    assert!(node.run("export --only schemas").contains("\"first\""));
+
+    node.run("configs --alter --topic _schemas --add-config cleanup.policy=compact");
+    // The claim, the ID's marker and the schema.
+    assert!(node.node().consume("_schemas", 3).concat().contains("\"first\""));
+    let process = &mut node.cluster.nodes[0];
+    process.stop();
+    let properties = std::fs::read_to_string(&process.config).unwrap();
+    std::fs::write(&process.config, format!("{properties}\n{setting}\n")).unwrap();
+    process.start();
+    assert_eq!(node.api.register("second", "AVRO", &schema(2)), 2);
+    assert_eq!(node.api.get("/schemas/ids/1").1["schema"], schema(1));
+}
+
+fn start_cluster(dir: &Path) -> (ProcessCluster, Vec<RegistryApi>) {
+    let ports = [(); 3].map(|()| reserve_port_pair());
+    let cluster = ProcessCluster::start(dir, 3, klamm, |id| {
+        format!(
+            "listener.security.protocol.map=CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT\noffsets.topic.num.partitions=1\n\
+             klamm.schema.registry.listeners=:{}",
+            ports[id - 1]
+        )
+    });
+    (cluster, Vec::from(ports.map(api_at)))
+}
+
+fn schema(size: usize) -> String {
+    format!(r#"{{"type":"fixed","name":"F","size":{size}}}"#)
 }

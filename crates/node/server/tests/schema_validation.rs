@@ -6,7 +6,7 @@ use klamm_io::{Part, Stream};
 use klamm_protocol::frame;
 use klamm_protocol::messages::produce_response::PartitionProduceResponse;
 use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionType};
-use klamm_types::{ErrorCode, Timestamp};
+use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::node::{Node, with_node};
 use super::produce::{VERSION, connect, parse_response, reply};
@@ -165,6 +165,42 @@ fn no_batch_overtakes_an_undecided_batch() {
         assert_eq!(exchange(&mut stream, &in_flight[2..]).await, [UNDECIDED]);
         register(&node, 2).await;
         assert_eq!(exchange(&mut stream, &in_flight).await, [(OK, 0), (OK, 1), (OK, 2)]);
+    });
+}
+
+#[test]
+fn an_unknown_id_is_undecided_while_the_barrier_fails() {
+    with_node("", |node| async move {
+        set_up(&node).await;
+        let mut stream = connect(&node).await;
+        assert_eq!(exchange(&mut stream, &[plain(2)]).await, [INVALID]);
+        node.send(&requests::delete_topic("_schemas", 1000)).await;
+        node.wait_until(|image| image.topics.id("_schemas").is_none()).await;
+        assert_eq!(exchange(&mut stream, &[plain(1)]).await, [(OK, 0)]);
+        assert_eq!(exchange(&mut stream, &[plain(2)]).await, [UNDECIDED]);
+    });
+}
+
+#[test]
+fn the_leader_rejects_a_registry_change_that_another_producer_overtook() {
+    with_node("", |node| async move {
+        set_up(&node).await;
+        let append = async |sequence, count| {
+            let mut builder = BatchBuilder::new(BatchSpec {
+                producer_id: ProducerId::SCHEMA_REGISTRY,
+                producer_epoch: ProducerEpoch(0),
+                base_sequence: Sequence(sequence),
+                ..BatchSpec::default()
+            });
+            for _ in 0..count {
+                builder.push(Timestamp(0), Some(b"key".as_slice()), None);
+            }
+            ErrorCode(produce(&node, "_schemas", builder.build()).await.error_code)
+        };
+        assert_eq!(append(0, 1).await, OK);
+        assert_eq!(append(1, 2).await, OK);
+        register(&node, 2).await;
+        assert_eq!(append(3, 2).await, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
     });
 }
 

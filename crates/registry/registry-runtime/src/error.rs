@@ -28,20 +28,22 @@ pub enum StoreError {
     #[error("the schemas topic can lose schemas, because its cleanup.policy is {0}; set cleanup.policy=compact on it")]
     CleanupPolicy(String),
     #[error(
-        "the schemas topic has {0} partitions instead of 1; export the schemas, delete the topic, restart the brokers and \
-         import the schemas"
+        "the schemas topic has {0} partitions instead of 1; export the schemas, then delete the topic, which the \
+         brokers recreate from memory"
     )]
     PartitionCount(usize),
-    #[error("the schemas topic was deleted, so new schemas could reuse IDs; restore the topic, then restart this node")]
+    #[error("the schemas topic was deleted; {RECOVERY_ADVICE}")]
     Deleted,
-    #[error(
-        "the schemas topic lost committed records before offset {0}, so new schemas could reuse IDs; restore the topic, \
-         then restart this node"
-    )]
+    #[error("the schemas topic lost committed records before offset {0}; {RECOVERY_ADVICE}")]
     Truncated(i64),
     #[error(
-        "the records of the schemas topic before offset {0} were deleted, so new schemas could reuse IDs; restore the \
-         topic or accept the loss with klamm.schema.registry.accepted.start.offset={0}, then restart this node"
+        "the schemas topic lost records, and now has other schemas under the same IDs or versions; save this node's \
+         copy with klamm export --only schemas --schema-registry-url, then restart it"
+    )]
+    Diverged,
+    #[error(
+        "the records of the schemas topic before offset {0} were deleted; set cleanup.policy=compact on it, and add \
+         klamm.schema.registry.accepted.start.offset={0} to server.properties; {RECOVERY_ADVICE}"
     )]
     Expired(i64),
 }
@@ -71,3 +73,6 @@ impl From<ErrorCode> for StoreError {
         Self::Client(ClientError::from_code(code))
     }
 }
+
+const RECOVERY_ADVICE: &str = "restart this node only after a broker has logged 'restored the schemas from memory', or \
+                               after saving them with klamm export --only schemas --schema-registry-url";

@@ -12,6 +12,7 @@ mod cluster;
 mod error;
 mod metrics;
 mod reader;
+mod recovery;
 mod registry;
 mod replay;
 mod store;

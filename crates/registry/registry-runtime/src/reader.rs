@@ -49,7 +49,11 @@ impl Reader {
             tokio::select! {
                 biased;
                 () = metadata.wait_for(|published| topic::find_leader(&published.image, &name) != leader) => {}
-                loss = self.follow(leader) => return self.store.report_loss(loss),
+                loss = self.follow(leader) => {
+                    self.load = None;
+                    self.store.report_loss(loss);
+                    self.store.wait_for_recovery().await;
+                }
             }
         }
     }
@@ -147,6 +151,7 @@ impl Reader {
     fn start_load(&mut self, topic_id: Uuid, start_offset: i64) {
         let mut replay = Replay::new(Some(topic_id), self.store.writer);
         replay.tail.end_offset = start_offset;
+        replay.tail.has_gaps = start_offset > 0;
         self.load = Some(Load {
             replay,
             started_at: self.store.io.clock.monotonic(),

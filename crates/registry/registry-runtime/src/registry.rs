@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use crate::StoreError;
 use crate::barrier::Barrier;
 use crate::reader::Reader;
+use crate::recovery::recover;
 use crate::store::{Call, Store};
 use crate::writer::{Draft, Writer};
 
@@ -20,6 +21,7 @@ use crate::writer::{Draft, Writer};
 #[derive(Clone)]
 pub struct Registry(Arc<Shared>);
 
+#[derive(Clone)]
 pub struct RegistryParts {
     pub io: Io,
     pub metadata: MetadataCache,
@@ -59,9 +61,16 @@ impl Registry {
     pub fn start(&self) -> io::Result<()> {
         let service = self.service().map_err(io::Error::other)?;
         let writer = service.writer.clone();
-        service
-            .thread
-            .spawn(0, TaskKind::SchemaRegistry, |_| writer.run_repairs());
+        let store = service.store.clone();
+        let parts = self.0.parts.clone();
+        service.thread.spawn(0, TaskKind::SchemaRegistry, |_| async move {
+            loop {
+                writer.run_repairs().await;
+                if !recover(&parts, &store).await {
+                    return;
+                }
+            }
+        });
         Ok(())
     }
 
@@ -140,6 +149,9 @@ impl Service {
             return Ok(response);
         }
         let _slot = self.request_slots.try_acquire().map_err(|_| StoreError::Overloaded)?;
+        if self.store.has_last_copy() && request.operation() == "ExportSchemas" {
+            return Ok(self.store.decide(call).await.response);
+        }
         self.barrier.pass().await?;
         let tail = self.store.tail()?;
         let decision = self.store.decide(call).await;

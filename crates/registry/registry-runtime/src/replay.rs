@@ -18,6 +18,8 @@ pub(crate) struct Replay {
     pub(crate) has_values: bool,
     /// The keys whose latest record was discarded. Compaction would keep that record and remove the valid one.
     pub(crate) overtaken_keys: BTreeSet<Vec<u8>>,
+    /// The unenforced settings that were logged, with their subjects.
+    warned_settings: BTreeSet<String>,
     /// The ID of this node's writer.
     writer: u64,
 }
@@ -29,7 +31,11 @@ pub(crate) struct Tail {
     pub(crate) topic_id: Option<Uuid>,
     /// The number of replays that this node has published, including this one. It is 0 while this one is loading.
     pub(crate) load_count: u64,
+    /// The time at which this replay was published.
+    pub(crate) loaded_at: Monotonic,
     pub(crate) end_offset: i64,
+    /// Whether batches were removed before this node read them.
+    pub(crate) has_gaps: bool,
     /// The leader epoch of the last batch.
     pub(crate) batch_epoch: LeaderEpoch,
     /// The epoch of the latest leader whose log is known to contain the replayed records.
@@ -53,6 +59,16 @@ pub(crate) enum BatchKind {
     Change,
 }
 
+impl Tail {
+    /// Returns whether another producer has just overtaken any change that a node has in flight. A Kafka leader would still
+    /// append that change, until a claim takes its sequence number.
+    pub(crate) fn needs_fence(&self, now: Monotonic) -> bool {
+        self.last_batch == BatchKind::Foreign
+            && self.next_sequence != Sequence(0)
+            && self.foreign_backoff_end.is_some_and(|end| now < end)
+    }
+}
+
 impl Replay {
     pub(crate) fn new(topic_id: Option<Uuid>, writer: u64) -> Self {
         Self {
@@ -60,7 +76,9 @@ impl Replay {
             tail: Tail {
                 topic_id,
                 load_count: 0,
+                loaded_at: Monotonic::default(),
                 end_offset: 0,
+                has_gaps: false,
                 batch_epoch: LeaderEpoch::NONE,
                 verified_epoch: LeaderEpoch::NONE,
                 next_sequence: Sequence(0),
@@ -71,6 +89,7 @@ impl Replay {
             },
             has_values: false,
             overtaken_keys: BTreeSet::new(),
+            warned_settings: BTreeSet::new(),
             writer,
         }
     }
@@ -90,6 +109,7 @@ impl Replay {
         });
         let own_stamp = stamp.filter(|stamp| stamp.writer == self.writer);
         let tail = &mut self.tail;
+        tail.has_gaps |= batch.base_offset().0 > tail.end_offset;
         tail.end_offset = batch.next_offset().0;
         tail.batch_epoch = batch.leader_epoch();
         tail.applied_at = clock.monotonic();
@@ -117,8 +137,12 @@ impl Replay {
     }
 
     /// Returns the records that must be appended so that compaction preserves the current state.
-    pub(crate) fn repairs(&self) -> Vec<Record> {
+    ///
+    /// Unless `is_only_registry`, the tombstones that merely clean up are left out. They protect no schema, and under a Kafka
+    /// leader they could follow a version that the other registry has just written under the same key.
+    pub(crate) fn repairs(&self, is_only_registry: bool) -> Vec<Record> {
         let mut records = self.state.due_records();
+        records.retain(|record| is_only_registry || record.value.is_some());
         records.extend(self.overtaken_keys.iter().flat_map(|key| self.state.restore(key)));
         records
     }
@@ -150,6 +174,16 @@ impl Replay {
                 if statistics.unreadable_records + statistics.id_conflicts <= LOGGED_PROBLEMS_MAX {
                     tracing::error!(%problem, "the schema registry's topic has an invalid record");
                 }
+            }
+            if let Some((subject, settings)) = self.state.find_unenforced_settings(key)
+                && self.warned_settings.len() < LOGGED_PROBLEMS_MAX
+                && self.warned_settings.insert(format!("{subject}{settings:?}"))
+            {
+                tracing::warn!(
+                    ?subject,
+                    ?settings,
+                    "the schema registry stores these settings but does not enforce them"
+                );
             }
         }
         Ok(valid_stamp)

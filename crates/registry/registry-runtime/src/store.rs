@@ -4,9 +4,9 @@
 //! asynchronous gate, and the reader takes the lock only while the gate excludes them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use klamm_io::{Io, watch};
+use klamm_io::{Io, Metrics, watch};
 use klamm_records::Batch;
 use klamm_registry::{Access, Decision, Request};
 use klamm_types::LeaderEpoch;
@@ -26,9 +26,10 @@ pub(crate) struct Store {
     gate: Arc<tokio::sync::RwLock<()>>,
     /// Limits the compute threads that the registry occupies.
     compute_slots: Arc<Semaphore>,
-    /// The end of `replay`, or the loss of records, which is permanent.
+    /// The end of `replay`, or the loss of records.
     status: watch::Sender<Result<Tail, StoreError>>,
     generation: AtomicU64,
+    has_last_copy: AtomicBool,
 }
 
 /// A request with the permissions of its client.
@@ -39,17 +40,26 @@ pub(crate) struct Call {
 
 impl Store {
     pub(crate) fn new(io: &Io) -> Self {
-        let writer = io.random.next_u64();
+        Self::with_writer(io, &io.metrics, io.random.next_u64())
+    }
+
+    /// Creates an empty store of the same writer, whose metrics are not exported.
+    pub(crate) fn create_private(&self) -> Self {
+        Self::with_writer(&self.io, &Metrics::default(), self.writer)
+    }
+
+    fn with_writer(io: &Io, metrics: &Metrics, writer: u64) -> Self {
         let replay = Replay::new(None, writer);
         Self {
             io: io.clone(),
-            metrics: StoreMetrics::new(&io.metrics),
+            metrics: StoreMetrics::new(metrics),
             writer,
             status: watch::Sender::new(Ok(replay.tail)),
             replay: RwLock::new(replay),
             gate: Arc::default(),
             compute_slots: Arc::new(Semaphore::new((io.cpu_count / 2).max(2))),
             generation: AtomicU64::new(0),
+            has_last_copy: AtomicBool::new(false),
         }
     }
 
@@ -112,19 +122,46 @@ impl Store {
             loaded.state.inherit_ids(&previous.state);
             loaded.has_values |= previous.has_values;
             loaded.tail.load_count = previous.tail.load_count + 1;
+            loaded.tail.loaded_at = self.io.clock.monotonic();
         });
         // The previous state is freed after the lock is released.
         let _previous = std::mem::replace(&mut *self.replay.write(), loaded);
         self.publish();
     }
 
-    /// Fails all barriers and writes from now on.
+    /// Reports that the topic has lost records, unless a loss is already known.
     pub(crate) fn report_loss(&self, error: StoreError) {
         if self.tail().is_ok() {
-            tracing::error!(%error, "the schema registry now serves only lookups of the IDs that it knows");
-            self.metrics.data_loss.set(1);
-            self.status.send_modify(|status| *status = Err(error));
+            self.has_last_copy
+                .store(self.read(|replay| replay.has_values), Ordering::Release);
+            self.fail(error);
         }
+    }
+
+    /// Fails all barriers and writes until [`Self::resume_from`].
+    pub(crate) fn fail(&self, error: StoreError) {
+        tracing::error!(%error, "the schema registry now serves only lookups of the IDs that it knows");
+        self.metrics.data_loss.set(1);
+        self.status.send_modify(|status| *status = Err(error));
+    }
+
+    /// Returns whether the topic has lost records after this node loaded it.
+    pub(crate) fn has_last_copy(&self) -> bool {
+        self.has_last_copy.load(Ordering::Acquire)
+    }
+
+    /// Clears the loss, and takes the state of a private store that has read the restored topic.
+    pub(crate) async fn resume_from(&self, restored: &Self) {
+        let replay = std::mem::replace(&mut *restored.replay.write(), Replay::new(None, self.writer));
+        self.replace(replay).await;
+        let tail = self.read(|replay| replay.tail);
+        self.has_last_copy.store(false, Ordering::Release);
+        self.metrics.data_loss.set(0);
+        self.status.send_modify(|status| *status = Ok(tail));
+    }
+
+    pub(crate) async fn wait_for_recovery(&self) {
+        let _ = self.status.subscribe().wait_for(Result::is_ok).await;
     }
 
     fn publish(&self) {

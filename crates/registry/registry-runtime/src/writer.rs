@@ -4,18 +4,19 @@
 //! closest to the leader would always win. Safety does not depend on that wait.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_client::Admin;
 use klamm_io::{Backoff, LogRateLimiter, time};
-use klamm_registry::{Decision, Record, Response};
+use klamm_registry::{Decision, Record, Response, Restoration};
 use klamm_types::{ErrorCode, coordinator_partition};
 use tokio::sync::Mutex;
 
 use crate::appender::Appender;
 use crate::barrier::Barrier;
 use crate::cluster::Cluster;
-use crate::replay::{BatchKind, Replay, Tail};
+use crate::replay::{BatchKind, Tail};
 use crate::store::{Call, Store};
 use crate::{RegistryParts, StoreError, topic};
 
@@ -24,6 +25,8 @@ pub(crate) struct Writer {
     barrier: Arc<Barrier>,
     cluster: Cluster,
     group: String,
+    /// The latest load after which this node proved its metadata current.
+    proven_load: AtomicU64,
     /// The lock is the queue of this node's writes. A cancelled write is like one of a node that crashed.
     appender: Mutex<Appender>,
 }
@@ -40,6 +43,7 @@ impl Writer {
             appender: Mutex::new(Appender::new(parts, store.clone())),
             cluster: Cluster::new(parts, "writer"),
             group: parts.group.clone(),
+            proven_load: AtomicU64::new(0),
             store,
             barrier,
         }
@@ -63,48 +67,83 @@ impl Writer {
         Ok(draft.decision.response)
     }
 
-    /// Appends repairs whenever the log needs them. They only restate the state, so they may run alongside another registry.
-    pub(crate) async fn run_repairs(self: Arc<Self>) {
+    /// Appends fences and repairs whenever the log needs them. Returns if the topic has lost records.
+    pub(crate) async fn run_repairs(&self) {
+        let clock = &self.store.io.clock;
         let warnings = LogRateLimiter::new();
         while let Ok(tail) = self.store.tail() {
-            if self.store.read(Replay::repairs).is_empty() {
-                let _ = self
-                    .store
-                    .wait_for(|current| current.end_offset != tail.end_offset)
-                    .await;
+            let grown = self.store.wait_for(|current| current.end_offset != tail.end_offset);
+            if !tail.needs_fence(clock.monotonic()) && self.repairs(true).is_empty() {
+                let _ = grown.await;
                 continue;
             }
             if let Ok(Err(error)) = time::timeout(TIMEOUT, self.try_repair()).await
-                && warnings.is_due(self.store.io.clock.monotonic())
+                && warnings.is_due(clock.monotonic())
             {
                 tracing::warn!(%error, "cannot protect the schema registry's state from compaction; retrying");
             }
             time::sleep(REPAIR_INTERVAL).await;
+            let _ = time::timeout(REPAIR_BACKOFF, grown).await;
+        }
+    }
+
+    /// Appends the schemas of `lost` that the log lacks, and recreates the topic if necessary.
+    pub(crate) async fn restore(&self, lost: &Store) -> Result<(), StoreError> {
+        let mut appender = self.appender.lock().await;
+        // The topic's owner may be replacing it.
+        self.check_group(&self.store.tail()?).await?;
+        let bytes_max = self.prepare_topic().await?;
+        loop {
+            let tail = self.take_turn(&mut appender, &mut 0).await?;
+            let plan = lost.read(|lost| {
+                self.store
+                    .read(|current| Restoration::plan(&lost.state, &current.state))
+            });
+            self.check_group(&tail).await?;
+            if appender.append(tail, &plan.records, bytes_max).await? {
+                return (!plan.has_conflicts).then_some(()).ok_or(StoreError::Diverged);
+            }
         }
     }
 
     async fn try_repair(&self) -> Result<(), StoreError> {
         let mut appender = self.appender.lock().await;
-        let bytes_max = self.prepare_topic().await?;
-        let mut tail = self.store.tail()?;
-        if tail.last_batch == BatchKind::Foreign {
+        let now = || self.store.io.clock.monotonic();
+        let tail = self.store.tail()?;
+        if tail.needs_fence(now()) {
             appender.claim(&tail).await?;
-            tail = self.store.tail()?;
         }
-        if tail.last_batch != BatchKind::Foreign {
-            appender
-                .append(tail, &self.store.read(Replay::repairs), bytes_max)
-                .await?;
+        if self.repairs(true).is_empty() {
+            return Ok(());
+        }
+        let bytes_max = self.prepare_topic().await?;
+        // The first round may only append the claim that a change must follow.
+        for _ in 0..2 {
+            let tail = self.store.tail()?;
+            let mut records = self.repairs(false);
+            let is_quiet = tail.foreign_backoff_end.is_none_or(|end| end <= now());
+            if records.is_empty() && is_quiet && self.check_group(&tail).await.is_ok() {
+                records = self.repairs(true);
+            }
+            if records.is_empty() || tail.last_batch != BatchKind::Foreign {
+                return appender.append(tail, &records, bytes_max).await.map(drop);
+            }
+            appender.claim(&tail).await?;
         }
         Ok(())
     }
 
+    fn repairs(&self, is_only_registry: bool) -> Vec<Record> {
+        self.store.read(|replay| replay.repairs(is_only_registry))
+    }
+
     async fn try_write(&self, appender: &mut Appender, call: &Arc<Call>, draft: &mut Draft) -> Result<(), StoreError> {
         let bytes_max = self.prepare_topic().await?;
+        self.yield_to_recovery().await?;
         let mut conflicts = 0;
         loop {
             let tail = self.take_turn(appender, &mut conflicts).await?;
-            if (tail.topic_id, tail.end_offset) != (draft.tail.topic_id, draft.tail.end_offset) {
+            if (tail.load_count, tail.end_offset) != (draft.tail.load_count, draft.tail.end_offset) {
                 *draft = Draft {
                     tail,
                     decision: self.store.decide(call).await,
@@ -126,6 +165,24 @@ impl Writer {
             self.store.metrics.write_conflicts.add(1);
             conflicts += 1;
         }
+    }
+
+    /// Delays a node that has just started, until the log has a batch of the current leader. The node cannot detect that the
+    /// election truncated the log, so its peers need time to restore the lost IDs.
+    async fn yield_to_recovery(&self) -> Result<(), StoreError> {
+        let tail = self.store.tail()?;
+        let has_peers = self.cluster.metadata.load().image.cluster.brokers.len() > 1;
+        let delay = tail
+            .loaded_at
+            .plus(RECOVERY_DELAY)
+            .since(self.store.io.clock.monotonic());
+        if has_peers && tail.load_count == 1 && !delay.is_zero() {
+            let written = self
+                .store
+                .wait_for(|current| current.batch_epoch >= tail.verified_epoch);
+            let _ = time::timeout(delay, written).await;
+        }
+        Ok(())
     }
 
     /// Creates the topic if necessary, and checks that it keeps its records. Returns the maximum size of a batch.
@@ -194,9 +251,12 @@ impl Writer {
 
     /// FindCoordinator is not used, because it would create the offsets topic and can return a replaced coordinator.
     async fn has_group_members(&self, tail: &Tail) -> Result<bool, StoreError> {
-        // The slow proof that the offsets topic is absent is needed only if another producer has written to the log.
-        if self.count_partitions(OFFSETS_TOPIC).is_none() && tail.foreign_backoff_end.is_some() {
+        // A registry appends a NOOP before it writes, so the slow proof that the offsets topic is absent is needed only after
+        // a foreign record, or once after a load from which compaction may have removed that NOOP.
+        let may_hide_noop = tail.has_gaps && self.proven_load.load(Ordering::Relaxed) != tail.load_count;
+        if self.count_partitions(OFFSETS_TOPIC).is_none() && (tail.foreign_backoff_end.is_some() || may_hide_noop) {
             self.cluster.catch_up().await?;
+            self.proven_load.store(tail.load_count, Ordering::Relaxed);
         }
         let Some(count) = self.count_partitions(OFFSETS_TOPIC) else {
             return Ok(false);
@@ -226,6 +286,9 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The time for which the other nodes wait after a claim.
 const CLAIM_DURATION: Duration = Duration::from_secs(1);
+const RECOVERY_DELAY: Duration = Duration::from_secs(2);
 const CLAIM_JITTER_MS: u64 = 4;
 const REPAIR_INTERVAL: Duration = Duration::from_millis(250);
+/// The additional wait after an attempt that appended no record.
+const REPAIR_BACKOFF: Duration = Duration::from_millis(750);
 const BATCH_BYTES_MAX: usize = 1 << 20;

@@ -121,7 +121,7 @@ impl State {
         batch.records
     }
 
-    fn encode_current(&self, key: &Key) -> Option<Vec<u8>> {
+    pub(crate) fn encode_current(&self, key: &Key) -> Option<Vec<u8>> {
         match key {
             Key::Schema(subject, number) => Some(encode_json(&self.version(subject, *number)?.to_value())),
             Key::Config(scope) => Some(encode_scoped(scope, json!(self.configs.get(scope)?))),

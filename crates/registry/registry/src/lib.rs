@@ -29,5 +29,5 @@ pub use request::{HttpRequest, REQUEST_BYTES_MAX, Request};
 pub use response::Response;
 pub use settings::{Config, Mode};
 pub use source::SchemaSource;
-pub use state::{State, Statistics};
+pub use state::{Restoration, State, Statistics};
 pub use subject::{qualify_subject, split_subject};

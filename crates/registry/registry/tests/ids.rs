@@ -1,6 +1,6 @@
 //! An ID never means two schemas.
 
-use klamm_registry::RecordProblem;
+use klamm_registry::{RecordProblem, Restoration};
 use klamm_schema::SchemaId;
 use serde_json::json;
 
@@ -178,3 +178,63 @@ fn remedy(message: &str) -> String {
 }
 
 const IMPORT: &str = r#"PUT /mode {"mode":"IMPORT"}"#;
+
+#[test]
+fn an_interrupted_restoration_completes_after_any_truncation() {
+    let mut lost = Registry::default();
+    for (subject, number) in [("a", 1), ("b", 2), ("a", 3), (":.eu:c", 4)] {
+        lost.register(subject, &avro(number));
+    }
+    lost.purge("b");
+    lost.ok(r#"PUT /config/a {"compatibility":"FULL"}"#);
+    for kept in 0..lost.log.len() {
+        let mut current = Registry::default();
+        lost.log[..kept]
+            .iter()
+            .flatten()
+            .for_each(|record| current.append(record.clone()));
+        while let Some(record) = Restoration::plan(&lost.state, &current.state).records.first() {
+            current.append(record.clone());
+            assert_eq!(current.compacted().register("new", &avro(5)), 4);
+        }
+        for path in [
+            "config/a",
+            "contexts",
+            "subjects/a/versions",
+            "schemas/ids/3/schema",
+            "subjects/:.eu:c/versions",
+        ] {
+            let line = format!("GET /{path}");
+            assert_eq!(current.compacted().ok(&line), lost.ok(&line));
+        }
+        assert!(current.problems.is_empty());
+    }
+}
+
+#[test]
+fn a_contradicted_restoration_only_reserves_ids() {
+    let mut lost = Registry::default();
+    lost.produce_version("a", 1, 2, &avro(1));
+    lost.produce_version("b", 1, 3, &avro(2));
+    for (subject, id) in [("a", 1), ("c", 2)] {
+        let mut current = Registry::default();
+        current.produce_version(subject, 1, id, &avro(3));
+        let plan = Restoration::plan(&lost.state, &current.state);
+        assert!(plan.has_conflicts);
+        plan.records.into_iter().for_each(|record| current.append(record));
+        assert_eq!(current.state.statistics().versions, 1);
+        assert_eq!(current.register("new", &avro(4)), 4);
+    }
+}
+
+#[test]
+fn unenforced_settings_are_reported() {
+    let mut registry = Registry::default();
+    let key = r#"{"keytype":"CONFIG","subject":"a","magic":0}"#;
+    registry.produce(
+        key,
+        Some(r#"{"compatibilityLevel":"FULL","validateFields":true,"validateRules":null}"#),
+    );
+    let found = registry.state.find_unenforced_settings(key.as_bytes());
+    assert_eq!(found, Some(("a".to_owned(), vec!["validateFields"])));
+}

@@ -3,6 +3,7 @@
 mod ids;
 mod key_encodings;
 mod replay;
+mod restoration;
 mod unreadable;
 
 use std::borrow::Cow;
@@ -16,11 +17,12 @@ use serde_json::Value;
 pub(crate) use self::ids::Id;
 use self::ids::Ids;
 use self::key_encodings::KeyEncodings;
+pub use self::restoration::Restoration;
 use self::unreadable::UnreadableRecords;
 use crate::access::Unrestricted;
 use crate::content::{Content, Fingerprint};
 use crate::error::ApiError;
-use crate::record::SchemaValue;
+use crate::record::{Key, SchemaValue};
 use crate::settings::{Config, Mode};
 use crate::source::SchemaSource;
 use crate::subject::{
@@ -107,6 +109,19 @@ impl State {
     /// Returns `false` while an unreadable record may contain a schema. A failed lookup is then inconclusive.
     pub fn is_complete(&self) -> bool {
         !self.unreadable.hide_schemas()
+    }
+
+    /// Returns the scope of a CONFIG record and its settings that Klamm does not enforce, or `None` if it has none.
+    pub fn find_unenforced_settings(&self, key: &[u8]) -> Option<(String, Vec<&str>)> {
+        // Most records are schemas, whose keys are not worth decoding twice.
+        if !key.windows(6).any(|word| word == b"CONFIG") {
+            return None;
+        }
+        let (Key::Config(scope), _) = Key::decode(key).ok()? else {
+            return None;
+        };
+        let names: Vec<_> = self.configs.get(&scope)?.other.keys().map(String::as_str).collect();
+        (!names.is_empty()).then_some((scope, names))
     }
 
     /// Returns the target of the subject's alias, or else the subject. The target's own alias does not apply.

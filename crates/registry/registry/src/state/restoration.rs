@@ -1,0 +1,77 @@
+//! Plans the records that write a node's state back after the topic has lost it.
+
+use super::{Entry, Id, State};
+use crate::batch::Batch;
+use crate::record::{Key, Record, ReservedId};
+use crate::subject::context_of;
+
+/// The records that a log lacks. They never replace a value, because the log's value may be newer.
+#[derive(Debug)]
+pub struct Restoration {
+    pub records: Vec<Record>,
+    /// Whether the log has another schema for an ID or a version. The records then only reserve IDs, because a restored
+    /// reference could resolve to the wrong schema.
+    pub has_conflicts: bool,
+}
+
+impl Restoration {
+    /// Compares the state before the loss with that of the current log. After a partial write, it plans the remainder.
+    pub fn plan(lost: &State, current: &State) -> Self {
+        let entries = lost.subjects_from("").flat_map(|subject| lost.versions(subject));
+        let mut entries: Vec<_> = entries.filter(|entry| lost.owns_id(entry)).collect();
+        let has_conflicts = entries.iter().any(|entry| contradicts(current, *entry));
+        let mut batch = Batch::new(current);
+
+        // The highest ID of each context comes first, so that a registration between two batches cannot take a lost ID.
+        let is_highest = |id: Id| lost.ids.highest(lost.ids.context(id)) == id.number;
+        let ids = lost.ids.all();
+        let mut ids: Vec<_> = ids
+            .filter(|id| has_conflicts || lost.ids.is_marked(*id) || is_highest(*id))
+            .collect();
+        ids.sort_by_cached_key(|id| (!is_highest(*id), *id));
+        ids.dedup();
+        for id in ids {
+            let context = lost.ids.context(id);
+            let found = current.ids.find(context, id.number);
+            if !found.is_some_and(|id| current.ids.is_used(id) || current.ids.is_marked(id)) {
+                batch.put_marker(&ReservedId::new(context, id.number, lost.fingerprint(id)));
+            }
+        }
+        if !has_conflicts {
+            put_missing_settings(lost, current, &mut batch);
+            entries.retain(|entry| current.version(entry.subject, entry.number).is_none());
+            entries.sort_by_key(|entry| entry.offset);
+            entries.iter().for_each(|entry| batch.put_version(&entry.to_value()));
+        }
+        Self {
+            records: batch.records,
+            has_conflicts,
+        }
+    }
+}
+
+fn contradicts(current: &State, entry: Entry<'_>) -> bool {
+    let id = current.ids.find(context_of(entry.subject), entry.id.number);
+    let stored = current.version(entry.subject, entry.number);
+    stored.is_some_and(|stored| stored.id.number != entry.id.number)
+        || id.is_some_and(|id| current.fingerprint(id).is_some() && !current.matches_id(id, &entry.content))
+}
+
+fn put_missing_settings(lost: &State, current: &State, batch: &mut Batch<'_>) {
+    let contexts = lost.declared_contexts.iter().cloned().map(Key::Context);
+    let configs = lost.configs.keys().cloned().map(Key::Config);
+    let modes = lost.modes.keys().cloned().map(Key::Mode);
+    for key in contexts.chain(configs).chain(modes) {
+        if let (Some(value), None) = (lost.encode_current(&key), current.encode_current(&key)) {
+            batch.put(&key, value);
+        }
+    }
+    for (name, value) in &lost.associations {
+        if !current.associations.contains_key(name) {
+            batch.records.push(Record {
+                key: name.1.clone(),
+                value: Some(value.to_string().into_bytes()),
+            });
+        }
+    }
+}
