@@ -1,0 +1,1 @@
+//! The stored state and the rules of mirroring.
