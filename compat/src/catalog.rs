@@ -15,7 +15,7 @@ use crate::external_tools::apache_kafka::Release;
 use crate::hostile::{Row, half_open};
 use crate::node::{Implementation, Node};
 use crate::operations::{browser, prometheus, quickstart, schema_registry};
-use crate::replication::experiments;
+use crate::replication::{experiments, mirroring};
 use crate::security::{
     access, acls, certificate_matrix, delegation_tokens, kerberos, oauth, quotas, sasl, sasl_ssl, tls,
 };
@@ -97,6 +97,8 @@ const ALL_RELEASES: &[Release] = &[
 ];
 /// The current releases, and one older release of each major version.
 const SAMPLED_RELEASES: &[Release] = &[(3, 9), (4, 1), (4, 3), (4, 4)];
+
+const MIRRORING_TOOLS: &[Tool] = &[ApacheKafka, ConfluentKafka, FranzGo];
 
 pub(crate) const CASES: &[Case] = &[
     scenario("kcat", &[Kcat]),
@@ -281,6 +283,9 @@ pub(crate) const CASES: &[Case] = &[
         &[Tool::PreviousKlamm, FranzGo],
         replication::rolling_upgrade,
     ),
+    klamm("mirror-kafka", MIRRORING_TOOLS, mirroring::from_kafka),
+    klamm("mirror-zookeeper", MIRRORING_TOOLS, mirroring::from_zookeeper_mode).with_releases(&[(3, 9)]),
+    klamm("mirror-klamm", MIRRORING_TOOLS, mirroring::from_klamm),
     klamm("resize-klamm", &[FranzGo], replication::resize),
     klamm("resize-mixed", &[ApacheKafka, FranzGo], replication::resize_mixed),
     klamm("kafka-suite", &[KafkaSuite], kafka_suite::check),

@@ -112,7 +112,7 @@ pub(crate) fn is_newest() -> bool {
     version() == NEWEST
 }
 
-/// Returns a tool's main class in the selected release. The older releases run only `storage` and `dump-log`.
+/// Returns a tool's main class in the selected release. Releases before 3.9 run only `storage` and `dump-log`.
 fn class(name: &'static str) -> &'static str {
     match name {
         "kafka.admin.ConfigCommand" if is_newest() => "org.apache.kafka.tools.ConfigCommand",

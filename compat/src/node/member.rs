@@ -13,7 +13,7 @@ use super::machine::{DiskFreeze, Machine};
 use super::process::{self, START_TIMEOUT, STOP_TIMEOUT};
 use super::properties::COMMON_PROPERTIES;
 use super::security::{self, Security};
-use super::{Implementation, format_release};
+use super::{CLUSTER_ID, Implementation, format_release};
 use crate::layout;
 use crate::wire::WIRE;
 
@@ -35,6 +35,7 @@ pub(crate) struct Member {
     pub(crate) klamm_binary: PathBuf,
     pub(crate) role: Role,
     pub(crate) id: i32,
+    cluster_id: &'static str,
     /// The port of the broker listener, or of the controller listener on a dedicated controller.
     pub(crate) port: u16,
     host: Ipv4Addr,
@@ -107,6 +108,7 @@ impl Member {
             klamm_binary: layout::klamm(),
             role,
             id,
+            cluster_id: CLUSTER_ID,
             port,
             host: Ipv4Addr::LOCALHOST,
             host_name: None,
@@ -172,6 +174,10 @@ impl Member {
             .restore()
     }
 
+    pub(crate) fn with_cluster_id(self, cluster_id: &'static str) -> Self {
+        Self { cluster_id, ..self }
+    }
+
     /// Listens on `host` instead of the loopback address.
     pub(crate) fn on_host(self, host: Ipv4Addr) -> Self {
         Self { host, ..self }
@@ -227,6 +233,7 @@ impl Member {
         process::format(
             self.implementation,
             &self.klamm_binary,
+            self.cluster_id,
             &self.properties_path(),
             &arguments,
         )

@@ -83,7 +83,13 @@ impl Node {
             // compared with.
             arguments.extend(["--release-version", release.as_str()]);
         }
-        process::format(implementation, &layout::klamm(), &node.properties_path(), &arguments)?;
+        process::format(
+            implementation,
+            &layout::klamm(),
+            CLUSTER_ID,
+            &node.properties_path(),
+            &arguments,
+        )?;
         Ok(node)
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use klamm_testkit::NodeProcess;
 
-use super::{CLUSTER_ID, Implementation};
+use super::Implementation;
 use crate::external_tools::{apache_kafka, kerberos};
 use crate::program::Program;
 
@@ -19,6 +19,7 @@ pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) fn format(
     implementation: Implementation,
     klamm_binary: &Path,
+    cluster_id: &str,
     properties_path: &Path,
     options: &[&str],
 ) -> Result<()> {
@@ -26,7 +27,7 @@ pub(super) fn format(
         Implementation::Kafka => apache_kafka::tool("storage", &[])?,
         Implementation::Klamm => Program::new(klamm_binary, &["storage"]),
     };
-    tool.format_storage(CLUSTER_ID, properties_path, options)
+    tool.format_storage(cluster_id, properties_path, options)
 }
 
 /// Starts a node without waiting for it. `launcher` is a command line prefix.

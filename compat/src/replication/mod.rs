@@ -9,6 +9,7 @@ pub(crate) mod experiments;
 mod faults;
 mod kills;
 mod load;
+pub(crate) mod mirroring;
 mod mixed_replicas;
 mod mixed_transactions;
 mod namespaces;

@@ -41,19 +41,25 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
         zookeeper_address: format!("127.0.0.1:{zookeeper_port}"),
     };
     let mut nodes = vec![controller];
-    for (id, port) in (1..).zip(broker_ports) {
-        let mut broker = Member::new(Kafka, Role::Broker, id, port, context.directory);
-        migration.configure(&broker, Phase::ZooKeeper)?;
-        broker.launch()?;
-        nodes.push(broker);
-    }
-    nodes[1..].iter_mut().try_for_each(Member::wait_until_ready)?;
+    nodes.extend(migration.start_brokers(context.directory, broker_ports)?);
     let mut cluster = ReplicatedCluster { nodes };
     let mut state = StoredState::create(&mut cluster).context("ZooKeeper mode")?;
     migration.run(&mut cluster).context("migrate from ZooKeeper")?;
     zookeeper.kill()?;
     state.verify_and_extend(&mut cluster).context("after the migration")?;
     migrate_and_roll_back(cluster, state, context)
+}
+
+/// Starts ZooKeeper and three brokers that are never migrated.
+pub(super) fn start_in_zookeeper_mode(directory: &Path) -> Result<(NodeProcess, ReplicatedCluster)> {
+    let [zookeeper_port, broker_ports @ ..] = free_ports::<4>()?;
+    let zookeeper = start_zookeeper(directory, zookeeper_port)?;
+    let migration = Migration {
+        quorum: Quorum::with_static_voters(&[]),
+        zookeeper_address: format!("127.0.0.1:{zookeeper_port}"),
+    };
+    let nodes = migration.start_brokers(directory, broker_ports)?;
+    Ok((zookeeper, ReplicatedCluster { nodes }))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,6 +75,18 @@ struct Migration {
 }
 
 impl Migration {
+    fn start_brokers(&self, directory: &Path, ports: [u16; 3]) -> Result<Vec<Member>> {
+        let mut brokers = Vec::new();
+        for (id, port) in (1..).zip(ports) {
+            let mut broker = Member::new(Kafka, Role::Broker, id, port, directory);
+            self.configure(&broker, Phase::ZooKeeper)?;
+            broker.launch()?;
+            brokers.push(broker);
+        }
+        brokers.iter_mut().try_for_each(Member::wait_until_ready)?;
+        Ok(brokers)
+    }
+
     /// Follows the steps in Kafka's documentation. The first node is the controller.
     fn run(&self, cluster: &mut ReplicatedCluster) -> Result<()> {
         self.configure(&cluster.nodes[0], Phase::Migrating)?;
@@ -122,6 +140,9 @@ impl Migration {
             Phase::ZooKeeper => properties.extend([
                 ("controller.listener.names", DEFAULT_VALUE),
                 ("controller.quorum.voters", DEFAULT_VALUE),
+                // Detect a killed broker quickly, but allow a slow start.
+                ("zookeeper.session.timeout.ms", "6000"),
+                ("zookeeper.connection.timeout.ms", "18000"),
             ]),
             Phase::Migrating => properties.push(("zookeeper.metadata.migration.enable", "true")),
             Phase::KRaft => {}
