@@ -14,6 +14,8 @@ import (
 
 var fanOut = flag.Int("fanout", 0, "consumer groups of one member that each read the whole topic, instead of -c consumers without a group (steady)")
 
+var consumeFrom = flag.String("consume", "", "the bootstrap server of the -c consumers, if they read a mirror of the topic (steady)")
+
 const fetchWait = 500 * time.Millisecond
 
 // startConsumers returns the consumers of a steady load, once each has its partitions.
@@ -26,7 +28,13 @@ func startConsumers(partitions int) (consumers []*kgo.Client) {
 		for partition := i; partition < partitions; partition += *conns {
 			assignment[int32(partition)] = kgo.NewOffset().AtEnd()
 		}
-		consumers = append(consumers, client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{*topic: assignment}), kgo.FetchMaxWait(fetchWait)))
+		options := clientOptions(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{*topic: assignment}), kgo.FetchMaxWait(fetchWait))
+		if *consumeFrom != "" {
+			options = append(options, kgo.SeedBrokers(*consumeFrom))
+		}
+		consumer, err := kgo.NewClient(options...)
+		must(err)
+		consumers = append(consumers, consumer)
 	}
 	return consumers
 }

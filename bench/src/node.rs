@@ -173,6 +173,12 @@ impl Node {
         })
     }
 
+    /// Replaces the storage of a stopped node with that of a new cluster.
+    pub(crate) fn reformat(&self, cluster_id: &str) -> Result<()> {
+        fs::remove_dir_all(self.log_dir())?;
+        self.server.format_log_dir(cluster_id)
+    }
+
     /// Starts the process, creates `topic` and waits until it accepts records.
     pub(crate) fn start_with_topic(&mut self, topic: &str, partitions: i32) -> Result<()> {
         self.server.spawn()?;

@@ -32,6 +32,7 @@ pub(crate) const WORKLOADS: &[&str] = &[
     "console",
     "unseen-console",
     "schema-registry",
+    "mirror",
     "monitoring",
     "failover",
     "replicas",
@@ -121,6 +122,10 @@ pub(crate) struct Plan {
     /// The number of versions in the schema registry, each with its own schema.
     pub(crate) schema_versions: usize,
     pub(crate) schema_lookup_seconds: u64,
+    /// The size of each backlog that a mirror copies.
+    pub(crate) mirror_bytes: u64,
+    /// The number of idle mirrored topics, each with two partitions.
+    pub(crate) mirror_topics: usize,
     /// The number of new TLS connections per second in the handshake workload.
     pub(crate) handshakes_rate: usize,
     pub(crate) handshakes_seconds: u64,
@@ -215,6 +220,8 @@ impl Plan {
         console_rounds: 9,
         schema_versions: 100_000,
         schema_lookup_seconds: 3,
+        mirror_bytes: 500_000_000,
+        mirror_topics: 5000,
         handshakes_rate: 1000,
         handshakes_seconds: 5,
         handshakes_runs: 3,
@@ -290,6 +297,8 @@ impl Plan {
         console_rounds: 1,
         schema_versions: 500,
         schema_lookup_seconds: 1,
+        mirror_bytes: 20_000_000,
+        mirror_topics: 50,
         handshakes_rate: 100,
         handshakes_seconds: 1,
         handshakes_runs: 1,

@@ -41,11 +41,20 @@ impl Server {
             variables: Vec::new(),
         };
         let text = format!("log.dirs={}\n", server.log_dir().display()) + &properties_text(properties.iter().copied());
-        let path = server.properties_path();
-        fs::write(&path, text)?;
-        let mut tool = implementation.command("kafka.tools.StorageTool", "storage");
-        format_storage(Runner::new(FORMAT_TIMEOUT), &mut tool, CLUSTER_ID, &path, &[])?;
+        fs::write(server.properties_path(), text)?;
+        server.format_log_dir(CLUSTER_ID)?;
         Ok(server)
+    }
+
+    pub(crate) fn format_log_dir(&self, cluster_id: &str) -> Result<()> {
+        let mut tool = self.implementation.command("kafka.tools.StorageTool", "storage");
+        format_storage(
+            Runner::new(FORMAT_TIMEOUT),
+            &mut tool,
+            cluster_id,
+            &self.properties_path(),
+            &[],
+        )
     }
 
     /// Starts the process without waiting for it to be ready.
@@ -119,5 +128,5 @@ pub(crate) fn free_port() -> Result<u16> {
 
 /// The name of the `log.dirs` directory inside a server's directory.
 const DATA_DIRECTORY: &str = "logs";
-/// The ID of every benchmark cluster.
+/// The ID of every benchmark cluster, except for the destination of a mirror.
 pub(crate) const CLUSTER_ID: &str = "tKl7mBenchSeJ0nGgH2a3Q";

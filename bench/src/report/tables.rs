@@ -567,4 +567,22 @@ pub(super) const TABLES: &[Table] = tables! {
             validated_times "CPU with ID validation ÷ without, factor" AtMost(1.1);
         }
     }
+    "mirror" {
+        "mirror-backlog" "copy a backlog of 500 MB in 16 partitions" {
+            MB_s "throughput, MB/s" None;
+            cpu_s_per_GB "CPU, s/GB" RatioAtMost(0.2) because "mirrored-batches";
+            delayed_MB_s "throughput with 50 ms of delay, MB/s" None;
+            delayed_times "time with the delay ÷ without, factor" AtMost(1.42);
+            more_mib "peak resident memory added, MiB" AtMost(128.0) because "jvm-heap";
+        }
+        "mirror-lag" "produce 10,000 records/s to the source, consume from the destination" {
+            p50_ms "p50 end-to-end latency, ms" None;
+            p99_ms "p99 end-to-end latency, ms" AtMost(100.0);
+        }
+        "mirror-idle" "10,000 empty mirrored partitions in 5,000 topics" {
+            cores "CPU of the destination, cores" AtMost(0.05);
+            source_cores "CPU of the source, cores" None;
+            failover_s "time of an interrupted failover from a silent source, s" None;
+        }
+    }
 };

@@ -16,6 +16,7 @@ mod groups;
 mod load;
 mod many_partitions;
 mod max_rate;
+mod mirror;
 mod monitoring;
 mod neighbors;
 mod planner;
@@ -105,7 +106,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> Result<bool>) ->
 type MeasureFn = fn(&Bench, &mut Journal, Implementation) -> Result<()>;
 
 /// The workloads, grouped by the node that they share.
-const GROUPS: [(&[&str], MeasureFn); 41] = [
+const GROUPS: [(&[&str], MeasureFn); 42] = [
     (&["start"], start::measure),
     (&["produce", "fetch", "small", "e2e", "conns"], load::measure),
     (&["codecs"], codecs::measure),
@@ -130,6 +131,7 @@ const GROUPS: [(&[&str], MeasureFn); 41] = [
     (&["console"], console::measure),
     (&["unseen-console"], console::measure_idle),
     (&["schema-registry"], schema_registry::measure),
+    (&["mirror"], mirror::measure),
     (&["monitoring"], monitoring::measure),
     (&["failover"], failover::measure),
     (&["replicas"], replicas::measure),
