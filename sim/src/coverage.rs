@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::runner::RunKind;
+
 macro_rules! coverage {
     ($($(#[$doc:meta])* $name:ident $text:literal;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,7 +151,7 @@ coverage! {
     TombstoneWritten "tombstones acknowledged";
     CompactedTransactionEnded "transactions that ended in a compacted topic";
     ReplicaKeysCompared "replicas compared key by key";
-    /// This and all later states belong to the registry runs.
+    /// The states of the registry runs start here.
     SchemaRegistered "schema registrations acknowledged";
     SchemaReadBack "registrations read back from a broker";
     SchemaDeleted "subjects deleted permanently";
@@ -158,14 +160,38 @@ coverage! {
     ForeignSchemaRegistered "schemas that another registry wrote";
     SchemasReloaded "reloads after compaction overtook a reader";
     RegistryUnavailable "requests with a server error or no response";
-    RegistryIsolated "nodes isolated from the other nodes";
-    RegistryDelayed "nodes whose requests were delayed";
+    NodeIsolated "nodes isolated from the other nodes";
+    NodeDelayed "nodes whose requests were delayed";
+    /// This and all later states belong to the mirror runs.
+    SourceUnreachable "network faults between the clusters";
+    LeaderMoved "leaders moved by the operator";
+    MirrorPaused "mirrored topics paused";
+    MirrorWriteRejected "writes to mirrored topics rejected";
+    MirrorCaughtUp "copies that equaled their source after the faults";
+    CompactedCopyCompared "copies compared with a source that had compaction gaps";
+    GapReported "gaps reported after deleted records";
+    CompactionReported "copies reported as overtaken by compaction";
+    RecreationReported "recreated source topics reported";
+    TruncationReported "truncated sources reported";
+    Promoted "promotions checked";
+    PromotionRejected "promotions rejected for a reason";
+    FailedOver "failovers checked";
+    FailoverAborted "partitions in which a failover aborted a transaction";
+    FailoverLagged "partitions that lagged at a failover";
+    CutoverDuringFaults "cutovers that started during the faults";
+    Reversed "mirrors reversed and promoted again";
+    CutoverWriteKept "writes found after a cutover and a restart";
 }
 
 impl Coverage {
-    /// Returns whether the registry runs, or else the other runs, must reach this state.
-    pub fn is_required(self, is_registry: bool) -> bool {
-        matches!(self, Self::Killed | Self::PowerLost) || (self >= Self::SchemaRegistered) == is_registry
+    /// Returns whether runs of this kind must reach the state. The client and operator runs count together.
+    pub fn is_required(self, kind: RunKind) -> bool {
+        let is_specific = match kind {
+            RunKind::Clients | RunKind::Operator => self < Self::SchemaRegistered,
+            RunKind::Registry => (Self::SchemaRegistered..Self::SourceUnreachable).contains(&self),
+            RunKind::Mirror => self >= Self::NodeIsolated || SHARED_WITH_MIRROR_RUNS.contains(&self),
+        };
+        is_specific || matches!(self, Self::Killed | Self::PowerLost)
     }
 }
 
@@ -198,3 +224,16 @@ impl Counters {
         }
     }
 }
+
+const SHARED_WITH_MIRROR_RUNS: &[Coverage] = &[
+    Coverage::Acked,
+    Coverage::OffsetCommitted,
+    Coverage::OffsetFetched,
+    Coverage::TransactionCommitted,
+    Coverage::TransactionAborted,
+    Coverage::RecordsDeleted,
+    Coverage::PartitionsAdded,
+    Coverage::TopicRecreated,
+    Coverage::UncleanElection,
+    Coverage::CommandKilled,
+];

@@ -3,7 +3,7 @@
 //! [`scenario`] executes one run. [`swarm`] derives the cluster, settings, faults and clients from the seed, and
 //! [`cluster`] starts, kills and restarts the nodes. The [`actors`] send Kafka requests and record the responses in the
 //! [`history`], which the [`checkers`] verify against the [`durability`] model. Some seeds also have an
-//! [`operator`] run, and the schema [`registry`] has runs of its own. [`runner`] runs many seeds.
+//! [`operator`] run. The schema [`registry`] and the [`mirror`] have runs of their own. [`runner`] runs many seeds.
 //! See `docs/internals/simulator.md` for the manual.
 
 #![cfg(any(test, feature = "simulator"))]
@@ -23,8 +23,10 @@ pub mod groups;
 pub mod history;
 pub mod holes;
 pub mod link;
+pub mod mirror;
 pub mod nemesis;
 pub mod network_faults;
+mod node_faults;
 pub mod operations;
 pub mod operator;
 pub mod outages;
@@ -35,6 +37,7 @@ pub mod registry;
 pub mod runner;
 pub mod scenario;
 pub mod server;
+mod shell;
 pub mod subscriptions;
 pub mod swarm;
 pub mod tiering;

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 
 use crate::coverage::{Counters, Coverage};
 use crate::operator::{self, Feature, Plan};
-use crate::registry;
 use crate::scenario::{self, Report};
 use crate::watchdog::Watchdog;
+use crate::{mirror, registry};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Run<'a> {
@@ -42,6 +42,8 @@ pub enum RunKind {
     Operator,
     /// Clients of the schema registry; runs only if selected
     Registry,
+    /// Two clusters, one of which mirrors the other; runs only if selected
+    Mirror,
 }
 
 /// One run of a seed.
@@ -75,6 +77,7 @@ pub fn run(run: Run<'_>) -> Conclusion {
     run_with(run, |job| match &job.plan {
         Some(plan) => operator::run(job.seed, plan, run.is_verbose),
         None if job.kind == RunKind::Registry => registry::run(job.seed, run.is_verbose),
+        None if job.kind == RunKind::Mirror => mirror::run(job.seed, run.is_verbose),
         None => scenario::run(job.seed, run.is_verbose),
     })
 }
@@ -148,13 +151,12 @@ fn select_jobs(seed: u64, run: &Run<'_>) -> Vec<Job> {
             plan,
         });
     }
-    if run.only.is_some() && is_selected(RunKind::Registry, &registry::swarm_of(seed)) {
-        jobs.push(Job {
-            seed,
-            kind: RunKind::Registry,
-            plan: None,
-        });
-    }
+    let optional = run.only.filter(|kind| match kind {
+        RunKind::Clients | RunKind::Operator => false,
+        RunKind::Registry => is_selected(*kind, &registry::swarm_of(seed)),
+        RunKind::Mirror => is_selected(*kind, &mirror::Plan::draw(seed)),
+    });
+    jobs.extend(optional.map(|kind| Job { seed, kind, plan: None }));
     jobs
 }
 
@@ -257,12 +259,12 @@ fn clear_line() {
 }
 
 fn conclude(totals: &Totals, counters: &Counters, elapsed: Duration, run: &Run<'_>) -> Conclusion {
-    let is_registry = run.only == Some(RunKind::Registry);
-    let is_unfiltered =
-        run.required_texts.is_empty() && (is_registry || run.only.is_none()) && run.disabled_features.is_empty();
+    let kind = run.only.unwrap_or(RunKind::Clients);
+    let is_partial = matches!(run.only, Some(RunKind::Clients | RunKind::Operator));
+    let is_unfiltered = run.required_texts.is_empty() && !is_partial && run.disabled_features.is_empty();
     clear_line();
     let mut unreached = Vec::new();
-    for state in Coverage::ALL.iter().filter(|state| state.is_required(is_registry)) {
+    for state in Coverage::ALL.iter().filter(|state| state.is_required(kind)) {
         println!("{:>9}  {}", counters.get(*state), state.text());
         if counters.get(*state) == 0 {
             unreached.push(state.text());

@@ -1,7 +1,7 @@
 //! Runs a few seeds twice each, and checks that they are deterministic and find no violation. `cargo xtask sim` runs many more.
 
 use klamm_sim::coverage::Coverage;
-use klamm_sim::{registry, scenario};
+use klamm_sim::{mirror, registry, scenario};
 
 /// Runs a simulation on two threads concurrently. Simulated time makes the results independent of the machine's load.
 fn twice<T: Send>(simulate: impl Fn() -> T + Send + Copy) -> [T; 2] {
@@ -47,5 +47,15 @@ fn registry_seeds_are_deterministic_and_violate_no_invariant() {
         assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
         assert_eq!(first.trace, second.trace, "seed {seed}");
         assert!(first.counters.get(Coverage::SchemaReadBack) > 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn mirror_seeds_are_deterministic_and_violate_no_invariant() {
+    for seed in 1..=2 {
+        let [first, second] = twice(|| mirror::run(seed, false).unwrap());
+        assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
+        assert_eq!(first.trace, second.trace, "seed {seed}");
+        assert!(first.counters.get(Coverage::CutoverWriteKept) > 0, "seed {seed}");
     }
 }

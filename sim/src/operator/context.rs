@@ -103,11 +103,17 @@ impl Context {
     }
 }
 
-pub(super) fn choose<T: Copy>(random: &SimRandom, items: &[T]) -> T {
+impl AsRef<World> for Context {
+    fn as_ref(&self) -> &World {
+        &self.world
+    }
+}
+
+pub(crate) fn choose<T: Copy>(random: &SimRandom, items: &[T]) -> T {
     items[random.below(items.len() as u64) as usize]
 }
 
-pub(super) async fn sleep_between(random: &SimRandom, ms_min: u64, ms_max: u64) {
+pub(crate) async fn sleep_between(random: &SimRandom, ms_min: u64, ms_max: u64) {
     time::sleep(Duration::from_millis(random.between(ms_min, ms_max))).await;
 }
 

@@ -9,13 +9,14 @@ use klamm_types::NodeId;
 use super::context::{Context, choose};
 use super::plan::Feature;
 use super::settings;
-use super::shell::{LIMIT_MS, Shell};
+use super::shell::Shell;
 use super::timeline::{Facts, partition_facts};
 use crate::actors::balancer::Operator;
 use crate::coverage::Coverage;
 use crate::durability::StopKind;
 use crate::link::Link;
 use crate::scenario::Scenario;
+use crate::shell::LIMIT_MS;
 
 pub(super) async fn run(scenario: &mut Scenario, simulation: &Simulation, shell: &mut Shell<'_>, link: &mut Link) {
     let context = shell.context;

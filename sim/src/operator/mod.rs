@@ -31,6 +31,7 @@ use crate::scenario::{Report, Scenario};
 use crate::tiering::BUCKET;
 use crate::world::World;
 
+pub(crate) use context::{choose, sleep_between};
 pub use plan::{Feature, Plan};
 pub use timeline::Timeline;
 

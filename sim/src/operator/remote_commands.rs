@@ -2,10 +2,11 @@
 
 use super::context::{Context, RETAINED, choose};
 use super::records;
-use super::shell::{Output, Shell};
+use super::shell::Shell;
 use crate::actors::list_offsets::LATEST;
 use crate::coverage::Coverage;
 use crate::link::{Link, Route};
+use crate::shell::Output;
 use crate::tiering::BUCKET;
 
 pub(super) async fn run_any(shell: &mut Shell<'_>) {

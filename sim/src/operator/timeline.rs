@@ -42,7 +42,7 @@ impl Timeline {
         state.by_node.entry(node).or_default().push(entry);
     }
 
-    pub(super) fn newest(&self) -> Arc<PublishedImage> {
+    pub(crate) fn newest(&self) -> Arc<PublishedImage> {
         self.0
             .lock()
             .newest

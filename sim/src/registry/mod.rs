@@ -3,7 +3,6 @@
 
 mod api;
 mod clients;
-mod faults;
 mod foreign;
 mod model;
 #[cfg(test)]
@@ -12,15 +11,16 @@ mod scenarios;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_io::sim::{self, NetBehavior, SimRandom, Simulation};
-use klamm_io::time;
+use klamm_io::sim::{self, NetBehavior, SimNet, SimRandom, Simulation};
+use klamm_io::{Random, time};
 
 use self::api::Api;
-use self::clients::Client;
+use self::clients::{Client, TICK_MS};
 use self::foreign::ForeignRegistry;
 use self::model::Model;
 use crate::cluster::Cluster;
 use crate::durability::StopKind;
+use crate::node_faults;
 use crate::scenario::Report;
 use crate::swarm::Swarm;
 use crate::world::World;
@@ -79,13 +79,13 @@ async fn run_phases(
     mut foreign: Option<ForeignRegistry>,
 ) {
     let all = Vec::from_iter(0..cluster.nodes.len());
-    faults::start(world, cluster, &all).await;
+    node_faults::start(world, cluster, &all).await;
     let model = Model::new(world);
     let api = Api::new(simulation, world);
     let client = |name: &str| Client::new(world, &api, &model, name);
     simulation.net.set_behavior(world.swarm.net.behaviour());
     let inject_faults = async {
-        faults::run(world, cluster, &simulation.net).await;
+        run_faults(world, cluster, &simulation.net).await;
         world.verdict.trace(|| "the faults stop".to_owned());
         world.phase.start_liveness();
         simulation.net.set_behavior(NetBehavior::default());
@@ -108,10 +108,22 @@ async fn run_phases(
             foreign.leave().await;
         }
         checker.check_all_brokers().await;
-        faults::stop(world, cluster, &all, StopKind::Kill).await;
+        node_faults::stop(world, cluster, &all, StopKind::Kill).await;
         if !is_last {
-            faults::start(world, cluster, &all).await;
+            node_faults::start(world, cluster, &all).await;
         }
+    }
+}
+
+async fn run_faults(world: &World, cluster: &mut Cluster, net: &SimNet) {
+    let random = world.random.fork("registry faults");
+    let deadline = world.verdict.now_ms() + world.swarm.duration.as_millis() as u64;
+    while world.verdict.now_ms() < deadline {
+        // Faults start shortly after a tick of the clients, while writes are in flight.
+        let until_tick = random.between(1, 4) * TICK_MS - world.verdict.now_ms() % TICK_MS;
+        let write_ms = 20 * world.swarm.net.latency.end().as_millis() as u64;
+        node_faults::run_for(world, cluster, until_tick + random.below(write_ms)).await;
+        node_faults::inject(world, cluster, net, &random).await;
     }
 }
 

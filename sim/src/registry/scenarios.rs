@@ -14,10 +14,11 @@ use serde_json::{Value, json};
 use super::api::{Api, schema};
 use super::foreign::{ForeignRegistry, NOOP, schema_record};
 use super::model::Version;
-use super::{RUN_LIMIT, TOPIC, faults, swarm_of};
+use super::{RUN_LIMIT, TOPIC, swarm_of};
 use crate::cluster::Cluster;
 use crate::durability::StopKind;
 use crate::link::{NEWEST, Route};
+use crate::node_faults;
 use crate::swarm::Swarm;
 use crate::world::World;
 
@@ -206,7 +207,12 @@ fn run(nodes: usize, scenario: impl AsyncFnOnce(&mut Fixture)) {
             foreign: ForeignRegistry::new(&simulation, &world),
             world: world.clone(),
         };
-        Box::pin(faults::start(&world, &mut fixture.cluster, &Vec::from_iter(0..nodes))).await;
+        Box::pin(node_faults::start(
+            &world,
+            &mut fixture.cluster,
+            &Vec::from_iter(0..nodes),
+        ))
+        .await;
         let (status, body) = fixture.register("first").await;
         assert_eq!(body["id"], 1, "{status} {body} {:?}", world.verdict.violations());
         time::timeout(RUN_LIMIT, Box::pin(scenario(&mut fixture)))
@@ -238,8 +244,8 @@ impl Fixture {
     }
 
     async fn restart(&mut self) {
-        faults::stop(&self.world, &mut self.cluster, &[0], StopKind::Clean).await;
-        faults::start(&self.world, &mut self.cluster, &[0]).await;
+        node_faults::stop(&self.world, &mut self.cluster, &[0], StopKind::Clean).await;
+        node_faults::start(&self.world, &mut self.cluster, &[0]).await;
         time::sleep(Duration::from_secs(1)).await;
     }
 

@@ -1,0 +1,65 @@
+//! Runs `klamm mirror` against a destination, and reads its JSON output.
+
+use anyhow::{Result, anyhow};
+use serde_json::Value;
+
+use super::eventually;
+use super::site::Site;
+use crate::shell::{Output, Shell};
+
+pub(super) struct Commands<'a> {
+    shell: Shell<'a, Site>,
+}
+
+pub(super) struct CommandResult {
+    pub(super) output: Output,
+    /// The mirror's part of the output, or null if the command was killed.
+    pub(super) json: Value,
+}
+
+impl<'a> Commands<'a> {
+    pub(super) fn new(destination: &'a Site, user: &str) -> Self {
+        let host = format!("{}-{user}-shell", destination.name);
+        Self {
+            shell: Shell::new(destination, &destination.simulation, &host),
+        }
+    }
+
+    /// Runs an action, which the shell may kill and repeat.
+    pub(super) async fn run(&mut self, action: &str, options: &str) -> CommandResult {
+        let line = format!("mirror {action} {MIRROR} {options} --json --timeout 5");
+        let output = Box::pin(self.shell.run(&line)).await;
+        let json: Value = serde_json::from_str(&output.out).unwrap_or_default();
+        let json = json.pointer("/mirrors/0").unwrap_or(&json).clone();
+        CommandResult { output, json }
+    }
+
+    /// Repeats an action until it succeeds.
+    pub(super) async fn require(&mut self, action: &str, options: &str) -> Result<()> {
+        eventually(action, async || self.run(action, options).await.check()).await
+    }
+
+    pub(super) async fn create(&mut self, source: &Site, options: &str) -> Result<()> {
+        self.require("create", &format!("--source {} {options}", source.bootstrap_servers()))
+            .await
+    }
+}
+
+impl CommandResult {
+    pub(super) fn check(&self) -> Result<()> {
+        self.output.to_result().map_err(|output| anyhow!(output))
+    }
+
+    /// Returns whether the command failed with a definite result, rather than for lack of information.
+    pub(super) fn is_rejected(&self) -> bool {
+        self.output.code == Some(1)
+    }
+
+    /// Returns whether the command reports a problem of one of the `kinds` in `topic`.
+    pub(super) fn reports(&self, topic: &str, kinds: &[&str]) -> bool {
+        let mut problems = self.json["problems"].as_array().into_iter().flatten();
+        problems.any(|problem| problem["topic"] == topic && kinds.iter().any(|kind| problem["kind"] == *kind))
+    }
+}
+
+const MIRROR: &str = "migration";

@@ -1,0 +1,130 @@
+//! The choices of a mirror run. `--with` matches the debug output of [`Plan`].
+
+use std::time::Duration;
+
+use klamm_io::sim::SimRandom;
+
+use crate::operator::choose;
+use crate::swarm::Swarm;
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub topics: Vec<Topic>,
+    pub follows_log_start: bool,
+    /// The time during which new faults start.
+    pub duration: Duration,
+    pub source: Swarm,
+    pub destination: Swarm,
+}
+
+/// The topics, each named after the events that it gets at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    Stable,
+    /// The topic is created after the mirror.
+    Late,
+    /// The topic is compacted, but keeps its tombstones and markers for the whole run.
+    Compacted,
+    /// The topic is compacted, and its tombstones and markers expire within seconds.
+    Expiring,
+    /// The operator deletes records.
+    Trimmed,
+    Recreated,
+    /// The topic permits unclean elections.
+    Unclean,
+}
+
+impl Plan {
+    pub fn draw(seed: u64) -> Self {
+        let random = SimRandom::new(seed).fork("mirror");
+        let lossy = choose(
+            &random,
+            &[Topic::Expiring, Topic::Trimmed, Topic::Recreated, Topic::Unclean],
+        );
+        let source_nodes = if lossy == Topic::Unclean || random.one_in(4) {
+            3
+        } else {
+            1
+        };
+        Self {
+            topics: vec![Topic::Stable, choose(&random, &[Topic::Late, Topic::Compacted]), lossy],
+            follows_log_start: random.one_in(3),
+            duration: Duration::from_secs(random.between(6, 12)),
+            source: draw_swarm(&random, SOURCE, source_nodes),
+            destination: draw_swarm(&random, DESTINATION, choose(&random, &[1, 3])),
+        }
+    }
+}
+
+impl Topic {
+    /// Returns the name of the topic, which is also that of its group and its transactional ID.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Stable => "stable",
+            Self::Late => "late",
+            Self::Compacted => "compacted",
+            Self::Expiring => "expiring",
+            Self::Trimmed => "trimmed",
+            Self::Recreated => "recreated",
+            Self::Unclean => "unclean",
+        }
+    }
+
+    /// Returns the configs, sorted by name.
+    pub(super) fn configs(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Stable | Self::Trimmed | Self::Recreated => &[],
+            Self::Late => &[("message.timestamp.type", "LogAppendTime")],
+            Self::Compacted => &[
+                ("cleanup.policy", "compact"),
+                ("delete.retention.ms", "86400000"),
+                ("segment.ms", "700"),
+            ],
+            Self::Expiring => &[
+                ("cleanup.policy", "compact"),
+                ("delete.retention.ms", "2500"),
+                ("segment.ms", "700"),
+            ],
+            Self::Unclean => &[("unclean.leader.election.enable", "true")],
+        }
+    }
+
+    pub(super) fn is_compacted(self) -> bool {
+        matches!(self, Self::Compacted | Self::Expiring)
+    }
+
+    /// Returns whether the source may reuse an offset for another record.
+    pub(super) fn may_diverge(self) -> bool {
+        matches!(self, Self::Recreated | Self::Unclean)
+    }
+}
+
+/// Draws a cluster of one or three combined nodes, whose host names start with `site`.
+pub(super) fn draw_swarm(random: &SimRandom, site: &str, nodes: usize) -> Swarm {
+    let mut swarms =
+        (0_u64..).map(|attempt| Swarm::draw_without_operations(&random.fork(&format!("{site} {attempt}"))));
+    let mut swarm = swarms
+        .find(|swarm| swarm.members.len() == nodes)
+        .expect("the sequence is endless");
+    let hosts = swarm.members.iter_mut().map(|member| &mut member.host);
+    for text in hosts.chain(swarm.properties.iter_mut().map(|(_, value)| value)) {
+        *text = text.replace("node-", &format!("{site}-"));
+    }
+    swarm.faults.while_starting = false;
+    // A batch of mirror entries can exceed these tiny segments.
+    swarm
+        .properties
+        .retain(|(key, _)| key != "internal.metadata.log.segment.bytes");
+    swarm.set("klamm.mirror.sync.interval.ms", "1000");
+    // With this setting, a power loss excuses no lost record.
+    swarm.set("log.flush.interval.messages", "1");
+    swarm.set("log.initial.task.delay.ms", "0");
+    swarm.set("log.roll.ms", "5000");
+    swarm.set("log.cleaner.backoff.ms", "700");
+    swarm.set("replica.fetch.wait.max.ms", "500");
+    swarm.set("metadata.max.idle.interval.ms", "2000");
+    swarm
+}
+
+pub(super) const SOURCE: &str = "source";
+pub(super) const DESTINATION: &str = "destination";
