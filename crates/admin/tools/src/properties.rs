@@ -8,7 +8,6 @@ use klamm_config::Properties;
 use crate::failure::{Failure, failure};
 use crate::options::Options;
 use crate::terminal::Terminal;
-use crate::text_file;
 
 /// Reads a `.properties` file. A file without a byte-order mark is ISO 8859-1, as in Java. Java would make a mark part of
 /// the first key, which is often `security.protocol`.
@@ -17,10 +16,7 @@ pub(crate) fn load(path: &str, terminal: &Terminal<'_>) -> Result<Properties, Fa
 }
 
 fn parse_client_file(bytes: &[u8]) -> Result<Properties, Failure> {
-    match text_file::decode_marked(bytes) {
-        Some(text) => Properties::parse_text(&text).map_err(|error| Failure::message(error.to_string())),
-        None => parse(bytes),
-    }
+    Properties::parse_client_file(bytes).map_err(|error| Failure::message(error.to_string()))
 }
 
 /// Reads a node's properties file exactly as the node does.

@@ -212,7 +212,10 @@ impl BrokerConfigs {
     /// accepted the override because that node has a different properties file, or a class that is not available here.
     fn apply_each(&mut self) -> Vec<String> {
         self.current = self.node.clone();
-        let default = std::mem::take(&mut self.default);
+        let mut default = self.default.clone();
+        default.retain(|name, _| !name.starts_with(keys::MIRROR_STATE_PREFIX));
+        self.default
+            .retain(|name, _| name.starts_with(keys::MIRROR_STATE_PREFIX));
         let mut broker = std::mem::take(&mut self.broker);
         // Try the security keys as a group first, because listeners, protocols and mechanisms often depend on each other.
         let mut security = broker.clone();
@@ -519,7 +522,8 @@ fn provider_names(layers: [&Overrides; 2]) -> Vec<String> {
 /// `log.roll.hours` takes precedence over `log.roll.ms` in the properties file.
 fn override_properties(properties: &mut Properties, overrides: &Overrides) {
     for (name, value) in overrides {
-        if AUTHORIZER_KEYS.contains(&name.as_str()) {
+        // Mirrors store thousands of names that are no settings, and each insertion into `properties` takes linear time.
+        if AUTHORIZER_KEYS.contains(&name.as_str()) || name.starts_with(keys::MIRROR_STATE_PREFIX) {
             continue;
         }
         if listener_base_name(name).is_none() {

@@ -123,6 +123,7 @@ pub fn check_client_properties(properties: &Properties) -> Result<Vec<String>, C
     };
     let security = properties.iter().filter(|property| is_security(&property.key));
     let security: Properties = security
+        .filter(|property| !MSK_IAM_HANDLERS.contains(&java_trim(&property.value)))
         .map(|property| (property.key.clone(), property.value.clone()))
         .collect();
     let protocol = security.get("security.protocol").map(java_trim);
@@ -153,6 +154,12 @@ pub fn check_client_properties(properties: &Properties) -> Result<Vec<String>, C
     Ok(warnings)
 }
 
+/// The callback handlers of AWS's library for MSK, which Klamm's clients implement.
+pub const MSK_IAM_HANDLERS: [&str; 2] = [
+    "software.amazon.msk.auth.iam.IAMClientCallbackHandler",
+    "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler",
+];
+
 /// Returns whether a node recognizes the key, with or without a listener prefix.
 pub fn is_node_key(name: &str) -> bool {
     let key = without_listener_prefix(name);
@@ -161,6 +168,7 @@ pub fn is_node_key(name: &str) -> bool {
         || key == URL_ENCODING_KEY
         || name.starts_with("config.providers.")
         || name.starts_with(keys::BALANCER_STATE_PREFIX)
+        || name.starts_with(keys::MIRROR_STATE_PREFIX)
         || CruiseControlConfig::KEYS.contains(&name)
         || AUTHORIZER_KEYS.contains(&name)
 }

@@ -5,6 +5,7 @@
 //! the environment: callers pass the data in. Error messages match Kafka's, because users search for them.
 
 mod bitnami_variables;
+mod byte_order_mark;
 mod classes;
 mod client_metrics;
 pub mod config_providers;
@@ -47,6 +48,7 @@ mod validator;
 mod value;
 mod values;
 
+pub use byte_order_mark::decode_marked;
 pub use classes::{
     AIVEN_STORAGE_MANAGER, IN_MEMORY_TOPOLOGY_DESCRIPTIONS, LOCAL_TIERED_STORAGE, UNSECURED_LOGIN_HANDLER,
     UNSECURED_VALIDATOR_HANDLER,
@@ -66,7 +68,7 @@ pub use environment::{DEFAULT_CLUSTER_ID, Environment, property_key};
 pub use error::{ConfigError, ConfigErrors};
 pub use group::{GroupConfig, group_broker_synonym, validate_group};
 pub use http_listeners::{CONSOLE_LISTENER, HttpEndpoint, is_loopback};
-pub use ignored_keys::{check_client_properties, is_node_key};
+pub use ignored_keys::{MSK_IAM_HANDLERS, check_client_properties, is_node_key};
 pub use jaas_file::JaasFile;
 pub use jvm_options::UnsupportedJvmOptions;
 pub use keys::Scope;

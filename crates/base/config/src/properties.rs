@@ -42,6 +42,11 @@ impl Properties {
         }))
     }
 
+    /// Like [`Self::parse`], but a byte-order mark selects the encoding. Java would make the mark part of the first key.
+    pub fn parse_client_file(bytes: &[u8]) -> Result<Self, PropertiesError> {
+        crate::decode_marked(bytes).map_or_else(|| Self::parse(bytes), |text| Self::parse_text(&text))
+    }
+
     /// Parses text that is already decoded, as Java does when it loads from a `Reader`.
     pub fn parse_text(text: &str) -> Result<Self, PropertiesError> {
         Self::from_lines(LogicalLines::new(text.as_bytes(), |line| {

@@ -79,9 +79,10 @@ impl StateTopic {
     }
 }
 
-const STATE_TOPICS: [(&str, &str, bool); 4] = [
+const STATE_TOPICS: [(&str, &str, bool); 5] = [
     ("__consumer_offsets", "groups and their committed offsets", true),
     ("__transaction_state", "the state of transactions", true),
     ("__share_group_state", "the progress of share groups", false),
     ("__remote_log_metadata", "the metadata of its remote segments", false),
+    ("__klamm_mirror", "the failures and gaps of its mirrors", true),
 ];

@@ -8,6 +8,7 @@ mod group_coordinator;
 mod listeners;
 mod log;
 mod metrics;
+mod mirror;
 mod quorum;
 pub mod quota;
 mod remote;
@@ -28,6 +29,7 @@ pub use group_coordinator::*;
 pub use listeners::*;
 pub use log::*;
 pub use metrics::*;
+pub use mirror::*;
 pub use quorum::*;
 pub use remote::*;
 pub use replication::*;
@@ -44,6 +46,7 @@ pub const BROKER_AREAS: &[(&str, &[&Definition])] = &[
     ("Logs", log::ALL),
     ("Replication", replication::ALL),
     ("Balancing", balancer::ALL),
+    ("Mirroring", mirror::ALL),
     ("Groups and offsets", group_coordinator::ALL),
     ("Share groups", share::ALL),
     ("Transactions", transactions::ALL),

@@ -125,7 +125,8 @@ impl ChangeLog {
         let mut lines = vec![line(Logger::Loader, text)];
         for resource in [ConfigResource::default_broker(), ConfigResource::broker(self.node)] {
             let name = messages::resource_name(&resource);
-            for (key, value) in image.configs.for_resource(&resource) {
+            let configs = image.configs.for_resource(&resource);
+            for (key, value) in configs.filter(|(key, _)| !key.starts_with(klamm_config::keys::MIRROR_STATE_PREFIX)) {
                 let setting = messages::setting(resource.kind, key, value);
                 lines.push(line(Logger::Configs, format!("Dynamic setting for {name}: {setting}")));
             }
