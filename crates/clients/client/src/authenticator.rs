@@ -11,13 +11,13 @@ use klamm_io::net::WriteHalf;
 use klamm_io::{Io, Monotonic, Part, time};
 use klamm_oauth::TokenSource;
 use klamm_protocol::Request;
-use klamm_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use klamm_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use klamm_sasl::{ClientSasl, ContextError, Mechanism};
 use klamm_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::connection::{PendingResponse, decode, encode};
-use crate::{ClientError, ClientSecurity};
+use crate::{ClientError, ConnectionConfig};
 
 pub(crate) struct Authenticator {
     io: Io,
@@ -26,6 +26,8 @@ pub(crate) struct Authenticator {
     /// The server's host name as used to connect. GSSAPI needs it to identify the service.
     host: String,
     client_id: String,
+    /// The version of SaslAuthenticate, or `None` until it is negotiated.
+    version: Option<i16>,
     correlation: i32,
     /// The time of the next authentication, or `None` if the session never expires.
     authenticate_at: Option<Monotonic>,
@@ -44,13 +46,14 @@ pub(crate) struct AuthenticationChannel<'a> {
 
 impl Authenticator {
     /// Creates an authenticator whose first authentication is due immediately. Returns `None` if SASL is not configured.
-    pub(crate) fn new(io: &Io, security: &ClientSecurity, host: &str, client_id: &str) -> Option<Self> {
+    pub(crate) fn new(io: &Io, config: &ConnectionConfig, host: &str) -> Option<Self> {
         Some(Self {
             io: io.clone(),
-            sasl: security.sasl.clone()?,
-            tokens: security.tokens.clone(),
+            sasl: config.security.sasl.clone()?,
+            tokens: config.security.tokens.clone(),
             host: host.to_owned(),
-            client_id: client_id.to_owned(),
+            client_id: config.client_id.clone(),
+            version: (!config.negotiates_sasl_version).then_some(SASL_VERSION),
             correlation: 0,
             authenticate_at: Some(Monotonic::default()),
             next_handshake_at: None,
@@ -85,6 +88,7 @@ impl Authenticator {
             })?;
             self.sasl = self.sasl.with_token(token.value, token.extensions);
         }
+        let version = self.negotiate_version(&mut channel).await?;
         self.handshake(&mut channel).await?;
         let mut random = [0; 24];
         self.io.random.fill(&mut random);
@@ -103,7 +107,7 @@ impl Authenticator {
                 auth_bytes: Bytes::from(token),
                 ..SaslAuthenticateRequest::default()
             };
-            let response = self.send_request(&request, &mut channel).await?;
+            let response = self.send_request(&request, version, &mut channel).await?;
             if response.error_code != 0 {
                 return Err(Some(ClientError::Authentication {
                     code: ErrorCode(response.error_code),
@@ -133,13 +137,27 @@ impl Authenticator {
         }
     }
 
+    /// Returns the version of SaslAuthenticate. A broker accepts one ApiVersions request before the first handshake.
+    async fn negotiate_version(&mut self, channel: &mut AuthenticationChannel<'_>) -> Result<i16, Option<ClientError>> {
+        if let Some(version) = self.version {
+            return Ok(version);
+        }
+        let response = self.send_request(&ApiVersionsRequest::default(), 0, channel).await?;
+        let offered = response
+            .api_keys
+            .iter()
+            .find(|api| api.api_key == SaslAuthenticateRequest::KEY as i16);
+        let version = offered.map_or(SASL_VERSION, |api| api.max_version.clamp(0, SASL_VERSION));
+        Ok(*self.version.insert(version))
+    }
+
     /// Negotiates the mechanism with SaslHandshake.
     async fn handshake(&mut self, channel: &mut AuthenticationChannel<'_>) -> Result<(), Option<ClientError>> {
         let mechanism = self.sasl.mechanism.name();
         let handshake = SaslHandshakeRequest {
             mechanism: mechanism.to_owned(),
         };
-        let response = self.send_request(&handshake, channel).await?;
+        let response = self.send_request(&handshake, SASL_VERSION, channel).await?;
         let code = ErrorCode(response.error_code);
         if code != ErrorCode::NONE {
             return Err(Some(handshake_error(code, mechanism, &response.mechanisms)));
@@ -165,11 +183,12 @@ impl Authenticator {
     async fn send_request<R: Request>(
         &mut self,
         request: &R,
+        version: i16,
         channel: &mut AuthenticationChannel<'_>,
     ) -> Result<R::Response, Option<ClientError>> {
         channel.is_awaiting_credentials.store(false, Ordering::Relaxed);
         self.correlation = (self.correlation + 1) & i32::MAX;
-        let frame = encode(&self.client_id, request, SASL_VERSION, self.correlation)?;
+        let frame = encode(&self.client_id, request, version, self.correlation)?;
         let (reply, response) = oneshot::channel();
         let pending = PendingResponse {
             correlation: self.correlation,
@@ -181,7 +200,7 @@ impl Authenticator {
         let Ok(response) = response.await else {
             return Err(None);
         };
-        decode::<R>(&response, SASL_VERSION).map_err(|error| Some(ClientError::Decode { api: R::KEY, error }))
+        decode::<R>(&response, version).map_err(|error| Some(ClientError::Decode { api: R::KEY, error }))
     }
 
     /// Returns the time at which to re-authenticate. It is chosen at random between 85% and 95% of the session lifetime, so

@@ -20,7 +20,7 @@ use klamm_types::ErrorCode;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::authenticator::{AuthenticationChannel, Authenticator};
-use crate::{ClientError, ConnectionConfig, connector};
+use crate::{ClientError, ConnectionConfig, connector, restrictions};
 
 /// A handle to a connection. Clones share the connection, which closes when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -84,7 +84,11 @@ impl Connection {
             let stream = connector::connect(io, host, &endpoint, &addresses, &config).await?;
             let mut shared = Shared::start(io, host, endpoint.clone(), config, stream);
             (shared.versions, shared.features) = shared.negotiate().await?;
-            Ok::<Self, ClientError>(Self(Arc::new(shared)))
+            let connection = Self(Arc::new(shared));
+            if let Some(expected) = &connection.0.config.expected_cluster_id {
+                Box::pin(restrictions::check_cluster_id(&connection, expected)).await?;
+            }
+            Ok::<Self, ClientError>(connection)
         });
         let Some(lookup) = pending else { return opening.await };
         let error = ClientError::Disconnected {
@@ -222,7 +226,7 @@ impl Shared {
         let (outgoing, requests) = mpsc::channel(config.in_flight_max.max(1));
         let (pending, in_flight) = mpsc::channel(config.in_flight_max.max(1));
         let state = Arc::new(State::default());
-        let authenticator = Authenticator::new(io, &config.security, host, &config.client_id);
+        let authenticator = Authenticator::new(io, &config, host);
         io.tasks.spawn(
             TaskKind::Client,
             write_requests(write, requests, authenticator, pending, CloseOnDrop(state.clone())),
@@ -230,6 +234,7 @@ impl Shared {
         let frames = FrameReader {
             read,
             buffer: BytesMut::new(),
+            retained_bytes_max: config.retained_bytes_max,
             is_first_frame: true,
             state: state.clone(),
             endpoint: endpoint.clone(),
@@ -316,6 +321,9 @@ impl Shared {
     }
 
     fn encode<R: Request>(&self, request: &R, version: i16, correlation: i32) -> Result<Vec<u8>, ClientError> {
+        if self.config.is_read_only {
+            restrictions::check_read_only(request, version)?;
+        }
         encode(&self.config.client_id, request, version, correlation)
     }
 
@@ -486,6 +494,7 @@ async fn read_responses(mut frames: FrameReader, mut in_flight: mpsc::Receiver<P
 struct FrameReader {
     read: ReadHalf,
     buffer: BytesMut,
+    retained_bytes_max: usize,
     /// Whether the length of the first frame is still to be read.
     is_first_frame: bool,
     state: Arc<State>,
@@ -538,7 +547,7 @@ impl FrameReader {
                 if self.buffer.len() >= 4 + length {
                     self.buffer.advance(4);
                     let frame = self.buffer.split_to(length).freeze();
-                    if length > RETAINED_BYTES_MAX {
+                    if length > self.retained_bytes_max {
                         // Copy the remaining bytes, because they would otherwise keep the large frame's allocation alive.
                         self.buffer = BytesMut::from(&self.buffer[..]);
                     }
@@ -585,5 +594,3 @@ const NO_CREDENTIALS: &str =
 const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
 const FIRST_RESPONSE_BYTES_MAX: u32 = 1 << 20;
-/// The read buffer's memory is released after a response that is larger than this number of bytes.
-const RETAINED_BYTES_MAX: usize = 64 << 20;

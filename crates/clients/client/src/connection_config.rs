@@ -17,7 +17,15 @@ pub struct ConnectionConfig {
     pub dead_peer_timeout: Option<Duration>,
     /// The maximum number of in-flight requests. Further requests wait.
     pub in_flight_max: usize,
+    /// The read buffer's memory is released after a response that is larger than this number of bytes.
+    pub retained_bytes_max: usize,
     pub security: ClientSecurity,
+    /// Whether ApiVersions precedes authentication. This costs a round trip, and only brokers before Kafka 2.2 need it.
+    pub negotiates_sasl_version: bool,
+    /// Whether the connection rejects every request that could change the cluster.
+    pub is_read_only: bool,
+    /// The cluster ID that a broker must report before the connection is used.
+    pub expected_cluster_id: Option<String>,
     /// The counters to update, which several connections may share.
     pub counters: Option<Arc<ConnectionCounters>>,
 }
@@ -39,7 +47,11 @@ impl Default for ConnectionConfig {
             request_timeout: Duration::from_secs(30),
             dead_peer_timeout: None,
             in_flight_max: 64,
+            retained_bytes_max: 64 << 20,
             security: ClientSecurity::default(),
+            negotiates_sasl_version: false,
+            is_read_only: false,
+            expected_cluster_id: None,
             counters: None,
         }
     }

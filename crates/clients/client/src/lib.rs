@@ -9,6 +9,7 @@
 //! All I/O goes through [`klamm_io::Io`], so everything runs in the simulator. Every queue is bounded, and no response
 //! allocates more than the bytes that arrived.
 
+pub mod acl_requests;
 mod admin;
 mod authenticator;
 mod batch;
@@ -34,6 +35,7 @@ mod partitioner;
 mod producer;
 mod reachability_probe;
 pub mod requests;
+mod restrictions;
 mod retry;
 mod sasl_probe;
 mod security;

@@ -3,6 +3,7 @@
 mod consumers;
 mod large_responses;
 mod mock;
+mod old_source;
 mod other_protocols;
 mod share_consumer;
 mod simulated_broker;

@@ -13,7 +13,6 @@ use klamm_protocol::messages::offset_commit_request::OffsetCommitRequest;
 use klamm_protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use klamm_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use klamm_protocol::messages::streams_group_describe_response as streams_response;
 use klamm_protocol::messages::{
     ConsumerGroupDescribeResponse, DeleteGroupsResponse, DescribeGroupsResponse, OffsetDeleteResponse,
@@ -21,8 +20,9 @@ use klamm_protocol::messages::{
 };
 use klamm_types::{ErrorCode, TopicPartition};
 
+use super::offset_fetch::fetch_all_offsets;
 use super::{Admin, AdminTransport, first_error_code, single_result};
-use crate::offset_commit::{LAST_VERSION_BY_NAME, commit_error, commit_topics, fetch_error};
+use crate::offset_commit::{LAST_VERSION_BY_NAME, commit_error, commit_topics};
 use crate::{ClientError, ClusterNode, CoordinatorKey, Target, decode_assignment};
 
 /// A consumer group that uses either the classic or the consumer protocol.
@@ -165,19 +165,7 @@ impl<T: AdminTransport> Admin<T> {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, (CommittedOffset, String)>, ClientError> {
-        let request = OffsetFetchRequest {
-            groups: vec![OffsetFetchRequestGroup {
-                group_id: group.to_owned(),
-                topics: None,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let response = self
-            .client
-            .call_coordinator(group, &request, LAST_VERSION_BY_NAME, fetch_error)
-            .await?;
-        let fetched = single_result(response.groups)?;
+        let fetched = fetch_all_offsets(&self.client, group).await?;
         ClientError::check(fetched.error_code, None)?;
         let mut committed = BTreeMap::new();
         for topic in fetched.topics {

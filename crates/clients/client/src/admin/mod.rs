@@ -7,6 +7,7 @@
 
 mod configs;
 mod groups;
+mod offset_fetch;
 mod replicas;
 mod share_groups;
 mod topics;
