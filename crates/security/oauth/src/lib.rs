@@ -10,6 +10,7 @@ mod error;
 mod http;
 mod key_set;
 mod location;
+mod msk_iam;
 mod node;
 mod retriever;
 mod settings;
@@ -22,6 +23,7 @@ mod verification_keys;
 
 pub use error::OAuthError;
 pub use key_set::KeySet;
+pub use msk_iam::AwsCredentials;
 pub use node::NodeOAuth;
 pub use token_source::{Token, TokenSource};
 pub use validator::TokenValidator;

@@ -2,20 +2,34 @@
 //! expires.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::{Password, Properties, keys};
 use klamm_io::{Io, Random, TaskKind, time, watch};
 use klamm_sasl::is_valid_extension;
+use tokio::sync::oneshot;
 
 use crate::error::OAuthError;
+use crate::msk_iam::{AwsCredentials, MskSigner};
 use crate::retriever::Retriever;
 use crate::settings::Settings;
 use crate::unsecured::object;
 
-/// A handle to the current token, shared between clones. The refresh task runs until the process exits.
+/// A handle to the current token, shared between clones. The refresh task runs until the last clone is dropped.
 #[derive(Clone, Debug)]
-pub struct TokenSource(watch::Receiver<State>);
+pub struct TokenSource(Arc<Supplier>);
+
+#[derive(Debug)]
+enum Supplier {
+    Refreshed {
+        state: watch::Receiver<State>,
+        /// Dropping this sender stops the refresh task.
+        _stop: oneshot::Sender<()>,
+    },
+    MskIam(Box<MskSigner>),
+    Unconfigured(OAuthError),
+}
 
 /// A token and its SASL extensions, which a client sends to authenticate.
 #[derive(Clone, Debug)]
@@ -67,7 +81,7 @@ impl TokenSource {
                 url.name()
             );
             tracing::warn!(target: LOGGER, listener, "cannot authenticate to other nodes, because {reason}");
-            return Ok(Self(watch::channel(State::Failed(OAuthError::new(reason))).1));
+            return Ok(Self(Arc::new(Supplier::Unconfigured(OAuthError::new(reason)))));
         }
         Self::start(io, &settings, options)
     }
@@ -79,6 +93,18 @@ impl TokenSource {
         options: &BTreeMap<String, Password>,
     ) -> Result<Self, OAuthError> {
         Self::start(io, &Settings::for_client(properties), options)
+    }
+
+    /// Creates a token source for IAM authentication to Amazon MSK. It loads the credentials for each token.
+    pub fn for_msk_iam<F>(io: &Io, region: &str, load_credentials: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<AwsCredentials, String>> + Send + 'static,
+    {
+        Self(Arc::new(Supplier::MskIam(Box::new(MskSigner {
+            io: io.clone(),
+            region: region.to_owned(),
+            load_credentials: Box::new(move || Box::pin(load_credentials())),
+        }))))
     }
 
     fn start(io: &Io, settings: &Settings<'_>, options: &BTreeMap<String, Password>) -> Result<Self, OAuthError> {
@@ -104,14 +130,32 @@ impl TokenSource {
             extensions,
             window: RefreshWindow::load(settings)?,
         };
-        let (sender, receiver) = watch::channel(State::Fetching);
-        io.tasks.spawn(TaskKind::OAuth, fetcher.run(sender));
-        Ok(Self(receiver))
+        let (sender, state) = watch::channel(State::Fetching);
+        let (stop, stopped) = oneshot::channel();
+        io.tasks.spawn(TaskKind::OAuth, async move {
+            tokio::select! {
+                biased;
+                _ = stopped => {}
+                () = fetcher.run(sender) => {}
+            }
+        });
+        Ok(Self(Arc::new(Supplier::Refreshed { state, _stop: stop })))
     }
 
     /// Returns the current token. Waits only until the first fetch has finished.
     pub async fn token(&self) -> Result<Token, OAuthError> {
-        let mut state = self.0.clone();
+        let mut state = match &*self.0 {
+            Supplier::Refreshed { state, .. } => state.clone(),
+            Supplier::MskIam(signer) => {
+                let (value, expires_at_ms) = signer.generate_token().await?;
+                return Ok(Token {
+                    value,
+                    extensions: BTreeMap::new(),
+                    expires_at_ms,
+                });
+            }
+            Supplier::Unconfigured(error) => return Err(error.clone()),
+        };
         // If the refresh task has exited, use the last state that it published.
         let _ = state.wait_for(|state| !matches!(state, State::Fetching)).await;
         match &*state.borrow() {

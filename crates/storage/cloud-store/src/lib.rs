@@ -4,6 +4,7 @@
 //! so the simulator uses a simulated bucket instead. The connections use `klamm-io` and `klamm-tls`, with the node's default
 //! trust store and proxy settings.
 
+mod aws_credentials;
 mod credentials_file;
 mod external_account;
 mod http;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use klamm_io::Io;
 use klamm_io::object_store::ObjectStore;
 
+pub use aws_credentials::AwsCredentialChain;
 pub use http_options::is_ignored_option;
 pub use settings::{CloudSettings, Provider};
 

@@ -126,7 +126,12 @@ impl CloudSettings {
     }
 
     /// Passes the defaults, the environment variables and the options to `builder`, in ascending order of precedence.
-    fn apply<B, K: FromStr>(&self, io: &Io, mut builder: B, set: impl Fn(B, K, String) -> B) -> Result<B, String> {
+    pub(crate) fn apply<B, K: FromStr>(
+        &self,
+        io: &Io,
+        mut builder: B,
+        set: impl Fn(B, K, String) -> B,
+    ) -> Result<B, String> {
         let variables = self.variables(&io.environment);
         let mut values = variables.iter().chain(&self.options);
         let is_plaintext = values.any(|(name, value)| name.contains("endpoint") && value.starts_with("http://"));
