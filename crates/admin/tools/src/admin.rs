@@ -1,14 +1,9 @@
 //! Creates the tools' clients from their bootstrap servers and client properties.
 
-use std::time::Duration;
-
-use klamm_client::{Admin, Client, ClientConfig, ClientSasl, ClientSecurity, Endpoint, EndpointKind};
-use klamm_config::{ConfigErrors, Properties, SecurityProtocol};
+use klamm_client::{Admin, Client, ClientConfig, Endpoint, EndpointKind};
+use klamm_config::Properties;
 use klamm_io::Io;
-use klamm_lifecycle::LocalSource;
-use klamm_oauth::TokenSource;
-use klamm_sasl::{JaasConfiguration, Mechanism};
-use klamm_tls::{ClientTls, SslSettings};
+use klamm_lifecycle::{SecuritySettings, apply_client_timeouts};
 
 use crate::failure::{Failure, bail_usage, failure};
 use crate::options::Options;
@@ -61,14 +56,15 @@ pub(crate) fn client_config(
     kind: EndpointKind,
     properties: &Properties,
 ) -> Result<ClientConfig, Failure> {
-    let security = client_security(io, properties)?;
+    let to_failure = |problems: Vec<String>| Failure::message(problems.join("\n"));
+    let security = SecuritySettings::load(io, properties, servers).map_err(to_failure)?;
+    let security = security.start(io).map_err(Failure::message)?;
     let endpoints = Endpoint::parse_list(servers);
     let endpoints = endpoints
         .ok()
         .filter(|list| !list.is_empty())
         .ok_or_else(|| failure!("Invalid url in bootstrap.servers: {servers}"))?;
     let mut config = ClientConfig::new(endpoints, kind);
-    let duration = |key: &str, default: Duration| properties::duration(properties, key, default);
     // The notice goes to the standard error of the process, which a simulated host does not own.
     if io.net.is_real() {
         config.on_outage = Some(terminal::report_outage);
@@ -76,45 +72,11 @@ pub(crate) fn client_config(
     config.detects_missing_sasl = true;
     config.connection.security = security;
     config.connection.client_id = properties.get("client.id").unwrap_or("adminclient-1").to_owned();
-    config.connection.request_timeout = duration("request.timeout.ms", config.connection.request_timeout)?;
-    config.call_timeout = duration("default.api.timeout.ms", config.call_timeout)?;
-    config.retry_backoff = duration("retry.backoff.ms", config.retry_backoff)?;
-    config.retry_backoff_max = duration("retry.backoff.max.ms", config.retry_backoff_max)?;
+    let problems = apply_client_timeouts(&mut config, properties);
+    if !problems.is_empty() {
+        return Err(to_failure(problems));
+    }
     Ok(config)
-}
-
-fn client_security(io: &Io, properties: &Properties) -> Result<ClientSecurity, Failure> {
-    let name = properties.get("security.protocol").unwrap_or("PLAINTEXT").trim();
-    let protocol = SecurityProtocol::from_name(name).ok_or_else(|| {
-        failure!(
-            "Invalid value {name} for configuration security.protocol: String must be one of (case insensitive): \
-             PLAINTEXT, SASL_PLAINTEXT, SASL_SSL, SSL"
-        )
-    })?;
-    let source = LocalSource::new(io);
-    let errors = source.unsupported_jvm_options().errors;
-    if protocol != SecurityProtocol::Plaintext && !errors.is_empty() {
-        return Err(Failure::message(ConfigErrors(errors).to_string()));
-    }
-    let mut security = ClientSecurity::default();
-    if protocol.has_tls() {
-        let tls = ClientTls::load(io, &SslSettings::new(properties));
-        security.tls = Some(tls.map_err(|error| Failure::message(error.to_string()))?);
-    }
-    if protocol.has_sasl() {
-        let sasl = ClientSasl::for_client(properties, &JaasConfiguration::load(&source));
-        let sasl = sasl.map_err(|error| Failure::message(error.to_string()))?;
-        if let Some(kerberos) = &sasl.kerberos {
-            klamm_gssapi::prepare(&io.environment, &[], &[kerberos])
-                .map_err(|error| Failure::message(error.to_string()))?;
-        }
-        if sasl.mechanism == Mechanism::OAuthBearer {
-            let tokens = TokenSource::for_client(io, properties, &sasl.options);
-            security.tokens = Some(tokens.map_err(|error| Failure::message(error.to_string()))?);
-        }
-        security.sasl = Some(sasl);
-    }
-    Ok(security)
 }
 
 /// Validates a `host:port` list, as Kafka's tools do before they connect.

@@ -1,12 +1,13 @@
 //! Reads and changes the dynamic configs of topics and brokers.
 
 use klamm_client::{ClientError, requests, resource_type};
+use klamm_lifecycle::{Cluster, check_action, no_error, retriable_config_error};
 use klamm_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use klamm_types::ErrorCode;
 
-use crate::cluster::{Cluster, combine_errors, no_error};
+use crate::errors::combine_errors;
 
 /// The operations of IncrementalAlterConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,13 +78,6 @@ impl BrokerConfigs {
     }
 }
 
-/// Returns the names of the cluster-wide dynamic configs.
-pub(crate) async fn read_default_keys(cluster: &Cluster) -> Result<Vec<String>, ClientError> {
-    let request = requests::describe_configs(resource_type::BROKER, &[""], None);
-    let entries = only_result(cluster.send_any(&request, no_error).await?.results)?;
-    Ok(entries.into_iter().map(|entry| entry.name).collect())
-}
-
 /// Returns `keys` for each of the topics that exist.
 pub(crate) async fn read_topics(
     cluster: &Cluster,
@@ -95,7 +89,7 @@ pub(crate) async fn read_topics(
         let request = requests::describe_configs(resource_type::TOPIC, topics, Some(keys));
         for result in cluster.send_any(&request, no_error).await?.results {
             if result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
-                check(
+                check_action(
                     result.error_code,
                     &result.error_message,
                     &format!("describe the configs of topic {}", result.resource_name),
@@ -132,12 +126,6 @@ pub(crate) async fn alter_broker(
     outcome
 }
 
-/// Changes the cluster-wide dynamic configs atomically.
-pub(crate) async fn alter_defaults(cluster: &Cluster, configs: Vec<AlterableConfig>) -> Result<(), ClientError> {
-    let request = requests::alter_configs(resource_type::BROKER, vec![(String::new(), configs)]);
-    check_altered(&cluster.send_any(&request, retriable_error).await?, "all brokers")
-}
-
 /// Changes the configs of topics, and skips the topics that no longer exist.
 pub(crate) async fn alter_topics(
     cluster: &Cluster,
@@ -146,45 +134,28 @@ pub(crate) async fn alter_topics(
     let mut errors = Vec::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
         let request = requests::alter_configs(resource_type::TOPIC, topics.to_vec());
-        errors.extend(check_altered(&cluster.send_any(&request, retriable_error).await?, "topic ").err());
+        errors.extend(check_altered(&cluster.send_any(&request, retriable_config_error).await?, "topic ").err());
     }
     combine_errors(errors)
 }
 
 fn only_result(results: Vec<DescribeConfigsResult>) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
     let result = results.into_iter().next().ok_or(ClientError::Closed)?;
-    check(result.error_code, &result.error_message, "describe the broker configs")?;
+    check_action(result.error_code, &result.error_message, "describe the broker configs")?;
     Ok(result.configs)
-}
-
-/// Returns an error that shows that the entry broker cannot reach the controller, if the response has one.
-fn retriable_error(response: &IncrementalAlterConfigsResponse) -> (i16, Option<&str>) {
-    let mut codes = response.responses.iter().map(|result| ErrorCode(result.error_code));
-    let retriable = codes.find(|code| code.is_retriable() && *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-    (retriable.map_or(0, |code| code.0), None)
 }
 
 fn check_altered(response: &IncrementalAlterConfigsResponse, kind: &str) -> Result<(), ClientError> {
     let results = response.responses.iter();
     let results = results.filter(|result| result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
     let outcomes = results.map(|result| {
-        check(
+        check_action(
             result.error_code,
             &result.error_message,
             &format!("alter the configs of {kind}{}", result.resource_name),
         )
     });
     combine_errors(outcomes.filter_map(Result::err).collect())
-}
-
-/// Converts an error code into an error whose message names the failed `action`.
-pub(crate) fn check(code: i16, message: &Option<String>, action: &str) -> Result<(), ClientError> {
-    ClientError::check(code, message.as_deref().filter(|message| !message.is_empty())).map_err(|error| {
-        ClientError::Code {
-            code: ErrorCode(code),
-            message: Some(format!("cannot {action}: {error}")),
-        }
-    })
 }
 
 /// The config sources of DescribeConfigs.

@@ -6,12 +6,13 @@ use std::time::Duration;
 use klamm_client::ClientError;
 use klamm_config::keys;
 use klamm_io::time;
+use klamm_lifecycle::Cluster;
 use klamm_planner::Snapshot;
 use klamm_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use klamm_types::ErrorCode;
 
-use crate::cluster::{Cluster, is_transient};
 use crate::configs::{self, BrokerConfigs};
+use crate::errors::is_transient;
 use crate::journal::{Entry, Journal};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

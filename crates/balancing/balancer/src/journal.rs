@@ -22,9 +22,8 @@ use std::time::Duration;
 
 use klamm_client::{ClientError, LeaderCheck};
 use klamm_config::keys::{BALANCER_STATE_PREFIX, CORDONED_LOG_DIRS};
+use klamm_lifecycle::{Cluster, NameChange};
 
-use crate::cluster::Cluster;
-use crate::configs;
 use crate::saved_orders::SavedOrder;
 use crate::throttle::RateKind;
 
@@ -77,7 +76,7 @@ impl Journal {
     }
 
     pub(crate) async fn read_from_entry_broker(cluster: &Cluster) -> Result<Self, ClientError> {
-        let keys = configs::read_default_keys(cluster).await?;
+        let keys = cluster.read_stored_names().await?;
         Ok(Self::from_keys(keys.iter().map(String::as_str)))
     }
 
@@ -86,7 +85,7 @@ impl Journal {
         Self(keys.filter_map(Entry::parse).collect())
     }
 
-    /// Removes the entries for which `is_removed` holds and adds `added`, atomically up to [`CHANGES_PER_REQUEST`].
+    /// Removes the entries for which `is_removed` holds and adds `added`, atomically up to 5,000 changes.
     /// Waits until the entry broker shows the change, so that the next read includes it.
     pub(crate) async fn update(
         &mut self,
@@ -100,17 +99,13 @@ impl Journal {
             .filter(|entry| is_removed(entry) && !added.contains(entry))
             .cloned()
             .collect();
-        let deletions = removed.iter().map(|entry| configs::set_or_delete(&entry.key(), None));
+        let deletions = removed.iter().map(|entry| NameChange::Remove(entry.key()));
         let new = added.iter().filter(|entry| !self.0.contains(entry));
-        let changes: Vec<_> = deletions
-            .chain(new.map(|entry| configs::set_or_delete(&entry.key(), Some("true"))))
-            .collect();
+        let changes: Vec<_> = deletions.chain(new.map(|entry| NameChange::Add(entry.key()))).collect();
         if changes.is_empty() {
             return Ok(());
         }
-        for changes in changes.chunks(CHANGES_PER_REQUEST) {
-            configs::alter_defaults(cluster, changes.to_vec()).await?;
-        }
+        cluster.change_stored_names(&changes).await?;
         *self = Self::read(cluster).await?;
         Ok(())
     }
@@ -309,8 +304,6 @@ pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(120);
 const LEASE_MS: u64 = 360_000;
 /// The time for which a cancellation suspends the continuous balancer, so that the operator can change its settings.
 const SUSPENSION_MS: u64 = 3_600_000;
-/// The controller rejects a request that generates more than 10,000 records.
-const CHANGES_PER_REQUEST: usize = 5000;
 
 #[cfg(test)]
 mod tests {

@@ -10,9 +10,9 @@
 //! configs: the [`Journal`] and the markers in the lists of throttled replicas. Any later run can therefore adopt, finish
 //! or cancel the moves of an earlier one. See docs/decisions/0021-balancer-state-in-dynamic-configs.md.
 
-mod cluster;
 mod configs;
 mod decommission;
+mod errors;
 mod journal;
 mod metrics;
 mod monitor;
@@ -24,14 +24,17 @@ mod service;
 mod settings;
 mod throttle;
 
-pub use cluster::Cluster;
 pub use decommission::{
     CordonOutcome, cancel_decommission, cordon, holds_metadata_log, lift_obsolete_cordons, mark_leaving,
     set_maintenance, unregister,
 };
 pub use journal::{Journal, RunHolder, RunKey};
+pub use klamm_lifecycle::Cluster;
 pub use monitor::{Monitor, OngoingMove, Report};
 pub use observer::{Observation, Observer};
 pub use run::{Run, RunRequest, RunState, RunStatus};
 pub use service::{ServiceParts, start_service};
 pub use settings::{BalancerMode, Settings};
+
+/// The time that the controller is given to complete a change.
+const CONTROLLER_TIMEOUT_MS: i32 = 15_000;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use klamm_client::ClientError;
 use klamm_io::time;
+use klamm_lifecycle::Cluster;
 use klamm_planner::safety::{self, Pause, Reservations};
 use klamm_planner::{BlockedPartition, Obstacle, Partition, Plan, Reason, ReplicaChange};
 use klamm_types::TopicPartition;
 
-use crate::cluster::Cluster;
 use crate::journal::{Journal, RunKey};
 use crate::observer::{Observation, Observer};
 use crate::progress::ProgressTracker;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
+use klamm_lifecycle::Cluster;
 use klamm_planner::{Obstacle, Partition, Snapshot, safety};
 use klamm_types::TopicPartition;
 
-use crate::cluster::Cluster;
 use crate::observer::Observation;
 use crate::throttle::{RateKind, read_operator_rate};
 

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use klamm_client::ClientError;
+use klamm_lifecycle::Cluster;
 use klamm_planner::{Move, Options, Partition, Snapshot};
 use klamm_types::TopicPartition;
 
-use crate::cluster::Cluster;
 use crate::journal::{Entry, Journal};
 use crate::observer::Observation;
 

@@ -13,12 +13,13 @@ use std::time::Duration;
 use klamm_client::ClientError;
 use klamm_config::NodeConfig;
 use klamm_io::{Io, LogRateLimiter, TaskKind, time, watch};
+use klamm_lifecycle::Cluster;
 use klamm_metadata::ConfigResource;
 use klamm_planner::{ByteSize, Options, Reason, Scope};
 use klamm_quorum::{MetadataCache, QuorumStatus};
 use klamm_types::NodeId;
 
-use crate::cluster::{Cluster, combine_errors};
+use crate::errors::combine_errors;
 use crate::journal::{Entry, Journal, RunHolder};
 use crate::metrics::BalancerMetrics;
 use crate::monitor::{Monitor, Report};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use klamm_client::{ClientError, LeaderCheck};
 use klamm_config::{DefaultValue, Definition, NodeConfig, keys};
+use klamm_lifecycle::Cluster;
 use klamm_planner::Options;
 
-use crate::cluster::Cluster;
 use crate::configs::BrokerConfigs;
 
 /// The value of `klamm.balancer.mode`.

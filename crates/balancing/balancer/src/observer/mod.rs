@@ -18,13 +18,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_client::{ClientError, LeaderCheck, LoadQuery, LoadReport};
+use klamm_lifecycle::Cluster;
 use klamm_planner::{Goal, Options, Partition, Plan, Snapshot};
 use klamm_types::{TopicName, TopicPartition};
 
 use self::deletions::PendingDeletions;
 use self::outages::OutageTimers;
 use self::traffic::TrafficMeter;
-use crate::cluster::{Cluster, is_transient};
+use crate::errors::is_transient;
 use crate::journal::Journal;
 use crate::throttle::{Latency, ThrottledReplicas};
 

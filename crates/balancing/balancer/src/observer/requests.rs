@@ -6,13 +6,14 @@ use std::time::Duration;
 use klamm_client::{ClientError, LoadQuery, Reassignment, requests};
 use klamm_config::keys::topic;
 use klamm_io::time;
+use klamm_lifecycle::{Cluster, check_action, no_error};
 use klamm_protocol::ApiKey;
 use klamm_protocol::messages::metadata_response::MetadataResponseTopic;
 use klamm_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use klamm_types::{ErrorCode, TopicName, TopicPartition};
 
 use super::Selection;
-use crate::cluster::{CONTROLLER_TIMEOUT_MS, Cluster, no_error};
+use crate::CONTROLLER_TIMEOUT_MS;
 use crate::configs;
 use crate::throttle::ThrottledReplicas;
 
@@ -46,7 +47,7 @@ pub(super) async fn describe_topics(
     let mut topics = cluster.send_any(&request, no_error).await?.topics;
     topics.retain(|topic| topic.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
     for topic in topics.iter().filter(|topic| topic.error_code != 0) {
-        configs::check(
+        check_action(
             topic.error_code,
             &None,
             &format!("describe topic {}", topic.name.as_deref().unwrap_or_default()),
@@ -97,7 +98,7 @@ pub(super) async fn describe_log_dirs(
     let response = response.map_err(|_| ClientError::RequestTimeout {
         api: ApiKey::DescribeLogDirs,
     })??;
-    configs::check(
+    check_action(
         response.error_code,
         &None,
         &format!("describe the log directories of broker {broker}"),

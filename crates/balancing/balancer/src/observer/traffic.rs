@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use klamm_client::{LoadQuery, LoadReport};
 use klamm_io::{Monotonic, time};
+use klamm_lifecycle::Cluster;
 use klamm_planner::Snapshot;
 use klamm_types::TopicPartition;
 
 use super::requests;
-use crate::cluster::Cluster;
 
 #[derive(Default)]
 pub(super) struct TrafficMeter {

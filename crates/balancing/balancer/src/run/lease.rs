@@ -6,9 +6,9 @@
 
 use klamm_client::ClientError;
 use klamm_io::Monotonic;
+use klamm_lifecycle::Cluster;
 use klamm_planner::Scope;
 
-use crate::cluster::Cluster;
 use crate::journal::{Entry, HEARTBEAT_INTERVAL, Journal, RunHolder, RunKey};
 
 #[derive(Clone, Copy)]

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_client::ClientError;
+use klamm_lifecycle::Cluster;
 use klamm_planner::{BrokerState, Move, Obstacle, Partition, Snapshot, safety};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::requests::{self, Rejections};
-use crate::cluster::{Cluster, combine_errors};
 use crate::decommission;
+use crate::errors::combine_errors;
 use crate::observer::{Observation, list_reassignments};
 use crate::progress::ProgressTracker;
 use crate::throttle::{ListWriter, MovingReplicas, Pace, RateKey, RateKind, RateWriter};

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use klamm_client::{ClientError, requests};
+use klamm_lifecycle::Cluster;
 use klamm_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use klamm_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use klamm_types::{ErrorCode, TopicPartition};
 
-use crate::cluster::{CONTROLLER_TIMEOUT_MS, Cluster};
+use crate::CONTROLLER_TIMEOUT_MS;
 
 /// The partitions that a request rejected.
 pub(super) type Rejections = BTreeMap<TopicPartition, ClientError>;

@@ -12,10 +12,11 @@ use futures_util::future::join_all;
 use klamm_client::ClientError;
 use klamm_config::keys::quota;
 use klamm_io::Monotonic;
+use klamm_lifecycle::Cluster;
 use klamm_planner::Snapshot;
 
-use crate::cluster::{Cluster, combine_errors, is_transient};
 use crate::configs::{self, BrokerConfigs};
+use crate::errors::{combine_errors, is_transient};
 use crate::journal::{Entry, Journal};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::ClientError;
 use klamm_config::keys::topic;
+use klamm_lifecycle::Cluster;
 use klamm_planner::{Move, Partition, ReplicaChange};
 use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_types::{TopicName, TopicPartition};
 
-use crate::cluster::Cluster;
 use crate::configs::{self, Operation};
 
 /// A topic's lists of throttled leader and follower replicas.

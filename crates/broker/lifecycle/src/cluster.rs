@@ -1,4 +1,4 @@
-//! Sends the balancer's requests, through a tool's client or through a node's connections to the brokers.
+//! Sends the requests of the balancer and of mirrors, through a tool's client or a node's connections to the brokers.
 //!
 //! Requests that any broker can handle all go to one entry broker until it fails. A broker becomes the entry broker
 //! only after its metadata is proven current, so consecutive reads never go back in time.
@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use klamm_client::{BrokerSender, Client, ClientError, CurrentBroker, LeaderCheck};
 use klamm_io::{Backoff, Io, Monotonic, time};
-use klamm_lifecycle::BrokerChannels;
 use klamm_protocol::Request;
 use klamm_quorum::MetadataCache;
 use klamm_types::ErrorCode;
 
+use crate::BrokerChannels;
+
 /// A handle for requests to a cluster. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    pub(crate) io: Io,
+    pub io: Io,
     connections: Connections,
     /// The ID of the entry broker, or [`NO_BROKER`].
     entry: Arc<AtomicI32>,
@@ -44,23 +45,23 @@ impl Cluster {
         Self { io, connections, entry }
     }
 
-    pub(crate) fn now(&self) -> Monotonic {
+    pub fn now(&self) -> Monotonic {
         self.io.clock.monotonic()
     }
 
     /// Returns the time in milliseconds since the Unix epoch.
-    pub(crate) fn wall_ms(&self) -> i64 {
+    pub fn wall_ms(&self) -> i64 {
         self.io.clock.wall().0
     }
 
     /// Sends a request once to one broker.
-    pub(crate) async fn send<R: Request + Sync>(&self, broker: i32, request: &R) -> Result<R::Response, ClientError> {
+    pub async fn send<R: Request + Sync>(&self, broker: i32, request: &R) -> Result<R::Response, ClientError> {
         self.send_request(broker, request, i16::MAX).await
     }
 
     /// Sends a request to the entry broker, and retries a few times with another broker. `error` extracts the response's
     /// top-level error code and message.
-    pub(crate) async fn send_any<R: Request + Sync>(
+    pub async fn send_any<R: Request + Sync>(
         &self,
         request: &R,
         error: fn(&R::Response) -> (i16, Option<&str>),
@@ -96,7 +97,7 @@ impl Cluster {
     }
 
     /// Proves that the entry broker has all metadata that was committed before this call, or replaces it with one that has.
-    pub(crate) async fn prove_current(&self, check: LeaderCheck) -> Result<CurrentBroker, ClientError> {
+    pub async fn prove_current(&self, check: LeaderCheck) -> Result<CurrentBroker, ClientError> {
         let entry = [self.entry.load(Ordering::Relaxed)];
         if entry != [NO_BROKER]
             && let Ok(current) = Box::pin(CurrentBroker::find(&self.io, self, &entry, check, PROOF_TIMEOUT)).await
@@ -137,7 +138,7 @@ impl Cluster {
     }
 
     /// Reloads the brokers' addresses after a broker did not respond, because it may have restarted at another address.
-    pub(crate) async fn refresh_addresses(&self) {
+    pub async fn refresh_addresses(&self) {
         if let Connections::Client(client) = &self.connections
             && !matches!(
                 time::timeout(PROOF_TIMEOUT, Box::pin(load(client).nodes())).await,
@@ -168,56 +169,22 @@ fn load(client: &Mutex<Client>) -> Client {
 }
 
 /// The error extractor for a response without a top-level error.
-pub(crate) fn no_error<T>(_: &T) -> (i16, Option<&str>) {
+pub fn no_error<T>(_: &T) -> (i16, Option<&str>) {
     (0, None)
 }
 
-/// Returns whether a later attempt can succeed without an operator's help.
-pub(crate) fn is_transient(error: &ClientError) -> bool {
-    error.is_retriable() || matches!(error, ClientError::Timeout(_))
-}
-
-/// Combines the errors of independent requests. Permanent errors take precedence, because a retry cannot resolve them.
-pub(crate) fn combine_errors(errors: Vec<ClientError>) -> Result<(), ClientError> {
-    let (transient, permanent): (Vec<_>, Vec<_>) = errors.into_iter().partition(is_transient);
-    if let [first, _, ..] = &permanent[..] {
-        let mut lines: Vec<String> = permanent
-            .iter()
-            .take(ERRORS_SHOWN_MAX)
-            .map(ToString::to_string)
-            .collect();
-        if permanent.len() > ERRORS_SHOWN_MAX {
-            lines.push(format!("... and {} more errors", permanent.len() - ERRORS_SHOWN_MAX));
+/// Converts an error code into an error whose message names the failed `action`.
+pub fn check_action(code: i16, message: &Option<String>, action: &str) -> Result<(), ClientError> {
+    ClientError::check(code, message.as_deref().filter(|message| !message.is_empty())).map_err(|error| {
+        ClientError::Code {
+            code: ErrorCode(code),
+            message: Some(format!("cannot {action}: {error}")),
         }
-        return Err(ClientError::Code {
-            code: first.code().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-            message: Some(lines.join("\n")),
-        });
-    }
-    permanent.into_iter().chain(transient).next().map_or(Ok(()), Err)
+    })
 }
 
-/// The time that the controller is given to complete a change.
-pub(crate) const CONTROLLER_TIMEOUT_MS: i32 = 15_000;
-const ERRORS_SHOWN_MAX: usize = 10;
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_BROKER: i32 = -1;
 const ATTEMPTS_MAX: u32 = 6;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_transient_error_hides_no_permanent_error() {
-        let rejection = |text: &str| ClientError::check(ErrorCode::INVALID_REQUEST.0, Some(text)).unwrap_err();
-        let error = combine_errors(vec![ClientError::UnknownNode(1), rejection("a"), rejection("b")]).unwrap_err();
-        assert_eq!((is_transient(&error), error.to_string().as_str()), (false, "a\nb"));
-        assert!(is_transient(
-            &combine_errors(vec![ClientError::UnknownNode(1); 2]).unwrap_err()
-        ));
-        assert!(combine_errors(Vec::new()).is_ok());
-    }
-}
