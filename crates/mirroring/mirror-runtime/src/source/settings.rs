@@ -1,0 +1,147 @@
+//! Builds the client configuration of a source from its address or its properties, and names every invalid setting.
+
+use std::path::Path;
+use std::time::Duration;
+
+use klamm_client::{ClientConfig, Endpoint, EndpointKind};
+use klamm_config::config_providers::resolve_for_client;
+use klamm_config::{Properties, check_client_properties};
+use klamm_io::Io;
+use klamm_lifecycle::{LocalSource, SecuritySettings, apply_client_timeouts};
+
+use super::SourceError;
+
+pub(super) fn for_address(servers: &str) -> Result<ClientConfig, SourceError> {
+    Ok(default_config(Endpoint::parse_list(servers)?))
+}
+
+pub(super) async fn read_file(io: &Io, path: &Path) -> Result<Properties, SourceError> {
+    let disk = io.disk.clone();
+    let file = path.to_owned();
+    let bytes = io
+        .disk_threads
+        .run(move || disk.read_small(&file, FILE_BYTES_MAX))
+        .await;
+    let path = path.display();
+    let bytes = bytes.map_err(|error| SourceError::setting(format!("cannot read {path}: {error}")))?;
+    Properties::parse_client_file(&bytes).map_err(|error| SourceError::setting(format!("cannot parse {path}: {error}")))
+}
+
+pub(super) async fn load(io: &Io, properties: Properties) -> Result<ClientConfig, SourceError> {
+    let job_io = io.clone();
+    // A config provider may query the Kubernetes API.
+    let loaded = io
+        .disk_threads
+        .run_remote_call(move || load_blocking(&job_io, &properties))
+        .await;
+    let (mut config, security) = loaded.map_err(SourceError::Settings)?;
+    config.connection.security = security.start(io).map_err(SourceError::setting)?;
+    Ok(config)
+}
+
+fn load_blocking(io: &Io, properties: &Properties) -> Result<(ClientConfig, SecuritySettings), Vec<String>> {
+    let resolved = resolve_for_client(properties, &LocalSource::new(io)).map_err(|error| vec![error.to_string()])?;
+    let properties = &resolved.properties;
+    let mut problems = resolved.warnings;
+    // Kafka's clients would send the text of an unresolved variable as the password.
+    let unresolved = properties.iter().filter(|found| has_variable(&found.value));
+    problems.extend(
+        unresolved.map(|found| format!("cannot resolve the variable in {}; check config.providers", found.key)),
+    );
+    problems.extend(check_client_properties(properties).err().map(|error| error.to_string()));
+    let servers = properties.get("bootstrap.servers").unwrap_or_default();
+    let mut config = default_config(Endpoint::parse_list(servers).unwrap_or_default());
+    // Connection errors name the address, so it must not have the form `user:password@host`.
+    if config.bootstrap.is_empty() || servers.contains('@') {
+        problems.push("bootstrap.servers must be HOST:PORT, or a comma-separated list of them".to_owned());
+    }
+    if let Some(client_id) = properties.get("client.id") {
+        client_id.trim().clone_into(&mut config.connection.client_id);
+    }
+    problems.extend(apply_client_timeouts(&mut config, properties));
+    let has_security_keys = properties
+        .iter()
+        .any(|found| found.key.starts_with("sasl.") || found.key.starts_with("ssl."));
+    if has_security_keys && !properties.contains("security.protocol") {
+        problems.push("security.protocol is not set, so the TLS and SASL settings would be ignored".to_owned());
+    }
+    match SecuritySettings::load(io, properties, servers) {
+        // The system's Kerberos library has one configuration per process, which belongs to the broker's listeners.
+        Ok(security) if security.uses_kerberos() => problems.push(
+            "sasl.mechanism of a source must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM"
+                .to_owned(),
+        ),
+        Ok(security) if problems.is_empty() => return Ok((config, security)),
+        Ok(_) => {}
+        Err(errors) => problems.extend(errors),
+    }
+    Err(problems)
+}
+
+/// Returns whether a value contains `${provider:…}`.
+fn has_variable(value: &str) -> bool {
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    let mut candidates = value.split("${").skip(1).filter_map(|rest| rest.split_once(':'));
+    candidates.any(|(provider, rest)| is_name(provider) && rest.contains('}'))
+}
+
+fn default_config(bootstrap: Vec<Endpoint>) -> ClientConfig {
+    let mut config = ClientConfig::new(bootstrap, EndpointKind::Brokers);
+    config.connection.client_id = "klamm-mirror".to_owned();
+    config.call_timeout = CALL_TIMEOUT;
+    config
+}
+
+const FILE_BYTES_MAX: usize = 1 << 20;
+/// The default of `default.api.timeout.ms`. It is short because the callers report a failure and then retry.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::sim;
+
+    use super::*;
+
+    const IAM: &str = "\u{feff}bootstrap.servers=a:1\r\nsecurity.protocol=SASL_PLAINTEXT\r\nsasl.mechanism=AWS_MSK_IAM\r\n\
+        sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMClientCallbackHandler\r\n\
+        sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required awsRegion=\"eu-west-1\" \
+        awsAccessKeyId=\"id\" awsSecretAccessKey=\"hunter2\"";
+
+    async fn load_text(io: &Io, text: &str) -> Result<ClientConfig, SourceError> {
+        load(io, Properties::parse_client_file(text.as_bytes()).unwrap()).await
+    }
+
+    #[test]
+    fn every_invalid_setting_is_named_without_credentials() {
+        sim::run(1, |simulation| async move {
+            let host = simulation.host("broker");
+            for (text, expected) in [
+                (
+                    "bootstrap.servers=u:hunter2@a:1\nrequest.timeout.ms=x\nsasl.mechanism=PLAIN",
+                    &["bootstrap.servers", "request.timeout.ms", "security.protocol"][..],
+                ),
+                ("bootstrap.servers=a:1\nclient.id=${env:hunter2}", &["client.id"]),
+                (&format!("{IAM} awsRoleArn=\"r\";"), &["awsRoleArn"]),
+                (IAM, &["sasl.jaas.config"]),
+            ] {
+                let problems = load_text(&host.io(), text).await.unwrap_err().problems();
+                assert_eq!(problems.len(), expected.len(), "{problems:?}");
+                for (problem, key) in problems.iter().zip(expected) {
+                    assert!(problem.contains(key) && !problem.contains("hunter2"), "{problem}");
+                }
+            }
+        });
+    }
+
+    #[test]
+    fn the_properties_of_msk_iam_produce_a_token() {
+        sim::run(1, |simulation| async move {
+            let host = simulation.host("broker");
+            let config = load_text(&host.io(), &format!("{IAM};")).await.unwrap();
+            assert!(!format!("{config:?}").contains("hunter2"));
+            let token = config.connection.security.tokens.unwrap().token().await.unwrap();
+            // The prefix is `https://kafka.eu-west-1.` in base64.
+            assert!(token.value.value().starts_with("aHR0cHM6Ly9rYWZrYS5ldS13ZXN0LTEu"));
+        });
+    }
+}
