@@ -8,6 +8,7 @@ mod captured_log;
 mod configuration;
 mod host;
 mod metadata;
+mod mirrors;
 mod remote_storage;
 mod report;
 mod rollback;
@@ -109,6 +110,7 @@ async fn check_node(io: &Io, options: &CheckOptions, report: &mut Report) {
     metadata::check_features(&settings, report);
     let effective = metadata::check_dynamic_configs(config, &settings, report);
     upgrade_notes::check(&effective, &settings, report);
+    mirrors::check(&settings.image, options.rollback_to, report);
     schema_validation::check(&effective, &settings, options.rollback_to, report);
     if let Some(release) = options.rollback_to {
         rollback_settings::check(&effective, &settings, release, report);
