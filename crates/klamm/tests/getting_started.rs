@@ -246,7 +246,7 @@ fn only_klamms_own_tools_print_their_help_to_standard_output() {
             "{arguments:?}"
         );
     };
-    for tool in ["balance", "brokers", "export", "import", "lag", "status"] {
+    for tool in ["balance", "brokers", "export", "import", "lag", "mirror", "status"] {
         check([tool, "--help"], true);
     }
     check(["balance", "--unknown"], false);

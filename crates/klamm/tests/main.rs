@@ -22,6 +22,7 @@ mod kerberos;
 mod listeners;
 mod log_directories;
 mod logging;
+mod mirror;
 mod oauth;
 mod process;
 mod quorum;

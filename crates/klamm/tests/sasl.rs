@@ -10,9 +10,9 @@ use klamm_testkit::{ProcessCluster, wait_until};
 use rcgen::{CertificateParams, KeyPair};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 /// A marker that every password in these tests contains, so that a leaked password can be found in the logs.
-const CANARY: &str = "canary";
+pub(crate) const CANARY: &str = "canary";
 
 fn start(dir: &Path, count: usize) -> ProcessCluster {
     let node = format!("{PLAIN} username=\"node\" password=\"{CANARY}-node\" user_node=\"{CANARY}-node\"");
@@ -32,7 +32,7 @@ fn start(dir: &Path, count: usize) -> ProcessCluster {
 }
 
 /// Returns the properties of a SASL client.
-fn client_properties(dir: &Path, mechanism: &str, module: &str, user: &str, password: &str) -> String {
+pub(crate) fn client_properties(dir: &Path, mechanism: &str, module: &str, user: &str, password: &str) -> String {
     format!(
         "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={}\nsasl.mechanism={mechanism}\n\
          sasl.jaas.config={module} username=\"{user}\" password=\"{password}\";\n",
@@ -41,7 +41,7 @@ fn client_properties(dir: &Path, mechanism: &str, module: &str, user: &str, pass
 }
 
 /// Creates one self-signed certificate that all nodes use and trust.
-fn certificate(dir: &Path) -> String {
+pub(crate) fn certificate(dir: &Path) -> String {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -8,9 +8,10 @@ mod decoding;
 mod lag;
 mod login;
 mod messages;
+mod mirrors;
 mod monitoring;
 mod roles;
 mod tiering;
 
-pub(crate) use console_node::{ConsoleNode, eventually, now, record};
+pub(crate) use console_node::{ConsoleNode, eventually, http_request, now, record};
 pub(crate) use roles::User;

@@ -1,0 +1,129 @@
+//! Tests large batches, failed partitions, the rate limit, monitoring and development nodes.
+
+use klamm_builders::batches;
+use klamm_testkit::{PipedNode, eventually, wait_until};
+use klamm_types::Timestamp;
+
+use super::site::{START_MS, Site, assert_finding};
+use crate::assertions::AssertText;
+use crate::console::http_request;
+use crate::process::{klamm, reserve_port_pair, start_dev, words};
+
+#[test]
+fn a_batch_of_20_mb_is_copied_after_another_partition_has_failed() {
+    let source = Site::start_source("message.max.bytes=21000000\n");
+    let destination = Site::start_destination("");
+    source.create_topics(&["recreated"]);
+    source.append("recreated", 0..10);
+    let original = source.read("recreated", 10);
+    destination.create_mirror(&source, "main");
+    destination.await_end_offset("recreated", 10);
+
+    source.node.run_tool("topics --delete --topic recreated");
+    source.create_topics(&["recreated", "large"]);
+    source.append("recreated", 0..20);
+    wait_until(|| {
+        destination.try_mirror("status main --topics recreated").1["mirrors"][0]["topics"][0]["state"] == "failed"
+    });
+    assert_finding(
+        &destination.mirror("status main", 1)["mirrors"][0]["problems"],
+        "failure",
+        &["recreated"],
+    );
+
+    assert_eq!(source.produce("large", batch_of(20_000_000)), Ok(0));
+    destination.await_end_offset("large", 1);
+    assert_eq!(
+        destination.mirror("verify main --topics large", 0)["comparedRecords"],
+        1
+    );
+    destination.mirror("promote main", 1);
+    destination.assert_read_only("large");
+    assert_eq!(destination.end_offset("recreated"), 10);
+    assert_eq!(destination.read("recreated", 10), original);
+}
+
+#[test]
+fn a_throttled_mirror_shows_its_lag_and_does_not_slow_another() {
+    const RECORDS: i64 = 40;
+    let port = reserve_port_pair();
+    let source = Site::start_source("");
+    let destination = Site::start_destination(&format!(
+        "klamm.console.listeners=:{port}\nklamm.metrics.listeners=:{}\n",
+        port + 1
+    ));
+    let metrics = || get(port + 1, "/metrics");
+    metrics().assert_lacks("klamm_mirror_");
+    source.create_topics(&["throttled", "unlimited"]);
+    for _ in 0..RECORDS {
+        source.produce("throttled", batch_of(100_000)).unwrap();
+        source.produce("unlimited", batch_of(100_000)).unwrap();
+    }
+    // At this rate, half of the topic takes longer than any timeout of the test.
+    destination.create_mirror(&source, "slow --topics throttled --throttle 2000");
+    wait_until(|| destination.end_offset("throttled") > 0);
+    destination.create_mirror(&source, "fast --topics unlimited");
+    destination.mirror("status fast --wait --timeout 120", 0);
+    assert_eq!(destination.end_offset("unlimited"), RECORDS);
+
+    let status = eventually("the lag is known", || {
+        let (code, status) = destination.try_mirror("status slow");
+        (code == Some(0)).then_some(status)
+    });
+    assert!(
+        status["mirrors"][0]["lagRecords"].as_i64() > Some(RECORDS / 2),
+        "{status:#}"
+    );
+    assert!(status["mirrors"][0]["lagSeconds"].is_number(), "{status:#}");
+    wait_until(|| gauge(&metrics(), "klamm_mirror_lag_records", "slow") > Some(RECORDS as f64 / 2.0));
+    wait_until(|| gauge(&metrics(), "klamm_mirror_lag_seconds", "slow") > Some(0.0));
+    wait_until(|| gauge(&metrics(), "klamm_mirror_lag_records", "fast") == Some(0.0));
+    get(port, "/mirrors").assert_contains("throttled");
+}
+
+#[test]
+fn a_development_node_copies_matching_topics_from_a_time_and_continues_after_a_restart() {
+    let source = Site::start_source("");
+    source.create_topics(&["orders", "excluded"]);
+    source.append("orders", 0..10);
+    source.append("orders", 10..20);
+    let dev = Site::unformatted();
+    let line = format!(
+        "dev --log-to-stdout --listen {} --mirror {} --mirror-topics ord.* --mirror-from {} --data-dir",
+        dev.node.broker(),
+        source.node.broker(),
+        START_MS + 10
+    );
+    let node = PipedNode::start(klamm().args(words(&line)).arg(&dev.node.data));
+    dev.await_end_offset("orders", 20);
+    dev.mirror("status dev --wait --timeout 120", 0);
+    assert_eq!(
+        dev.read("orders", 1),
+        format!("CreateTime:{}\tOffset:10\t10\n", START_MS + 10)
+    );
+    assert_eq!(dev.end_offset("excluded"), -1);
+    node.stop_cleanly();
+
+    source.append("orders", 20..30);
+    let _node = start_dev(&dev.node.data, dev.node.port);
+    dev.await_end_offset("orders", 30);
+    dev.assert_read_only("orders");
+}
+
+fn batch_of(value_bytes: usize) -> Vec<u8> {
+    batches::keyless(Timestamp(START_MS), &vec![b'x'; value_bytes])
+}
+
+fn get(port: u16, path: &str) -> String {
+    let response = http_request(port, &format!("GET {path}"), "", "");
+    assert_eq!(response.status, 200, "{path}");
+    response.text()
+}
+
+fn gauge(metrics: &str, name: &str, mirror: &str) -> Option<f64> {
+    let label = format!("mirror=\"{mirror}\"");
+    let line = metrics
+        .lines()
+        .find(|line| line.starts_with(name) && line.contains(&label))?;
+    line.rsplit_once(' ')?.1.parse().ok()
+}

@@ -1,0 +1,130 @@
+//! Tests promotion, reversal and failover.
+
+use std::process::Stdio;
+
+use klamm_builders::{batches, requests};
+use klamm_testkit::{Process, Signal, eventually, wait_until};
+use klamm_types::ErrorCode;
+use serde_json::json;
+
+use super::site::{Site, TIMEOUT_MS, assert_finding, batch};
+use crate::assertions::AssertText;
+
+#[test]
+fn a_mirror_is_paused_promoted_reversed_and_deleted() {
+    let source = Site::start_source("message.max.bytes=2000000\n");
+    let mut destination = Site::start_destination("");
+    source.create_topics(&["orders", "excluded"]);
+    source.append("orders", 0..10);
+    let preview = destination.create_mirror(&source, "main --topics orders --dry-run");
+    assert_eq!(preview["topics"], json!(["orders"]));
+    assert!(destination.node.topics().is_empty());
+    destination.create_mirror(&source, "main --topics orders");
+    destination.mirror("status main --wait --timeout 120", 0);
+    assert_eq!(destination.end_offset("orders"), 10);
+    destination.assert_read_only("orders");
+    destination.mirror("delete main", 1);
+
+    destination.mirror("pause main", 0);
+    destination.node.kill();
+    source.append("orders", 10..20);
+    destination.node.start();
+    destination.assert_read_only("orders");
+    destination.mirror("promote main", 1);
+    assert_eq!(destination.end_offset("orders"), 10);
+    destination.mirror("resume main", 0);
+    destination.await_end_offset("orders", 20);
+    assert_eq!(destination.mirror("verify main", 0)["comparedRecords"], 20);
+
+    destination.mirror("promote main --dry-run", 0);
+    destination.assert_read_only("orders");
+    assert_eq!(destination.mirror("promote main", 0)["proven"], true);
+    destination.mirror("resume main", 1);
+    destination.append("orders", 20..30);
+    destination
+        .node
+        .run_tool("configs --describe --topic orders")
+        .assert_contains("max.message.bytes=2000000");
+
+    source.create_mirror(&destination, "back --topics orders --reverse");
+    source.await_end_offset("orders", 30);
+    source.assert_read_only("orders");
+    assert_eq!(source.read("orders", 30), destination.read("orders", 30));
+    source.mirror("promote back", 0);
+    source.mirror("delete back", 0);
+    source.append("orders", 30..40);
+    assert_eq!(source.mirror("status", 0)["mirrors"], json!([]));
+    assert_eq!(destination.end_offset("excluded"), -1);
+    destination.node.stop();
+}
+
+#[test]
+fn producers_and_groups_continue_at_the_offsets_of_the_source() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders", "emptied"]);
+    let first_batch = batch(batches::idempotent(0, 0, 0), 0..10);
+    assert_eq!(source.produce("orders", first_batch.clone()), Ok(0));
+    source.append("emptied", 0..1000);
+    assert_eq!(source.delete_records("emptied", 1000), ErrorCode::NONE);
+    source.commit("orders", 3);
+    source.commit("emptied", 1000);
+    destination.create_mirror(&source, "main");
+    wait_until(|| destination.mirrored_commit("orders") == Some(3));
+
+    source.commit("orders", 7);
+    destination.mirror("promote main --topics orders", 0);
+    assert_eq!(destination.mirrored_commit("orders"), Some(7));
+    // Both clusters allocate producer IDs from 0. Only the retry of the new producer is a duplicate.
+    for _ in 0..2 {
+        assert_eq!(destination.produce("orders", first_batch.clone()), Ok(10));
+    }
+
+    destination.assert_read_only("emptied");
+    destination.mirror("promote main", 0);
+    assert_eq!(destination.mirrored_commit("emptied"), Some(1000));
+    destination.append("emptied", 1000..1001);
+    destination.read("emptied", 1).assert_contains("Offset:1000\t1000");
+}
+
+#[test]
+fn an_interrupted_failover_completes_while_the_source_is_silent() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    let topics: Vec<String> = (0..30).map(|number| format!("topic-{number}")).collect();
+    source.create_topics(&topics);
+    source.create_topics(&["payments"]);
+    open_transaction(&source, "payments");
+    destination.create_mirror(&source, "main");
+    destination.await_end_offset("payments", 5);
+    let rejected = destination.mirror("promote main --timeout 1", 1);
+    assert_finding(&rejected["problems"], "open-transaction", &["payments"]);
+
+    source.node.process.as_ref().unwrap().signal(Signal::STOP);
+    destination.mirror("failover main --dry-run", 0);
+    destination.assert_read_only("payments");
+    let mut command = destination.node.tool("mirror failover main");
+    let mut interrupted = Process::spawn(command.stdout(Stdio::null())).unwrap();
+    // The abort marker shows that the failover has started.
+    destination.await_end_offset("payments", 6);
+    interrupted.kill_and_wait().unwrap();
+
+    assert_eq!(destination.mirror("failover main", 0)["proven"], false);
+    for topic in &topics {
+        destination.append(topic, 0..1);
+    }
+    destination.append("payments", 6..7);
+    destination.read("payments", 1).assert_contains("Offset:6\t6");
+}
+
+/// Writes five records in a transaction that stays open.
+fn open_transaction(site: &Site, topic: &str) {
+    site.call(4, &requests::find_coordinator(1, topic));
+    let producer = eventually("the producer has an ID", || {
+        Some(site.call(4, &requests::init_transactions(topic, 900_000))).filter(|response| response.error_code == 0)
+    });
+    let spec = batches::transactional(producer.producer_id, producer.producer_epoch, 0);
+    let mut request = requests::produce(topic, 0, batch(spec, 0..5), -1, TIMEOUT_MS);
+    request.transactional_id = Some(topic.to_owned());
+    wait_until(|| site.call(12, &request).responses[0].partition_responses[0].error_code == 0);
+}

@@ -1,0 +1,6 @@
+//! Tests `klamm mirror` and `klamm dev --mirror` between real nodes.
+
+mod copying;
+mod cutover;
+mod security;
+mod site;
