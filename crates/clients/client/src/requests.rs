@@ -70,6 +70,16 @@ pub fn describe_configs(resource_type: i8, names: &[&str], keys: Option<&[&str]>
     }
 }
 
+/// Sets a key, or deletes it if `value` is `None`.
+pub fn config_change(key: &str, value: Option<&str>) -> AlterableConfig {
+    AlterableConfig {
+        name: key.to_owned(),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value: value.map(str::to_owned),
+        ..Default::default()
+    }
+}
+
 pub fn alter_configs(
     resource_type: i8,
     resources: Vec<(String, Vec<AlterableConfig>)>,
@@ -195,6 +205,22 @@ pub fn election_topics<'a>(partitions: impl IntoIterator<Item = &'a TopicPartiti
     })
 }
 
+/// Splits changes into requests that stay below the controller's limit on the metadata records of one request.
+pub fn controller_batches<T>(mut changes: &[T], count_records: impl Fn(&T) -> usize) -> Vec<&[T]> {
+    let mut batches = Vec::new();
+    while !changes.is_empty() {
+        let mut records = 0;
+        let fitting = changes.iter().take_while(|change| {
+            records += count_records(change);
+            records <= RECORDS_PER_REQUEST_MAX
+        });
+        let (batch, rest) = changes.split_at(fitting.count().max(1));
+        batches.push(batch);
+        changes = rest;
+    }
+    batches
+}
+
 /// Groups partition IDs by topic, and builds one request entry for each topic.
 fn by_topic<'a, E>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
@@ -205,3 +231,12 @@ fn by_topic<'a, E>(
         .map(|(topic, partitions)| entry(topic.to_string(), partitions))
         .collect()
 }
+
+/// The controller writes at most 10,000 records for one request. Smaller requests also delay other clients less.
+const RECORDS_PER_REQUEST_MAX: usize = 2_500;
+/// The number of partitions to create in one topic per request. A larger topic grows in steps.
+pub const PARTITIONS_PER_REQUEST_MAX: i32 = 2_000;
+
+/// The operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;

@@ -11,10 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use klamm_authorizer::{Acl, AclFilter, Operation, PatternType, PermissionType, ResourceType};
-use klamm_client::{Admin, ClientError, EndpointKind, Target};
+use klamm_client::{Admin, ClientError, EndpointKind, Target, acl_requests};
 use klamm_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
-use klamm_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
-use klamm_protocol::messages::describe_acls_request::DescribeAclsRequest;
 use klamm_protocol::messages::describe_acls_response::{DescribeAclsResource, DescribeAclsResponse};
 use klamm_types::ErrorCode;
 use serde_json::json;
@@ -211,21 +209,8 @@ fn format_entries(entries: impl IntoIterator<Item = impl fmt::Display>) -> Strin
     lines.join("\n")
 }
 
-pub(crate) fn describe_request(filter: &AclFilter) -> DescribeAclsRequest {
-    DescribeAclsRequest {
-        resource_type_filter: filter.resource_type.0,
-        resource_name_filter: filter.resource_name.clone(),
-        pattern_type_filter: filter.pattern_type.0,
-        principal_filter: filter.principal.clone(),
-        host_filter: filter.host.clone(),
-        operation: filter.operation.0,
-        permission_type: filter.permission_type.0,
-        ..Default::default()
-    }
-}
-
 async fn describe(admin: &Admin, filter: &AclFilter) -> Result<AclsByPattern, ClientError> {
-    let request = describe_request(filter);
+    let request = acl_requests::describe(filter);
     let code = |response: &DescribeAclsResponse| ErrorCode(response.error_code);
     let response = admin.call("describeAcls", Target::Any, &request, code).await?;
     ClientError::check(response.error_code, response.error_message.as_deref())?;
@@ -271,20 +256,7 @@ async fn create(admin: &Admin, pattern: &Pattern, entries: Vec<&Entry>) -> Resul
 }
 
 async fn delete(admin: &Admin, filters: Vec<AclFilter>) -> Result<(), ClientError> {
-    let filters = filters.into_iter().map(|filter| DeleteAclsFilter {
-        resource_type_filter: filter.resource_type.0,
-        resource_name_filter: filter.resource_name,
-        pattern_type_filter: filter.pattern_type.0,
-        principal_filter: filter.principal,
-        host_filter: filter.host,
-        operation: filter.operation.0,
-        permission_type: filter.permission_type.0,
-        ..Default::default()
-    });
-    let request = DeleteAclsRequest {
-        filters: filters.collect(),
-        ..Default::default()
-    };
+    let request = acl_requests::delete(filters);
     let response = admin
         .call("deleteAcls", alter_target(admin), &request, |response| {
             ErrorCode(response.filter_results.first().map_or(0, |result| result.error_code))

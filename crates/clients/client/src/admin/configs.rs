@@ -41,7 +41,7 @@ impl<T: AdminTransport> Admin<T> {
         key: &str,
         value: Option<&str>,
     ) -> Result<(), ClientError> {
-        self.send_config_changes(resource_type, name, vec![config_change(key, value)])
+        self.send_config_changes(resource_type, name, vec![requests::config_change(key, value)])
             .await
     }
 
@@ -57,7 +57,7 @@ impl<T: AdminTransport> Admin<T> {
         for (key, value) in changes {
             configs.push(AlterableConfig {
                 value: Some(value.clone().unwrap_or_default()),
-                ..config_change(key, value.as_deref())
+                ..requests::config_change(key, value.as_deref())
             });
         }
         self.send_config_changes(resource_type, name, configs).await
@@ -83,15 +83,6 @@ impl<T: AdminTransport> Admin<T> {
     }
 }
 
-fn config_change(key: &str, value: Option<&str>) -> AlterableConfig {
-    AlterableConfig {
-        name: key.to_owned(),
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.map(str::to_owned),
-        ..Default::default()
-    }
-}
-
 /// Returns the node to send a config request to. Each broker serves its own configs.
 fn config_target(resource_type: i8, name: &str) -> Target {
     match (resource_type, name.parse()) {
@@ -99,7 +90,3 @@ fn config_target(resource_type: i8, name: &str) -> Target {
         _ => Target::Any,
     }
 }
-
-/// The operations of IncrementalAlterConfigs.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
