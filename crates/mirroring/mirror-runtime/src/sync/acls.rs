@@ -1,0 +1,141 @@
+//! Copies ACLs. The mirror records each ACL before it creates it, and deletes no other.
+
+use std::collections::BTreeSet;
+
+use klamm_authorizer::{Acl, AclFilter, ResourceType};
+use klamm_client::acl_requests::{self, ACLS_PER_REQUEST_MAX};
+use klamm_client::{Client, ClientError, Target};
+use klamm_lifecycle::no_error;
+use klamm_mirror::sync::{AclScope, SyncFindingKind, acl_record, created_acls};
+use klamm_types::ErrorCode;
+
+use super::round::{Role, Round, SyncResult, invalid, local_error, omitted, send_once, source_error};
+use crate::store::HistoryReader;
+
+pub(super) async fn sync(round: &mut Round<'_>, source: &Client, history: &mut HistoryReader) -> SyncResult {
+    let originals = read_source(round, source).await?;
+    let created = created_acls(round.read_history(history).await?, round.mirror.id).map_err(invalid)?;
+    round.reload_state().await?;
+    let topics = round.followed_topics();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let local = read_local(round).await?;
+    let groups = round.mirror.definition.groups.compile().map_err(invalid)?;
+    let scope = AclScope {
+        topics: topics.iter().map(String::as_str).collect(),
+        groups: &groups,
+        has_stopped_topics: round
+            .state
+            .topics_of(round.mirror.id)
+            .any(|entry| entry.state.is_stopped()),
+    };
+    let plan = scope.plan(&originals, &local, &created).map_err(invalid)?;
+    if plan.retained_count > 0 {
+        let count = plan.retained_count;
+        let message = format!(
+            "{count} ACLs that the source has deleted remain, because a cutover has started; review them with klamm acls"
+        );
+        round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
+    }
+    delete(round, &plan.deleted_allows).await?;
+    create(round, &plan.created_denies, &created).await?;
+    create(round, &plan.created_allows, &created).await?;
+    delete(round, &plan.deleted_denies).await
+}
+
+pub(super) async fn read_source(round: &mut Round<'_>, source: &Client) -> SyncResult<BTreeSet<Acl>> {
+    let request = acl_requests::describe(&AclFilter::ANY);
+    let response = Box::pin(source.send(Target::Any, &request, |response| ErrorCode(response.error_code))).await;
+    let acls = response.and_then(acl_requests::read_described);
+    let acls = acls.map_err(|error| source_error("list the ACLs", "Describe on the cluster", &error))?;
+    let acls =
+        acls.ok_or_else(|| invalid("cannot copy ACLs, because the source has no authorizer; omit --acls".to_owned()))?;
+    if matches!(round.role, Role::Command(_)) {
+        let count = acls
+            .iter()
+            .filter(|acl| acl.resource_type == ResourceType::CLUSTER)
+            .count();
+        let message =
+            format!("ACLs on the cluster ({count}), SCRAM credentials, IAM policies and vendor roles are not copied");
+        round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
+    }
+    Ok(acls)
+}
+
+pub(super) async fn read_local(round: &Round<'_>) -> SyncResult<BTreeSet<Acl>> {
+    let response = round
+        .store
+        .cluster()
+        .send_any(&acl_requests::describe(&AclFilter::ANY), no_error)
+        .await;
+    let acls = response
+        .and_then(acl_requests::read_described)
+        .map_err(|error| local_error("list the ACLs", &error))?;
+    acls.ok_or_else(|| {
+        invalid("cannot copy ACLs, because this cluster has no authorizer; set authorizer.class.name".to_owned())
+    })
+}
+
+async fn create(round: &Round<'_>, acls: &[Acl], recorded: &BTreeSet<Acl>) -> SyncResult {
+    let records: Vec<_> = acls
+        .iter()
+        .filter(|acl| !recorded.contains(acl))
+        .map(|acl| acl_record(round.mirror.id, acl, true))
+        .collect();
+    round.append_history(&records).await?;
+    for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
+        let response = send_once(round.store.cluster(), &acl_requests::create(acls)).await;
+        let results = response.map_err(|error| local_error("create ACLs", &error))?.results;
+        check_results(
+            "create",
+            acls,
+            results
+                .into_iter()
+                .map(|result| (result.error_code, result.error_message)),
+        )?;
+    }
+    Ok(())
+}
+
+async fn delete(round: &Round<'_>, acls: &[Acl]) -> SyncResult {
+    for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
+        let request = acl_requests::delete(acls.iter().map(exact_filter).collect());
+        let response = send_once(round.store.cluster(), &request).await;
+        let results = response
+            .map_err(|error| local_error("delete ACLs", &error))?
+            .filter_results;
+        check_results(
+            "delete",
+            acls,
+            results
+                .into_iter()
+                .map(|result| (result.error_code, result.error_message)),
+        )?;
+        let tombstones: Vec<_> = acls.iter().map(|acl| acl_record(round.mirror.id, acl, false)).collect();
+        round.append_history(&tombstones).await?;
+    }
+    Ok(())
+}
+
+fn check_results(action: &str, acls: &[Acl], mut results: impl Iterator<Item = (i16, Option<String>)>) -> SyncResult {
+    acls.iter().try_for_each(|acl| {
+        let result = results
+            .next()
+            .ok_or_else(omitted)
+            .and_then(|(code, message)| ClientError::check(code, message.as_deref()));
+        result.map_err(|error| local_error(format!("{action} {acl}"), &error))
+    })
+}
+
+fn exact_filter(acl: &Acl) -> AclFilter {
+    AclFilter {
+        resource_type: acl.resource_type,
+        resource_name: Some(acl.resource_name.clone()),
+        pattern_type: acl.pattern_type,
+        principal: Some(acl.principal.clone()),
+        host: Some(acl.host.clone()),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    }
+}

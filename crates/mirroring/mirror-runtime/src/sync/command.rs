@@ -1,0 +1,249 @@
+//! Runs steps of the metadata sync for a command, with the command's own connections and permissions.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_client::{Client, ClientError, Target, fetch_partition, fetch_topic};
+use klamm_io::Backoff;
+use klamm_mirror::Mirror;
+use klamm_mirror::sync::{SyncFindingKind, SyncOutcome};
+use klamm_protocol::messages::FetchRequest;
+use klamm_types::{ErrorCode, Uuid};
+
+use super::offsets::{self, OffsetSync};
+use super::round::{PROBE_NAME, Role, Round, SyncResult, invalid, source_error};
+use super::{acls, configs, source_groups, topics};
+use crate::store::{HistoryReader, Store};
+
+/// The sync operations of one mirror. Each can be repeated, and is safe while the lease holder syncs the same mirror.
+pub struct MirrorSync<'a> {
+    source: &'a Client,
+    store: &'a Store,
+    mirror: &'a Mirror,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Check,
+    CreateTopics,
+    AddPartitions,
+    SyncOnce,
+    AdoptGroups,
+}
+
+impl<'a> MirrorSync<'a> {
+    pub fn new(source: &'a Client, store: &'a Store, mirror: &'a Mirror) -> Self {
+        Self { source, store, mirror }
+    }
+
+    /// Finds the missing permissions and the topics that cannot be created. It changes nothing, and the mirror need not exist.
+    pub async fn check(&self) -> SyncOutcome {
+        self.run(Operation::Check, &[]).await
+    }
+
+    /// Creates the missing topics and partitions. The outcome lists all topics of the mirror.
+    pub async fn create_topics(&self) -> SyncOutcome {
+        let mut outcome = self.run(Operation::CreateTopics, &[]).await;
+        let partitions = self.run(Operation::AddPartitions, &outcome.topics).await;
+        outcome.append(partitions);
+        outcome
+    }
+
+    /// Syncs the configs, group offsets and ACLs of `topics`, even if they are stopping.
+    pub async fn sync_once(&self, topics: &[String]) -> SyncOutcome {
+        self.run(Operation::SyncOnce, topics).await
+    }
+
+    /// Lets a reversed mirror overwrite the local offsets in `topics`, until their group commits here again.
+    pub async fn adopt_groups(&self, topics: &[String]) -> SyncOutcome {
+        self.run(Operation::AdoptGroups, topics).await
+    }
+
+    /// Repeats an operation until a round finds nothing to change and has no transient failure.
+    async fn run(&self, operation: Operation, topics: &[String]) -> SyncOutcome {
+        let topics: BTreeSet<String> = topics.iter().cloned().collect();
+        let cluster = self.store.cluster();
+        let mut history = HistoryReader::default();
+        let mut backoff = Backoff::new(&cluster.io, Duration::from_millis(20), Duration::from_secs(1));
+        let mut first_failure = None;
+        let mut rounds = 0;
+        loop {
+            let mut round = Round::new(self.store, self.mirror, Role::Command(&topics));
+            let result = Box::pin(self.run_round(operation, &mut round, &topics, &mut history)).await;
+            round.report(result);
+            let has_failed = [SyncFindingKind::Broker, SyncFindingKind::Source]
+                .iter()
+                .any(|kind| round.outcome.has_problem(*kind));
+            let may_retry = has_failed && cluster.now().since(*first_failure.get_or_insert(cluster.now())) < RETRY_TIME;
+            rounds += 1;
+            if !(may_retry || round.has_changes) {
+                return round.outcome;
+            } else if rounds == ROUNDS_MAX {
+                if round.outcome.problems.is_empty() {
+                    let message =
+                        "the source's topics or group offsets keep changing; stop its clients, and repeat the command";
+                    round.outcome.problems.push(SyncFindingKind::Source.finding(message));
+                }
+                return round.outcome;
+            } else if has_failed {
+                backoff.wait().await;
+                cluster.refresh_addresses().await;
+            }
+        }
+    }
+
+    async fn run_round(
+        &self,
+        operation: Operation,
+        round: &mut Round<'_>,
+        topics: &BTreeSet<String>,
+        history: &mut HistoryReader,
+    ) -> SyncResult {
+        round.list_source(self.source).await?;
+        round.list_local().await?;
+        match operation {
+            Operation::Check => Box::pin(check(round, self.source)).await,
+            Operation::CreateTopics => {
+                Box::pin(topics::add_topics(round, self.source, history)).await?;
+                round.outcome.topics = topics::known_names(round).into_iter().collect();
+                Ok(())
+            }
+            Operation::AddPartitions => Box::pin(topics::add_partitions(round)).await,
+            Operation::SyncOnce => Box::pin(sync_once(round, self.source, topics, history)).await,
+            Operation::AdoptGroups => Box::pin(offsets::adopt(round, topics, history)).await,
+        }
+    }
+}
+
+async fn sync_once(
+    round: &mut Round<'_>,
+    source: &Client,
+    topics: &BTreeSet<String>,
+    history: &mut HistoryReader,
+) -> SyncResult {
+    let followed = round.followed_topics();
+    for topic in topics.difference(&followed) {
+        if round.entry(topic).is_none_or(|entry| !entry.state.is_stopped()) {
+            let message = format!("cannot sync topic {topic}: it was deleted or re-created, or ACLs hide it");
+            round
+                .outcome
+                .problems
+                .push(SyncFindingKind::MissingTopic.finding(message).with_topic(topic));
+        }
+    }
+    let result = Box::pin(OffsetSync::default().sync(round, Some(source), history)).await;
+    round.report(result);
+    // Only the last round syncs the rest, after it has confirmed that no delayed commit has replaced the offsets.
+    if round.has_changes {
+        return Ok(());
+    }
+    if round.mirror.definition.syncs_acls {
+        let result = Box::pin(acls::sync(round, source, history)).await;
+        round.report(result);
+    }
+    Box::pin(configs::sync(round, source, &Vec::from_iter(followed))).await
+}
+
+async fn check(round: &mut Round<'_>, source: &Client) -> SyncResult {
+    let topics = topics::select_new(round)?;
+    let mut results = vec![
+        Box::pin(topics::validate(round, source, &topics)).await,
+        Box::pin(source_groups::read(round, source, BTreeSet::new()))
+            .await
+            .map(drop),
+    ];
+    if round.mirror.definition.syncs_acls {
+        results.push(acls::read_source(round, source).await.map(drop));
+        results.push(acls::read_local(round).await.map(drop));
+    }
+    round
+        .outcome
+        .problems
+        .extend(results.into_iter().filter_map(Result::err));
+    Box::pin(check_read_access(round, source, &topics))
+        .await
+        .map_err(|error| source_error("fetch records", "Read", &error))?;
+    let has_topics = !topics.is_empty() || round.state.topics_of(round.mirror.id).next().is_some();
+    Box::pin(check_hidden_topics(round, source, has_topics)).await
+}
+
+/// Fetches at an offset that no log has. Any broker is suitable, because it checks access before leadership.
+async fn check_read_access(round: &mut Round<'_>, source: &Client, topics: &[String]) -> Result<(), ClientError> {
+    for topics in topics.chunks(TOPICS_PER_FETCH_MAX) {
+        let topics = topics
+            .iter()
+            .map(|name| fetch_topic(name, Uuid::default(), vec![fetch_partition(0, i64::MAX, 1)]))
+            .collect();
+        let request = FetchRequest {
+            topics,
+            ..Default::default()
+        };
+        let response = source
+            .connection(Target::Any)
+            .await?
+            .send_with_max_version(&request, LAST_FETCH_VERSION_BY_NAME)
+            .await?;
+        ClientError::check(response.error_code, None)?;
+        for topic in response.responses {
+            if topic
+                .partitions
+                .iter()
+                .any(|partition| partition.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
+            {
+                report_denied_topic(round, &topic.topic);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Requests the topics that the patterns name literally, and an arbitrary one, because a listing omits denied topics.
+async fn check_hidden_topics(round: &mut Round<'_>, source: &Client, has_topics: bool) -> SyncResult {
+    let filter = &round.mirror.definition.topics;
+    let matcher = filter.compile().map_err(invalid)?;
+    let mut names: Vec<String> = filter
+        .include
+        .iter()
+        .flat_map(|pattern| pattern.split('|'))
+        .map(|name| name.replace("\\.", "."))
+        .collect();
+    names.retain(|name| {
+        name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) && matcher.matches(name) == Ok(true)
+    });
+    names.push(PROBE_NAME.to_owned());
+    let response = source
+        .metadata(Some(&names))
+        .await
+        .map_err(|error| source_error("list the topics", "Describe", &error))?;
+    let denied = response
+        .topics
+        .into_iter()
+        .filter(|topic| topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
+    for name in denied.filter_map(|topic| topic.name) {
+        if name == PROBE_NAME {
+            let message = "the source's ACLs may hide topics; the mirror's principal needs Read and DescribeConfigs on each topic";
+            let findings = if has_topics {
+                &mut round.outcome.notes
+            } else {
+                &mut round.outcome.problems
+            };
+            findings.push(SyncFindingKind::Permission.finding(message));
+        } else {
+            report_denied_topic(round, &name);
+        }
+    }
+    Ok(())
+}
+
+fn report_denied_topic(round: &mut Round<'_>, topic: &str) {
+    let error = ClientError::from_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    round
+        .outcome
+        .problems
+        .push(source_error(format!("read topic {topic}"), "Read on the topic", &error).with_topic(topic));
+}
+
+const RETRY_TIME: Duration = Duration::from_secs(10);
+const ROUNDS_MAX: u32 = 30;
+const TOPICS_PER_FETCH_MAX: usize = 1_000;
+const LAST_FETCH_VERSION_BY_NAME: i16 = 12;

@@ -1,0 +1,131 @@
+//! Reads and copies topic configs.
+
+use std::collections::BTreeMap;
+
+use klamm_client::{Client, ClientError, Target, requests, resource_type};
+use klamm_lifecycle::{Cluster, no_error};
+use klamm_mirror::Entry;
+use klamm_mirror::sync::{ConfigPlan, SyncFinding, SyncFindingKind, TopicConfigs, described_keys};
+use klamm_protocol::messages::DescribeConfigsResponse;
+use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
+use klamm_types::ErrorCode;
+
+use super::round::{Round, SyncResult, local_error, omitted, send_once, source_error};
+
+/// A topic with the overrides to set, or to delete if the value is `None`.
+pub(super) type TopicChanges = (String, Vec<(&'static str, Option<String>)>);
+
+pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[String]) -> SyncResult {
+    let originals = describe(round, Some(source), topics).await?;
+    round.reload_state().await?;
+    let mut changes = Vec::new();
+    let mut entries = Vec::new();
+    for (topic, local) in describe(round, None, topics).await? {
+        let Some(original) = originals.get(&topic).filter(|_| round.follows(&topic)) else {
+            continue;
+        };
+        let limit = original.max_message_bytes();
+        let outdated = round
+            .entry(&topic)
+            .filter(|entry| limit.is_some() && entry.max_message_bytes != limit);
+        entries.extend(outdated.map(|entry| Entry::Topic(entry.with_max_message_bytes(limit))));
+        let plan = ConfigPlan::new(original, &local, round.mirror.definition.follows_log_start);
+        if !plan.withheld.is_empty() {
+            let settings = plan.withheld.join(",");
+            let message = format!(
+                "topic {topic} keeps a longer retention than its source; to accept the change, set {settings} here"
+            );
+            round
+                .outcome
+                .notes
+                .push(SyncFindingKind::Setting.finding(message).with_topic(&topic));
+        }
+        if !plan.changes.is_empty() {
+            changes.push((topic, plan.changes));
+        }
+    }
+    let problems = alter(round.store.cluster(), &changes).await;
+    round.outcome.problems.extend(problems);
+    if !entries.is_empty() {
+        Box::pin(round.store.write(&round.state, &entries))
+            .await
+            .map_err(|error| local_error("save max.message.bytes", &error))?;
+    }
+    Ok(())
+}
+
+/// Describes topics at the source, or in this cluster if `source` is `None`. An unreadable topic is reported and omitted.
+pub(super) async fn describe(
+    round: &mut Round<'_>,
+    source: Option<&Client>,
+    topics: &[String],
+) -> SyncResult<BTreeMap<String, TopicConfigs>> {
+    let to_finding = |action: &str, error: ClientError| match source {
+        Some(_) => source_error(action, "DescribeConfigs on the topic", &error),
+        None => local_error(action, &error),
+    };
+    let keys = described_keys();
+    let mut described = BTreeMap::new();
+    for topics in topics.chunks(TOPICS_PER_REQUEST_MAX) {
+        let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+        let request = requests::describe_configs(resource_type::TOPIC, &names, Some(&keys));
+        let response = match source {
+            Some(source) => Box::pin(source.send(Target::Any, &request, |_| ErrorCode::NONE)).await,
+            None => round.store.cluster().send_any(&request, no_error).await,
+        };
+        let mut results = read_described(response.map_err(|error| to_finding("read topic configs", error))?);
+        for topic in topics {
+            let result = results.remove(topic).unwrap_or_else(|| Err(omitted()));
+            let result = result
+                .map_err(|error| to_finding(&format!("read the configs of topic {topic}"), error).with_topic(topic));
+            described.extend(round.report(result).map(|configs| (topic.clone(), configs)));
+        }
+    }
+    Ok(described)
+}
+
+/// Changes local topics and returns the failures.
+pub(super) async fn alter(cluster: &Cluster, changes: &[TopicChanges]) -> Vec<SyncFinding> {
+    let mut problems = Vec::new();
+    for batch in requests::controller_batches(changes, |(_, configs)| configs.len()) {
+        let request = requests::alter_configs(resource_type::TOPIC, batch.iter().map(to_resource).collect());
+        let results = match send_once(cluster, &request).await {
+            Ok(response) => response.responses,
+            Err(error) => {
+                problems.push(local_error("change topic configs", &error));
+                break;
+            }
+        };
+        for result in results {
+            let topic = &result.resource_name;
+            if let Err(error) = ClientError::check(result.error_code, result.error_message.as_deref()) {
+                problems.push(local_error(format!("change the configs of topic {topic}"), &error).with_topic(topic));
+            }
+        }
+    }
+    problems
+}
+
+fn read_described(response: DescribeConfigsResponse) -> BTreeMap<String, Result<TopicConfigs, ClientError>> {
+    let missing = |key| ClientError::Code {
+        code: ErrorCode::INVALID_CONFIG,
+        message: Some(format!("the response has no valid {key}")),
+    };
+    let results = response.results.into_iter().map(|result| {
+        let checked = ClientError::check(result.error_code, result.error_message.as_deref());
+        (
+            result.resource_name,
+            checked.and_then(|()| TopicConfigs::from_described(result.configs).map_err(missing)),
+        )
+    });
+    results.collect()
+}
+
+fn to_resource((topic, changes): &TopicChanges) -> (String, Vec<AlterableConfig>) {
+    let configs = changes
+        .iter()
+        .map(|(key, value)| requests::config_change(key, value.as_deref()));
+    (topic.clone(), configs.collect())
+}
+
+const TOPICS_PER_REQUEST_MAX: usize = 200;

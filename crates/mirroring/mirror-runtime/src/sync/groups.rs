@@ -1,0 +1,292 @@
+//! Reads the offsets of many groups from one coordinator, and finds groups in this cluster.
+//!
+//! An error for any partition fails its group, because a partial result could hide a commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_client::{BrokerSender, ClientError, list_coordinator_groups};
+use klamm_lifecycle::no_error;
+use klamm_mirror::sync::{GroupKey, GroupOffset, GroupOffsets, LocalGroup};
+use klamm_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use klamm_protocol::messages::list_groups_response::ListedGroup;
+use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use klamm_protocol::messages::{DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, OffsetFetchRequest};
+use klamm_types::{ErrorCode, TopicPartition};
+
+use super::round::{Round, SyncResult, local_error, omitted};
+
+pub(super) type FetchedOffsets = BTreeMap<GroupKey, Result<GroupOffsets, ClientError>>;
+
+pub(super) struct LocatedGroup {
+    pub(super) key: GroupKey,
+    pub(super) coordinator: i32,
+    pub(super) local: LocalGroup,
+}
+
+/// Reads groups in this cluster, ordered by their coordinator. An unreadable group is reported and omitted.
+pub(super) async fn read_local(round: &mut Round<'_>, groups: &[GroupKey]) -> SyncResult<Vec<LocatedGroup>> {
+    let cluster = round.store.cluster();
+    let mut located = Vec::new();
+    for (coordinator, groups) in find_coordinators(round, groups).await? {
+        let failure = |error| local_error(format!("read the groups of broker {coordinator}"), &error);
+        let listed = list_coordinator_groups(cluster, coordinator).await;
+        let Some(listed) = round.report(listed.map_err(failure)) else {
+            continue;
+        };
+        let listed: BTreeMap<&str, &ListedGroup> =
+            listed.iter().map(|group| (group.group_id.as_str(), group)).collect();
+        let fetched = fetch_offsets(cluster, coordinator, &groups, false).await;
+        for (key, offsets) in round.report(fetched.map_err(failure)).into_iter().flatten() {
+            let id = key.id.as_str();
+            let offsets =
+                offsets.map_err(|error| local_error(format!("read the offsets of group {id}"), &error).with_group(id));
+            let Some(offsets) = round.report(offsets) else { continue };
+            let listed = listed.get(id);
+            let local = LocalGroup {
+                has_members: listed.is_some_and(|group| has_members(group)),
+                has_had_members: !key.is_share && listed.is_some_and(|group| !group.protocol_type.is_empty()),
+                offsets,
+            };
+            located.push(LocatedGroup {
+                key,
+                coordinator,
+                local,
+            });
+        }
+    }
+    Ok(located)
+}
+
+async fn find_coordinators(round: &mut Round<'_>, groups: &[GroupKey]) -> SyncResult<BTreeMap<i32, Vec<GroupKey>>> {
+    let mut by_coordinator: BTreeMap<i32, Vec<GroupKey>> = BTreeMap::new();
+    for groups in groups.chunks(GROUPS_PER_REQUEST_MAX) {
+        let ids: BTreeSet<String> = groups.iter().map(|group| group.id.clone()).collect();
+        let request = FindCoordinatorRequest {
+            coordinator_keys: ids.into_iter().collect(),
+            ..Default::default()
+        };
+        let response = round.store.cluster().send_any(&request, no_error).await;
+        let results = response
+            .map_err(|error| local_error("find group coordinators", &error))?
+            .coordinators;
+        for group in groups {
+            let id = &group.id;
+            let result = results.iter().find(|result| result.key == *id).ok_or_else(omitted);
+            match result.and_then(|result| ClientError::check(result.error_code, None).map(|()| result.node_id)) {
+                Ok(coordinator) => by_coordinator.entry(coordinator).or_default().push(group.clone()),
+                Err(error) => round
+                    .outcome
+                    .problems
+                    .push(local_error(format!("find the coordinator of group {id}"), &error).with_group(id)),
+            }
+        }
+    }
+    Ok(by_coordinator)
+}
+
+pub(super) fn key_of(group: &ListedGroup) -> GroupKey {
+    GroupKey {
+        is_share: group.group_type.eq_ignore_ascii_case("share"),
+        id: group.group_id.clone(),
+    }
+}
+
+/// Returns whether a group is known to have members. Kafka lists the state from version 2.6 on.
+pub(super) fn has_members(group: &ListedGroup) -> bool {
+    !["", "Empty", "Dead"]
+        .iter()
+        .any(|state| group.group_state.eq_ignore_ascii_case(state))
+}
+
+/// Returns a result for each of `groups`. With `requires_stable`, a pending transactional commit is an error from Kafka 3.0 on.
+pub(super) async fn fetch_offsets<B: BrokerSender>(
+    brokers: &B,
+    coordinator: i32,
+    groups: &[GroupKey],
+    requires_stable: bool,
+) -> Result<FetchedOffsets, ClientError> {
+    let mut fetched = FetchedOffsets::new();
+    for is_share in [false, true] {
+        let ids: Vec<String> = groups
+            .iter()
+            .filter(|group| group.is_share == is_share)
+            .map(|group| group.id.clone())
+            .collect();
+        for ids in ids.chunks(GROUPS_PER_REQUEST_MAX) {
+            let mut results = if is_share {
+                Box::pin(fetch_start_offsets(brokers, coordinator, ids)).await?
+            } else {
+                match Box::pin(fetch_batched(brokers, coordinator, ids, requires_stable)).await {
+                    Err(ClientError::Encode { .. }) => Box::pin(fetch_separately(brokers, coordinator, ids)).await?,
+                    result => result?,
+                }
+            };
+            for id in ids {
+                let result = results.remove(id).ok_or_else(omitted).and_then(GroupResult::finish);
+                fetched.insert(
+                    GroupKey {
+                        is_share,
+                        id: id.clone(),
+                    },
+                    result,
+                );
+            }
+        }
+    }
+    Ok(fetched)
+}
+
+async fn fetch_batched<B: BrokerSender>(
+    brokers: &B,
+    coordinator: i32,
+    ids: &[String],
+    require_stable: bool,
+) -> GroupResults {
+    let groups = ids
+        .iter()
+        .map(|id| OffsetFetchRequestGroup {
+            group_id: id.clone(),
+            topics: None,
+            ..Default::default()
+        })
+        .collect();
+    let request = OffsetFetchRequest {
+        groups,
+        require_stable,
+        ..Default::default()
+    };
+    let mut results = BTreeMap::new();
+    for group in brokers
+        .send_request(coordinator, &request, LAST_VERSION_BY_NAME)
+        .await?
+        .groups
+    {
+        let mut result = GroupResult::new(group.error_code);
+        for topic in group.topics {
+            for partition in topic.partitions {
+                let offset = to_offset(
+                    partition.committed_offset,
+                    partition.committed_leader_epoch,
+                    partition.metadata,
+                );
+                result.add(&topic.name, partition.partition_index, partition.error_code, offset);
+            }
+        }
+        results.insert(group.group_id, result);
+    }
+    Ok(results)
+}
+
+/// Sends one request per group, because Kafka supports several only from version 3.0 on (KIP-709).
+async fn fetch_separately<B: BrokerSender>(brokers: &B, coordinator: i32, ids: &[String]) -> GroupResults {
+    let mut results = BTreeMap::new();
+    for id in ids {
+        let request = OffsetFetchRequest {
+            group_id: id.clone(),
+            topics: None,
+            ..Default::default()
+        };
+        let response = brokers
+            .send_request(coordinator, &request, LAST_UNBATCHED_VERSION)
+            .await?;
+        let mut result = GroupResult::new(response.error_code);
+        for topic in response.topics {
+            for partition in topic.partitions {
+                let offset = to_offset(
+                    partition.committed_offset,
+                    partition.committed_leader_epoch,
+                    partition.metadata,
+                );
+                result.add(&topic.name, partition.partition_index, partition.error_code, offset);
+            }
+        }
+        results.insert(id.clone(), result);
+    }
+    Ok(results)
+}
+
+async fn fetch_start_offsets<B: BrokerSender>(brokers: &B, coordinator: i32, ids: &[String]) -> GroupResults {
+    let groups = ids
+        .iter()
+        .map(|id| DescribeShareGroupOffsetsRequestGroup {
+            group_id: id.clone(),
+            topics: None,
+            ..Default::default()
+        })
+        .collect();
+    let request = DescribeShareGroupOffsetsRequest {
+        groups,
+        ..Default::default()
+    };
+    let response = match brokers.send_request(coordinator, &request, i16::MAX).await {
+        // A broker without this API must not block its other groups.
+        Err(ClientError::UnsupportedVersion { .. }) => {
+            return Ok(ids
+                .iter()
+                .map(|id| (id.clone(), GroupResult::new(ErrorCode::UNSUPPORTED_VERSION.0)))
+                .collect());
+        }
+        response => response?,
+    };
+    let mut results = BTreeMap::new();
+    for group in response.groups {
+        let mut result = GroupResult::new(group.error_code);
+        for topic in group.topics {
+            for partition in topic.partitions {
+                let offset = to_offset(partition.start_offset, -1, None);
+                result.add(
+                    &topic.topic_name,
+                    partition.partition_index,
+                    partition.error_code,
+                    offset,
+                );
+            }
+        }
+        results.insert(group.group_id, result);
+    }
+    Ok(results)
+}
+
+type GroupResults = Result<BTreeMap<String, GroupResult>, ClientError>;
+
+struct GroupResult {
+    error_code: i16,
+    offsets: GroupOffsets,
+}
+
+impl GroupResult {
+    fn new(error_code: i16) -> Self {
+        Self {
+            error_code,
+            offsets: GroupOffsets::new(),
+        }
+    }
+
+    fn add(&mut self, topic: &str, partition: i32, error_code: i16, offset: GroupOffset) {
+        if error_code != 0 {
+            self.error_code = error_code;
+        } else if offset.offset >= 0 {
+            self.offsets.insert(TopicPartition::new(topic, partition), offset);
+        }
+    }
+
+    fn finish(self) -> Result<GroupOffsets, ClientError> {
+        match ErrorCode(self.error_code) {
+            ErrorCode::NONE | ErrorCode::GROUP_ID_NOT_FOUND => Ok(self.offsets),
+            code => Err(ClientError::from_code(code)),
+        }
+    }
+}
+
+fn to_offset(offset: i64, leader_epoch: i32, metadata: Option<String>) -> GroupOffset {
+    GroupOffset {
+        offset,
+        metadata: metadata.unwrap_or_default(),
+        has_leader_epoch: leader_epoch >= 0,
+    }
+}
+
+pub(super) const GROUPS_PER_REQUEST_MAX: usize = 100;
+/// The last versions of OffsetFetch with a single group, and with topic names.
+const LAST_UNBATCHED_VERSION: i16 = 7;
+const LAST_VERSION_BY_NAME: i16 = 9;

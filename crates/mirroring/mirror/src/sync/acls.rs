@@ -1,0 +1,199 @@
+//! Selects the ACLs to copy, and orders the changes so that no intermediate state grants more than the source does.
+//!
+//! ACLs on the cluster, on users and on delegation tokens are not copied, because they would give the source's
+//! administrators control of this cluster, or lock out its brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_authorizer::{Acl, Operation, PatternType, PermissionType, ResourceType, WILDCARD};
+
+use crate::{HISTORY_TOPIC, History, Matcher, MirrorId, Record, RecordKey, SyncedKind};
+
+/// The resources of a mirror.
+pub struct AclScope<'a> {
+    /// The topics that follow the source.
+    pub topics: BTreeSet<&'a str>,
+    pub groups: &'a Matcher,
+    /// Whether applications may already run here. Deleting their ACLs at the source must then not lock them out.
+    pub has_stopped_topics: bool,
+}
+
+/// The changes in the order of their execution. Each step requires the success of the previous ones.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct AclPlan {
+    pub deleted_allows: Vec<Acl>,
+    pub created_denies: Vec<Acl>,
+    pub created_allows: Vec<Acl>,
+    pub deleted_denies: Vec<Acl>,
+    /// The number of copied ACLs that the source has deleted, and that stay because of a stopped topic.
+    pub retained_count: usize,
+}
+
+impl AclScope<'_> {
+    /// Compares complete listings of both clusters. Only ACLs that the mirror has `created` are deleted.
+    pub fn plan(
+        &self,
+        source: &BTreeSet<Acl>,
+        local: &BTreeSet<Acl>,
+        created: &BTreeSet<Acl>,
+    ) -> Result<AclPlan, String> {
+        let mut plan = AclPlan::default();
+        let mut allowed_prefixes: BTreeMap<ResourceType, BTreeSet<&str>> = BTreeMap::new();
+        for acl in source.iter().filter(|acl| is_allow(acl)) {
+            let is_selected = self.selects(acl)?;
+            if is_selected || created.contains(acl) {
+                allowed_prefixes
+                    .entry(acl.resource_type)
+                    .or_default()
+                    .extend(prefix_of(acl));
+            }
+            if is_selected && !local.contains(acl) {
+                plan.created_allows.push(acl.clone());
+            }
+        }
+        for acl in source.difference(local).filter(|acl| !is_allow(acl)) {
+            let name = &acl.resource_name;
+            let restricts_allow = allowed_prefixes.get(&acl.resource_type).is_some_and(|allowed| {
+                (0..=name.len())
+                    .filter_map(|end| name.get(..end))
+                    .any(|prefix| allowed.contains(prefix))
+            });
+            if restricts_allow || self.selects(acl)? {
+                plan.created_denies.push(acl.clone());
+            }
+        }
+        for acl in created.difference(source) {
+            let is_for_one_topic = acl.resource_type == ResourceType::TOPIC && prefix_of(acl).is_none();
+            if self.has_stopped_topics && local.contains(acl) && !(is_for_one_topic && self.selects(acl)?) {
+                plan.retained_count += 1;
+            } else if is_allow(acl) {
+                plan.deleted_allows.push(acl.clone());
+            } else {
+                plan.deleted_denies.push(acl.clone());
+            }
+        }
+        Ok(plan)
+    }
+
+    fn selects(&self, acl: &Acl) -> Result<bool, String> {
+        Ok(match (acl.resource_type, prefix_of(acl)) {
+            (ResourceType::TOPIC, Some(prefix)) => self
+                .topics
+                .range(prefix..)
+                .next()
+                .is_some_and(|topic| topic.starts_with(prefix)),
+            (ResourceType::TOPIC, None) => self.topics.contains(acl.resource_name.as_str()),
+            (ResourceType::GROUP, None) => self.groups.matches(&acl.resource_name)?,
+            (ResourceType::GROUP | ResourceType::TRANSACTIONAL_ID, _) => true,
+            _ => false,
+        })
+    }
+}
+
+/// Returns the record to store before the mirror creates an ACL, or the tombstone to store after it has deleted one.
+pub fn acl_record(mirror: MirrorId, acl: &Acl, is_created: bool) -> Record {
+    let codes = [
+        acl.resource_type.0,
+        acl.pattern_type.0,
+        acl.operation.0,
+        acl.permission_type.0,
+    ];
+    let name = serde_json::json!([codes, acl.resource_name, acl.principal, acl.host]).to_string();
+    if is_created {
+        Record::synced(mirror, SyncedKind::Acl, &name, &true)
+    } else {
+        Record::tombstone(RecordKey::Synced(mirror, SyncedKind::Acl, name))
+    }
+}
+
+/// Returns the ACLs that a mirror has created or has started to create.
+pub fn created_acls(history: &History, mirror: MirrorId) -> Result<BTreeSet<Acl>, String> {
+    let parse = |name| {
+        let ([resource_type, pattern_type, operation, permission_type], resource_name, principal, host): (
+            [i8; 4],
+            _,
+            _,
+            _,
+        ) = serde_json::from_str(name)
+            .map_err(|error| format!("{HISTORY_TOPIC} has an invalid ACL record: {error}"))?;
+        Ok(Acl {
+            resource_type: ResourceType(resource_type),
+            resource_name,
+            pattern_type: PatternType(pattern_type),
+            principal,
+            host,
+            operation: Operation(operation),
+            permission_type: PermissionType(permission_type),
+        })
+    };
+    history.synced_names(mirror, SyncedKind::Acl).map(parse).collect()
+}
+
+fn is_allow(acl: &Acl) -> bool {
+    acl.permission_type == PermissionType::ALLOW
+}
+
+/// Returns the prefix of the names to which an ACL applies, or `None` if it applies to one name.
+fn prefix_of(acl: &Acl) -> Option<&str> {
+    if acl.pattern_type == PatternType::PREFIXED {
+        Some(&acl.resource_name)
+    } else {
+        (acl.resource_name == WILDCARD).then_some("")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Filter;
+
+    /// Parses topic ACLs: `+name` allows, `-name` denies, and `name~` is a prefix.
+    fn acls(text: &str) -> BTreeSet<Acl> {
+        let parse = |word: &str| Acl {
+            resource_type: ResourceType::TOPIC,
+            resource_name: word[1..].trim_end_matches('~').to_owned(),
+            pattern_type: if word.ends_with('~') {
+                PatternType::PREFIXED
+            } else {
+                PatternType::LITERAL
+            },
+            principal: "User:alice".to_owned(),
+            host: WILDCARD.to_owned(),
+            operation: Operation::READ,
+            permission_type: if word.starts_with('+') {
+                PermissionType::ALLOW
+            } else {
+                PermissionType::DENY
+            },
+        };
+        text.split_whitespace().map(parse).collect()
+    }
+
+    #[test]
+    fn acls_follow_the_source_within_the_scope() {
+        for (source, local, created, has_stopped_topics, additions, deletions) in [
+            ("+orders -or~", "+orders -or~", "+orders", false, "", ""),
+            ("+orders +other -other +x~", "", "", false, "+orders", ""),
+            ("+or~ -organs -other", "", "", false, "+or~ -organs", ""),
+            ("+* -other", "+*", "+*", false, "-other", ""),
+            ("", "+orders +own -or~", "+orders -or~", false, "", "+orders -or~"),
+            ("", "+orders +promoted +*", "+orders +promoted +*", true, "", "+orders"),
+        ] {
+            let mut history = History::default();
+            acls(created)
+                .iter()
+                .for_each(|acl| history.apply(acl_record(MirrorId(1), acl, true)));
+            let created = created_acls(&history, MirrorId(1)).unwrap();
+            let groups = Filter::all().compile().unwrap();
+            let scope = AclScope {
+                topics: ["orders"].into(),
+                groups: &groups,
+                has_stopped_topics,
+            };
+            let plan = scope.plan(&acls(source), &acls(local), &created).unwrap();
+            let split = |text| -> (Vec<_>, Vec<_>) { acls(text).into_iter().partition(is_allow) };
+            assert_eq!((plan.created_allows, plan.created_denies), split(additions), "{source}");
+            assert_eq!((plan.deleted_allows, plan.deleted_denies), split(deletions), "{local}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The problems and notes of a metadata sync.
+
+use crate::{MirrorId, SyncProblem, SyncReport};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SyncOutcome {
+    /// The topics that were added to the mirror, or that a check would add.
+    pub topics: Vec<String>,
+    pub problems: Vec<SyncFinding>,
+    /// Deliberate differences from the source, which do not make the mirror unhealthy.
+    pub notes: Vec<SyncFinding>,
+}
+
+/// A message, with the topic and the group that it names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SyncFinding {
+    pub kind: SyncFindingKind,
+    pub topic: Option<String>,
+    pub group: Option<String>,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncFindingKind {
+    Setting,
+    Permission,
+    Source,
+    /// A transient failure in this cluster.
+    Broker,
+    TopicExists,
+    MissingTopic,
+    Offsets,
+}
+
+impl SyncOutcome {
+    pub fn append(&mut self, other: Self) {
+        self.topics.extend(other.topics);
+        self.problems.extend(other.problems);
+        self.notes.extend(other.notes);
+    }
+
+    pub fn has_problem(&self, kind: SyncFindingKind) -> bool {
+        self.problems.iter().any(|problem| problem.kind == kind)
+    }
+
+    pub fn to_report(&self, mirror: MirrorId, synced_at_ms: Option<i64>) -> SyncReport {
+        SyncReport {
+            mirror,
+            synced_at_ms,
+            problems: abridge(&self.problems),
+            notes: abridge(&self.notes),
+        }
+    }
+}
+
+impl SyncFindingKind {
+    pub fn finding(self, message: impl Into<String>) -> SyncFinding {
+        SyncFinding {
+            kind: self,
+            topic: None,
+            group: None,
+            message: message.into(),
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Setting => "setting",
+            Self::Permission => "permission",
+            Self::Source => "source",
+            Self::Broker => "broker",
+            Self::TopicExists => "topic-exists",
+            Self::MissingTopic => "missing-topic",
+            Self::Offsets => "offsets",
+        }
+    }
+}
+
+impl SyncFinding {
+    pub fn with_topic(self, topic: &str) -> Self {
+        Self {
+            topic: Some(topic.to_owned()),
+            ..self
+        }
+    }
+
+    pub fn with_group(self, group: &str) -> Self {
+        Self {
+            group: Some(group.to_owned()),
+            ..self
+        }
+    }
+}
+
+/// Converts the first findings, and replaces the others with their count.
+fn abridge(findings: &[SyncFinding]) -> Vec<SyncProblem> {
+    let convert = |SyncFinding {
+                       topic, group, message, ..
+                   }| SyncProblem { topic, group, message };
+    let mut listed: Vec<_> = findings.iter().take(REPORTED_MAX).cloned().map(convert).collect();
+    if findings.len() > REPORTED_MAX {
+        let message = format!("the metadata sync has {} more findings", findings.len() - REPORTED_MAX);
+        listed.push(SyncProblem {
+            topic: None,
+            group: None,
+            message,
+        });
+    }
+    listed
+}
+
+const REPORTED_MAX: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_counts_the_problems_that_it_omits() {
+        let problems = vec![SyncFindingKind::Source.finding("failed"); 107];
+        let report = SyncOutcome {
+            problems,
+            ..Default::default()
+        }
+        .to_report(MirrorId(1), None);
+        assert_eq!(report.problems.len(), 101);
+        assert!(report.problems[100].message.contains(" 7 more"));
+    }
+}
