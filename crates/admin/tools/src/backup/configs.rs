@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_client::{Admin, ClientError, Target, requests, resource_type};
-use klamm_config::keys::{BALANCER_STATE_PREFIX, MIN_INSYNC_REPLICAS};
+use klamm_config::keys::{BALANCER_STATE_PREFIX, MIN_INSYNC_REPLICAS, MIRROR_STATE_PREFIX};
 use klamm_config::{Scope, broker_synonyms, hide_secrets, is_hidden, is_secret_key};
 use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_protocol::messages::{
@@ -109,8 +109,8 @@ async fn export_resources(
     Ok(())
 }
 
-/// Reads broker configs without the balancer's state, and with the values from before its throttles and cordons. A restored
-/// cluster would otherwise keep them forever.
+/// Reads broker configs without the state of mirrors and of the balancer, and with the values from before the balancer's
+/// throttles and cordons. A restored cluster would otherwise keep them forever.
 async fn read_without_balancer_changes(
     admin: &Admin,
     names: &[&str],
@@ -126,7 +126,7 @@ async fn read_without_balancer_changes(
         let Some(mut overrides) = described.remove(name) else {
             continue;
         };
-        overrides.retain(|key, _| !key.starts_with(BALANCER_STATE_PREFIX));
+        overrides.retain(|key, _| !key.starts_with(BALANCER_STATE_PREFIX) && !key.starts_with(MIRROR_STATE_PREFIX));
         for (key, previous) in name.parse().into_iter().flat_map(|id| state.replaced_configs(id)) {
             match previous {
                 Some(value) => overrides.insert(key.to_owned(), Some(value)),
@@ -218,7 +218,9 @@ pub(super) async fn apply(
             && key == MIN_INSYNC_REPLICAS.name()
             && value.trim().parse::<i32>().ok() > visible.unwrap_or("1").parse().ok();
         let setting = format!("{} of {subject}", describe_setting(scope, key, value));
-        if importer.options.overwrites || !changes_live_topics && (existing.is_none() || raises_min_isr) {
+        if key.starts_with(MIRROR_STATE_PREFIX) {
+            journal.skipped(section, &setting, "only klamm mirror changes the state of mirrors")?;
+        } else if importer.options.overwrites || !changes_live_topics && (existing.is_none() || raises_min_isr) {
             changes.push((key, value));
         } else if raises_min_isr && importer.is_recovery {
             journal.failed(section, &format!("set {setting}"), WEAKER_MIN_ISR)?;

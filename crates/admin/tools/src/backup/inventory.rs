@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::{Admin, ClientError, ClusterView, IsolationLevel, LATEST_TIMESTAMP, ListedOffsets, resource_type};
 use klamm_config::keys::topic as keys;
+use klamm_mirror::{HISTORY_TOPIC, StoredState};
 use klamm_remote::tools::{RestoredTopic, SourceLog, restored_topics, uploaded_topics};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use super::file::Backup;
+use super::topics::{has_barrier, read_mirrors};
 use crate::config_overrides::{VisibleOverrides, read_overrides};
 use crate::failure::{Failure, failure};
 use crate::topic_filter;
@@ -17,6 +19,8 @@ use crate::topic_scan::TopicScan;
 
 pub(super) struct Inventory {
     pub(super) topics: Topics,
+    /// The state of the mirrors. It is read only if a topic of the file has a write barrier.
+    pub(super) mirrors: StoredState,
     /// Whether it is proven that ACLs hide no topic.
     is_complete: bool,
 }
@@ -74,9 +78,16 @@ impl Inventory {
             };
         }
         let names = backup.topic_names();
-        let mut inventory = Self { topics, is_complete };
+        let mut inventory = Self {
+            topics,
+            mirrors: StoredState::default(),
+            is_complete,
+        };
         // The configs are read before the restored offsets, which are final only if the configs show a finished restore.
         inventory.read_configs(admin, |name, _| names.contains(name)).await?;
+        if inventory.topics.values().any(|topic| has_barrier(&topic.overrides)) {
+            inventory.mirrors = read_mirrors(admin).await?;
+        }
         let may_be_restored = |topic: &ExistingTopic| topic.origin != Origin::Original && is_tiered(&topic.overrides);
         if inventory.topics.values().any(may_be_restored) {
             let restored = read_restored_topics(admin).await?;
@@ -253,7 +264,8 @@ pub(super) async fn list_offsets_at(
 /// Returns whether a topic holds the brokers' state, so that its partition count must never change. Kafka does not flag the
 /// metadata topic of tiered storage as internal.
 pub(super) fn is_internal(topic: &str) -> bool {
-    topic_filter::is_internal(topic) || [klamm_remote_metadata::TOPIC, "__cluster_metadata"].contains(&topic)
+    topic_filter::is_internal(topic)
+        || [klamm_remote_metadata::TOPIC, HISTORY_TOPIC, "__cluster_metadata"].contains(&topic)
 }
 
 /// Returns the IDs of those `described` topics whose restore is, or may be, unfinished.
@@ -289,7 +301,7 @@ fn is_tiered(overrides: &VisibleOverrides) -> bool {
     has_override(overrides, keys::REMOTE_STORAGE_ENABLE.name(), "true")
 }
 
-fn has_override(overrides: &VisibleOverrides, key: &str, value: &str) -> bool {
+pub(super) fn has_override(overrides: &VisibleOverrides, key: &str, value: &str) -> bool {
     overrides.get(key).and_then(Option::as_deref) == Some(value)
 }
 

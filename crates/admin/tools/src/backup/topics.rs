@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_client::requests::{PARTITIONS_PER_REQUEST_MAX, controller_batches};
 use klamm_client::{Admin, ClientError, Target, resource_type};
 use klamm_config::{Scope, keys};
 use klamm_io::time;
+use klamm_mirror::sync::{BARRIER, MARKER_KEY, creation_marker};
+use klamm_mirror::{StoredState, TopicLookup};
 use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use klamm_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, Uuid};
 
 use super::configs::{self, ConfigComparison};
 use super::file::{Backup, TopicEntry};
@@ -19,7 +22,7 @@ use super::import::Importer;
 use super::inventory::{self, ExistingTopic, Origin, ends_at, find_unfinished_restores, unfinished_restore};
 use super::journal::Journal;
 use super::section::Section::Topics;
-use crate::config_overrides::read_overrides;
+use crate::config_overrides::{VisibleOverrides, read_overrides};
 use crate::failure::{Failure, Outcome};
 
 /// The partition count of each topic after an import or, in a dry run, the count that it would have.
@@ -33,7 +36,15 @@ pub(super) async fn export(
     let exported = existing.iter().filter(|(_, topic)| !topic.is_internal);
     let names: Vec<&str> = exported.map(|(name, _)| name.as_str()).collect();
     // A topic that was deleted in the meantime has no overrides, and is therefore left out.
-    let described = read_overrides(admin, resource_type::TOPIC, &names).await?;
+    let mut described = read_overrides(admin, resource_type::TOPIC, &names).await?;
+    if described.values().any(has_barrier) {
+        let mirrors = read_mirrors(admin).await?;
+        for (name, overrides) in &mut described {
+            if let Some(topic) = existing.get(name) {
+                remove_mirror_configs(&mirrors, topic.id, overrides);
+            }
+        }
+    }
     let unfinished = find_unfinished_restores(admin, existing, &described).await;
     for (name, mut overrides) in described {
         let Some(topic) = existing.get(&name) else {
@@ -51,6 +62,34 @@ pub(super) async fn export(
         });
     }
     Ok(())
+}
+
+pub(super) fn has_barrier(overrides: &VisibleOverrides) -> bool {
+    inventory::has_override(overrides, keys::topic::MAX_MESSAGE_BYTES.name(), BARRIER)
+}
+
+pub(super) async fn read_mirrors(admin: &Admin) -> Result<StoredState, ClientError> {
+    let defaults = read_overrides(admin, resource_type::BROKER, &[""]).await?;
+    Ok(StoredState::from_keys(
+        defaults.values().flat_map(BTreeMap::keys).map(String::as_str),
+    ))
+}
+
+/// Replaces a mirror's write barrier with the value that a cutover would set. No mirror would remove it after an import.
+fn remove_mirror_configs(mirrors: &StoredState, topic_id: Uuid, overrides: &mut VisibleOverrides) {
+    let mut markers = mirrors.mirrors().map(|mirror| creation_marker(mirror.id));
+    let has_marker = markers.any(|marker| inventory::has_override(overrides, MARKER_KEY, &marker));
+    if has_marker {
+        overrides.remove(MARKER_KEY);
+    }
+    let lookup = mirrors.topic(topic_id);
+    if has_barrier(overrides) && (has_marker || lookup != TopicLookup::NotMirrored) {
+        let key = keys::topic::MAX_MESSAGE_BYTES.name();
+        match lookup.entry().and_then(|entry| entry.max_message_bytes) {
+            Some(limit) => overrides.insert(key.to_owned(), Some(limit.to_string())),
+            None => overrides.remove(key),
+        };
+    }
 }
 
 /// Creates the missing topics, and compares the existing ones with the file.
@@ -117,6 +156,14 @@ async fn update(
     current: &ExistingTopic,
     journal: &mut Journal<'_, '_>,
 ) -> Result<i32, Failure> {
+    if importer.inventory.mirrors.topic(current.id).rejects_writes() {
+        journal.skipped(
+            Topics,
+            &format!("topic {}", topic.name),
+            "a mirror syncs its configs and partitions",
+        )?;
+        return Ok(current.partitions);
+    }
     let comparison = ConfigComparison {
         resource_type: resource_type::TOPIC,
         name: &topic.name,
@@ -170,20 +217,10 @@ fn is_tiered(topic: &TopicEntry) -> bool {
         .is_some_and(|value| configs::is_same_value(Scope::Topic, key, value, "true"))
 }
 
-/// Splits topics into requests that stay below the controller's limit on the records of one request.
-fn batches<'a, 'b>(mut topics: &'a [&'b TopicEntry]) -> Vec<&'a [&'b TopicEntry]> {
-    let mut batches = Vec::new();
-    while !topics.is_empty() {
-        let mut records = 0;
-        let fitting = topics.iter().take_while(|topic| {
-            records += 1 + initial_partitions(topic).unsigned_abs() as usize + topic.configs.len();
-            records <= RECORDS_PER_REQUEST_MAX
-        });
-        let (batch, rest) = topics.split_at(fitting.count().max(1));
-        batches.push(batch);
-        topics = rest;
-    }
-    batches
+fn batches<'a, 'b>(topics: &'a [&'b TopicEntry]) -> Vec<&'a [&'b TopicEntry]> {
+    controller_batches(topics, |topic| {
+        1 + initial_partitions(topic).unsigned_abs() as usize + topic.configs.len()
+    })
 }
 
 fn initial_partitions(topic: &TopicEntry) -> i32 {
@@ -323,14 +360,35 @@ async fn wait_for_quota(error: &ClientError, throttle_time_ms: i32) -> bool {
 
 const RESTORE_FIRST: &str = "it is a tiered topic; run klamm remote restore first, or add --empty-tiered-topics if the bucket \
     has no records to restore";
-/// The controller writes at most 10,000 records for one request. Smaller requests also delay other clients less.
-const RECORDS_PER_REQUEST_MAX: usize = 2_500;
-const PARTITIONS_PER_REQUEST_MAX: i32 = 2_000;
 const TIMEOUT_MS: i32 = 25_000;
 
 #[cfg(test)]
 mod tests {
+    use klamm_mirror::{Definition, Entry, Mirror, MirrorId, SourceLocation};
+
     use super::*;
+
+    #[test]
+    fn only_the_barrier_of_a_mirror_is_replaced() {
+        let definition = Definition::new(SourceLocation::File("source".to_owned()), "cluster");
+        let mirror = Mirror::new(MirrorId(1), "m", definition);
+        let mirrored: Uuid = "AQEBAQEBAQEBAQEBAQEBAQ".parse().unwrap();
+        let entry = Entry::Topic(klamm_mirror::TopicEntry::new(mirror.id, "t", mirrored, None, Some(77)));
+        let names: Vec<String> = mirror
+            .creation_entries()
+            .iter()
+            .chain([&entry])
+            .map(Entry::key)
+            .collect();
+        let mirrors = StoredState::from_keys(names.iter().map(String::as_str));
+        let with_limit =
+            |limit: &str| VisibleOverrides::from([("max.message.bytes".to_owned(), Some(limit.to_owned()))]);
+        for (topic_id, expected) in [(mirrored, "77"), (Uuid::default(), "0")] {
+            let mut overrides = with_limit("0");
+            remove_mirror_configs(&mirrors, topic_id, &mut overrides);
+            assert_eq!(overrides, with_limit(expected));
+        }
+    }
 
     #[test]
     fn requests_stay_below_the_record_limit() {
