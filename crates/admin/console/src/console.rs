@@ -24,7 +24,7 @@ use crate::failure::Failure;
 use crate::guard::{self, Peer};
 use crate::pages::{
     acls, balance, broker, changes, configs, group, group_forms, group_telemetry, groups, login, message, messages,
-    offsets, overview, produce, quotas, subject, subjects, topic, topic_forms, topics, unhealthy,
+    mirrors, offsets, overview, produce, quotas, subject, subjects, topic, topic_forms, topics, unhealthy,
 };
 use crate::sessions::Sessions;
 use crate::survey::SurveyResult;
@@ -200,6 +200,7 @@ fn routes() -> Router<Arc<Console>> {
         .route("/subject/changes", get(subject::difference_page))
         .route("/subject/text", get(subject::text))
         .route("/schema", get(subject::find))
+        .route("/mirrors", get(mirrors::page))
         .route("/balance", get(balance::page))
         .route("/changes", get(changes::page))
         .route("/acls", get(acls::page))

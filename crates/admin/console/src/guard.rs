@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use klamm_http::{has_remote_host, is_cross_site};
 use klamm_io::{Io, SocketAddr, time};
 
+use crate::cluster::Cluster;
 use crate::console::Console;
 use crate::failure::Failure;
 use crate::pages::Page;
@@ -71,12 +72,7 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
     // Show the metadata warning only to authorized visitors, so that the login page reveals nothing about the cluster.
     let shows_cluster_data = response.extensions().get::<Page>().is_some() && (!has_login || visitor.user.is_some());
     let warning = shows_cluster_data.then(|| console.metadata_warning(&visitor)).flatten();
-    finish(
-        response,
-        &visitor,
-        warning.as_deref(),
-        console.cluster.has_schema_registry(),
-    )
+    finish(response, &visitor, warning.as_deref(), &console.cluster)
 }
 
 /// Charges the processing time of a page to a limited user's `request_percentage`, and delays the response by the throttle time.
@@ -127,9 +123,9 @@ fn with_error_page(response: Response) -> Response {
 }
 
 /// Wraps a page in the layout and sets headers that allow only the console's own script.
-fn finish(mut response: Response, visitor: &Visitor, warning: Option<&str>, has_schema_registry: bool) -> Response {
+fn finish(mut response: Response, visitor: &Visitor, warning: Option<&str>, cluster: &Cluster) -> Response {
     if let Some(page) = response.extensions_mut().remove::<Page>() {
-        *response.body_mut() = Body::from(page.in_layout(visitor, warning, has_schema_registry).into_string());
+        *response.body_mut() = Body::from(page.in_layout(visitor, warning, cluster).into_string());
         let headers = response.headers_mut();
         headers.remove(CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));

@@ -15,6 +15,7 @@ pub(crate) mod lags;
 pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod metadata_check;
+pub(crate) mod mirrors;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
 pub(crate) mod schemas;
@@ -30,10 +31,13 @@ use klamm_config::{NodeConfig, TopicConfig, keys};
 use klamm_io::{Io, NetworkThreads, TaskKind};
 use klamm_lifecycle::BrokerChannels;
 use klamm_metadata::{ConfigResource, TopicImage};
+use klamm_mirror::{HISTORY_TOPIC, StoredState};
+use klamm_mirror_runtime::store::StateReader;
 use klamm_quorum::{MetadataCache, PublishedImage, QuorumHandle};
 use klamm_registry_client::RegistryClient;
 use klamm_server::{AUDIT_TOPIC, CONSOLE_CLIENT, DynamicConfigs, INTERNAL_TOPICS};
 use klamm_types::NodeId;
+use parking_lot::Mutex;
 
 use self::schemas::SchemaRegistry;
 use crate::console::ConsoleParts;
@@ -54,6 +58,7 @@ pub(crate) struct Cluster {
     security: ClientSecurity,
     brokers: BrokerChannels,
     registry: Option<Arc<SchemaRegistry>>,
+    mirror_state: Arc<Mutex<StateReader>>,
     /// The visitor whose quotas and permissions apply. The shared handle has a visitor without limits.
     visitor: Visitor,
 }
@@ -69,12 +74,13 @@ pub(crate) struct Surveys {
     pub(crate) traffic: Arc<Survey<traffic::Traffic>>,
     pub(crate) lags: Arc<Survey<lags::Lags>>,
     pub(crate) balance: Arc<Survey<balance::Balance>>,
+    pub(crate) mirrors: Arc<Survey<mirrors::Mirrors>>,
 }
 
 impl Surveys {
     pub(crate) fn start(cluster: &Cluster, threads: &NetworkThreads) -> Self {
-        let [for_quorum, for_metadata, for_disks, for_traffic, for_lags] =
-            [(); 5].map(|()| cluster.with_own_connections(CONSOLE_CLIENT, READ_TIMEOUT));
+        let [for_quorum, for_metadata, for_disks, for_traffic, for_lags, for_mirrors] =
+            [(); 6].map(|()| cluster.with_own_connections(CONSOLE_CLIENT, READ_TIMEOUT));
         let io = &cluster.io;
         let reuse_min = Duration::from_millis(500);
         let surveys = Self {
@@ -84,6 +90,7 @@ impl Surveys {
             traffic: Survey::new(io, Duration::ZERO, move |_| traffic::query(for_traffic.clone())),
             lags: Survey::new(io, reuse_min, move |previous| lags::query(for_lags.clone(), previous)),
             balance: balance::survey(cluster),
+            mirrors: Survey::new(io, reuse_min, move |_| mirrors::query(for_mirrors.clone())),
         };
         threads.spawn(0, TaskKind::Survey, |_| surveys.lags.clone().run_periodically());
         surveys
@@ -101,6 +108,7 @@ impl Cluster {
             security: parts.security.clone(),
             visitor: Visitor::default(),
             registry: SchemaRegistry::configured(parts),
+            mirror_state: Arc::default(),
             brokers: channels(
                 &parts.io,
                 &parts.metadata,
@@ -159,6 +167,17 @@ impl Cluster {
 
     pub(crate) fn has_schema_registry(&self) -> bool {
         self.registry.is_some()
+    }
+
+    pub(crate) fn mirror_state(&self) -> Arc<StoredState> {
+        let mut reader = self.mirror_state.lock();
+        reader.update(&self.published().image);
+        reader.state().clone()
+    }
+
+    /// Returns whether a topic is the read-only copy of another cluster's topic.
+    pub(crate) fn is_mirrored(&self, topic: &TopicImage) -> bool {
+        self.mirror_state().topic(topic.id).rejects_writes()
     }
 
     pub(crate) fn registry_client(&self, visitor: &Visitor) -> Result<RegistryClient, Failure> {
@@ -231,7 +250,7 @@ impl Cluster {
 /// Returns whether only brokers write to the topic. The console does not extend or delete such topics, because
 /// coordinators would lose their state and tiered topics their remote segments.
 pub(crate) fn is_internal(topic: &str) -> bool {
-    INTERNAL_TOPICS.contains(&topic) || [AUDIT_TOPIC, "__remote_log_metadata"].contains(&topic)
+    INTERNAL_TOPICS.contains(&topic) || [AUDIT_TOPIC, HISTORY_TOPIC, "__remote_log_metadata"].contains(&topic)
 }
 
 fn channels(

@@ -16,6 +16,7 @@ pub(crate) mod groups;
 pub(crate) mod login;
 pub(crate) mod message;
 pub(crate) mod messages;
+pub(crate) mod mirrors;
 pub(crate) mod offsets;
 pub(crate) mod overview;
 pub(crate) mod produce;
@@ -39,6 +40,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{DOCTYPE, Markup, html};
 
+use crate::cluster::Cluster;
 use crate::console::Console;
 use crate::failure::Failure;
 use crate::render::name;
@@ -63,6 +65,7 @@ pub(crate) enum Section {
     Topics,
     Groups,
     Schemas,
+    Mirrors,
     Balance,
     Changes,
     Acls,
@@ -113,9 +116,8 @@ impl Page {
     }
 
     /// Wraps the page in the layout. `warning` is shown above the content.
-    pub(crate) fn in_layout(self, visitor: &Visitor, warning: Option<&str>, has_schema_registry: bool) -> Markup {
-        let is_shown =
-            |section: Section| section.is_open_to(visitor) && (has_schema_registry || section != Section::Schemas);
+    pub(crate) fn in_layout(self, visitor: &Visitor, warning: Option<&str>, cluster: &Cluster) -> Markup {
+        let is_shown = |section: Section| section.is_open_to(visitor) && section.is_in_use(cluster);
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -160,10 +162,20 @@ impl Section {
     /// Returns the permissions on the cluster that the section's page requires.
     fn permissions(self) -> &'static [Permission<'static>] {
         match self {
-            Self::Balance | Self::Changes => &[Permission::DescribeCluster, Permission::DescribeClusterConfigs],
+            Self::Mirrors | Self::Balance | Self::Changes => {
+                &[Permission::DescribeCluster, Permission::DescribeClusterConfigs]
+            }
             Self::Acls => &[Permission::DescribeCluster],
             Self::Quotas => &[Permission::DescribeClusterConfigs],
             Self::Cluster | Self::Topics | Self::Groups | Self::Schemas | Self::None => &[],
+        }
+    }
+
+    fn is_in_use(self, cluster: &Cluster) -> bool {
+        match self {
+            Self::Schemas => cluster.has_schema_registry(),
+            Self::Mirrors => !cluster.mirror_state().is_empty(),
+            _ => true,
         }
     }
 
@@ -311,11 +323,12 @@ fn sortable_header(label: &str, is_number: bool, is_selected: bool, url: &str) -
     html! { th.n[is_number] aria-sort=[is_selected.then_some(order)] { a href=(url) { (label) } } }
 }
 
-const SECTIONS: [(Section, &str, &str); 8] = [
+const SECTIONS: [(Section, &str, &str); 9] = [
     (Section::Cluster, "/", "Cluster"),
     (Section::Topics, "/topics", "Topics"),
     (Section::Groups, "/groups", "Groups"),
     (Section::Schemas, "/subjects", "Schemas"),
+    (Section::Mirrors, "/mirrors", "Mirrors"),
     (Section::Balance, "/balance", "Balance"),
     (Section::Changes, "/changes", "Changes"),
     (Section::Acls, "/acls", "ACLs"),

@@ -9,7 +9,7 @@ use klamm_types::PartitionId;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, confirmation, groups, topics, unhealthy};
+use super::{Page, PageResult, Section, Tab, TabbedPage, Visit, confirmation, groups, mirrors, topics, unhealthy};
 use crate::cluster::disks::Disks;
 use crate::cluster::lags::Lags;
 use crate::cluster::offsets::{ByPartition, OffsetRange, all_partitions};
@@ -51,6 +51,7 @@ pub(crate) async fn page(
     let body = html! {
         (confirmation(&params.done))
         div #topic data-live {
+            (mirrors::topic_notice(cluster, &visitor, &topic))
             dl.figures {
                 (figure(if tiering.is_some() { "Local size" } else { "Size" }, or_dash(disks.as_ref().and_then(|disks| disks.topic_bytes(&topic)).map(|size| bytes(size as f64)))))
                 @if let Some(tiering) = tiering { (figure("Remote size", bytes(tiering.bytes as f64))) (figure("Upload lag", upload_lag(tiering))) }

@@ -57,6 +57,7 @@ pub(crate) async fn page(Visit(console, visitor): Visit, Query(params): Query<Pa
                 td.name {
                     (topic_link(&topic.name))
                     @if is_internal(&topic.name) { " " span.tag { "internal" } }
+                    @if cluster.is_mirrored(topic) { " " span.tag { "mirrored" } }
                     @if let Some(worst) = worst_problem(image, topic, min_isr, &visitor) { " " (unhealthy::state(worst)) }
                 }
                 td.n { (count(topic.partitions.len())) " × " (replication_factor(topic)) }
