@@ -115,14 +115,6 @@ impl Source {
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
-
-    /// Returns a client with the same settings, whose requests do not wait for the fetches of this one.
-    pub fn with_own_connections(&self) -> Self {
-        Self {
-            client: Client::new(self.client.io().clone(), self.client.config().clone()),
-            cluster_id: self.cluster_id.clone(),
-        }
-    }
 }
 
 impl SourceError {

@@ -45,14 +45,6 @@ impl<'a> Retry<'a> {
     }
 }
 
-pub(super) async fn create(cluster: &Cluster) -> Result<(), ClientError> {
-    let mut retry = Retry::new(cluster);
-    while let Err(cause) = create_once(cluster).await {
-        retry.backoff_after("create", cause).await?;
-    }
-    Ok(())
-}
-
 pub(super) async fn append(cluster: &Cluster, mut records: &[Record]) -> Result<(), ClientError> {
     while !records.is_empty() {
         let batch = take_batch(&mut records, cluster.io.clock.wall());
@@ -93,7 +85,7 @@ pub(super) async fn locate(cluster: &Cluster) -> Result<Option<PartitionClient<'
     }))
 }
 
-async fn create_once(cluster: &Cluster) -> Result<(), ClientError> {
+async fn create(cluster: &Cluster) -> Result<(), ClientError> {
     let broker = cluster.prove_current(LeaderCheck::Lease).await?;
     // Fenced brokers count, so that an outage does not reduce the replication factor permanently.
     let replicas = broker.cluster.brokers.len().min(3);
@@ -120,7 +112,7 @@ async fn create_once(cluster: &Cluster) -> Result<(), ClientError> {
 
 async fn append_once(cluster: &Cluster, batch: &[u8]) -> Result<(), ClientError> {
     let Some(partition) = locate(cluster).await? else {
-        Box::pin(create_once(cluster)).await?;
+        Box::pin(create(cluster)).await?;
         return Err(ClientError::from_code(ErrorCode::LEADER_NOT_AVAILABLE));
     };
     let result = partition.produce(batch.to_vec(), TIMEOUT_MS).await?;

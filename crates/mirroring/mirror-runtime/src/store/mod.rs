@@ -139,11 +139,6 @@ impl Store {
         Ok(SourceProbe::of(&response))
     }
 
-    /// Creates `__klamm_mirror` unless it exists.
-    pub async fn create_history_topic(&self) -> Result<(), ClientError> {
-        Box::pin(history_topic::create(&self.cluster)).await
-    }
-
     /// Appends records to `__klamm_mirror` in order, and creates the topic if it is missing. The records are committed on
     /// success. After an error, any prefix of them may be.
     pub async fn append(&self, records: &[Record]) -> Result<(), ClientError> {
