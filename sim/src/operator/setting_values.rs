@@ -182,8 +182,8 @@ mod tests {
     fn check(scope: Scope, settings: &[Setting]) {
         let listed: BTreeSet<&str> = settings.iter().map(|(key, _)| *key).collect();
         for (key, definition) in scope.definitions() {
-            // The records of the simulated producers have no schemas.
-            if SchemaValidation::KEYS.contains(key) {
+            // Operator runs have neither schemas nor mirrors.
+            if SchemaValidation::KEYS.contains(key) || key.starts_with("klamm.mirror.") {
                 continue;
             }
             let is_dynamic = scope == Scope::Topic || definition.update_mode != UpdateMode::ReadOnly;
