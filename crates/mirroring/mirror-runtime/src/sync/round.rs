@@ -44,6 +44,8 @@ pub(super) struct Listing {
 pub(super) struct ListedTopic {
     pub(super) id: Uuid,
     pub(super) is_internal: bool,
+    /// The lowest replica count of a partition, because a reassignment adds replicas temporarily.
+    pub(super) replicas: usize,
     /// The leader of each partition, or -1.
     pub(super) leaders: BTreeMap<i32, i32>,
 }
@@ -159,6 +161,12 @@ impl From<MetadataResponse> for Listing {
                 ListedTopic {
                     id: topic.topic_id,
                     is_internal: topic.is_internal,
+                    replicas: topic
+                        .partitions
+                        .iter()
+                        .map(|partition| partition.replica_nodes.len())
+                        .min()
+                        .unwrap_or(0),
                     leaders,
                 },
             ))

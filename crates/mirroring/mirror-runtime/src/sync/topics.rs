@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::requests::{PARTITIONS_PER_REQUEST_MAX, controller_batches};
-use klamm_client::{Client, ClientError, create_topics_request, new_topic};
-use klamm_mirror::sync::{SyncFindingKind, TopicConfigs, creation_configs, is_created_by, is_internal_topic};
+use klamm_client::{Client, ClientError, LeaderCheck, create_topics_request, new_topic};
+use klamm_mirror::sync::{
+    SyncFindingKind, TopicConfigs, creation_configs, is_created_by, is_internal_topic, replication_factor,
+};
 use klamm_mirror::{Entry, Record, SyncedKind, TopicEntry, TopicLookup};
 use klamm_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use klamm_protocol::messages::create_topics_request::CreatableTopic;
@@ -136,6 +138,13 @@ async fn plan(round: &mut Round<'_>, mut originals: BTreeMap<String, TopicConfig
         // Another round may have stored an entry and replaced the marker since the state was read.
         round.reload_state().await?;
     }
+    let current = Box::pin(round.store.cluster().prove_current(LeaderCheck::Lease)).await;
+    // Fenced brokers count, so that an outage does not reduce a replication factor permanently.
+    let brokers = current
+        .map_err(|error| local_error("list the brokers", &error))?
+        .cluster
+        .brokers
+        .len();
     let mirror = round.mirror.id;
     let mut plan = TopicPlan::default();
     for (name, original) in &originals {
@@ -143,7 +152,7 @@ async fn plan(round: &mut Round<'_>, mut originals: BTreeMap<String, TopicConfig
             continue;
         };
         let Some(local) = round.local.topics.get(name) else {
-            let creation = to_creatable(round, name, source, original);
+            let creation = to_creatable(round, name, source, original, brokers);
             plan.creations.extend(round.report(creation));
             continue;
         };
@@ -212,6 +221,7 @@ fn to_creatable(
     name: &str,
     source: &ListedTopic,
     configs: &TopicConfigs,
+    brokers: usize,
 ) -> SyncResult<CreatableTopic> {
     if source.leaders.is_empty() {
         return Err(SyncFindingKind::Source
@@ -225,7 +235,11 @@ fn to_creatable(
         .collect();
     Ok(CreatableTopic {
         num_partitions: partition_count(source).min(PARTITIONS_PER_REQUEST_MAX),
-        replication_factor: round.mirror.definition.replication_factor.unwrap_or(-1),
+        replication_factor: round
+            .mirror
+            .definition
+            .replication_factor
+            .unwrap_or(replication_factor(source.replicas, brokers)),
         ..new_topic(name, &configs)
     })
 }

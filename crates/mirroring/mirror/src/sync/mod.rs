@@ -13,4 +13,4 @@ pub use acls::{AclPlan, AclScope, acl_record, created_acls};
 pub use configs::{BARRIER, ConfigPlan, TopicConfigs, barrier_change, described_keys};
 pub use offsets::{GroupKey, GroupOffset, GroupOffsets, LocalGroup, OffsetLedger};
 pub use outcome::{SyncFinding, SyncFindingKind, SyncOutcome};
-pub use topics::{MARKER_KEY, creation_configs, creation_marker, is_created_by, is_internal_topic};
+pub use topics::{MARKER_KEY, creation_configs, creation_marker, is_created_by, is_internal_topic, replication_factor};

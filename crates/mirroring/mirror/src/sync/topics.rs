@@ -27,6 +27,16 @@ pub fn is_created_by(mirror: MirrorId, local: &TopicConfigs) -> bool {
     local.has_barrier() && local.overrides.get(MARKER_KEY) == Some(&creation_marker(mirror))
 }
 
+/// Returns the source's replication factor, limited to this cluster's brokers. A source with one replica may rely on shared
+/// storage instead, so its topics get this cluster's default, -1.
+pub fn replication_factor(source_replicas: usize, brokers: usize) -> i16 {
+    if source_replicas > 1 {
+        i16::try_from(source_replicas.min(brokers)).unwrap_or(i16::MAX)
+    } else {
+        -1
+    }
+}
+
 pub fn creation_marker(mirror: MirrorId) -> String {
     ((1 << 62) | (mirror.0 % (1 << 61))).to_string()
 }
@@ -72,6 +82,13 @@ mod tests {
         assert!(is_created_by(mirror, &local));
         assert!(!is_created_by(MirrorId(1), &local));
         assert!(creation_marker(mirror).parse::<i64>().unwrap() < i64::MAX);
+    }
+
+    #[test]
+    fn a_copy_has_as_many_replicas_as_its_source_if_possible() {
+        for (source, brokers, expected) in [(3, 5, 3), (3, 1, 1), (1, 3, -1)] {
+            assert_eq!(replication_factor(source, brokers), expected);
+        }
     }
 
     #[test]
