@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use klamm_config::{NodeConfig, Overrides, TopicConfig};
-use klamm_io::{Io, TaskKind, Tasks};
+use klamm_io::{Io, TaskKind, Tasks, watch};
 use klamm_log::{LogConfig, LogEnv, OpenFiles, RemovalCounts, TailCache};
 use klamm_metadata::{ConfigResource, MetadataImage};
+use klamm_mirror::StoredState;
 use klamm_types::NodeId;
 use tokio::sync::Notify;
 
@@ -23,6 +24,8 @@ pub(crate) struct BrokerContext {
     pub(crate) work: Arc<WorkQueues>,
     /// Wakes its current waiters when a disk starts to hang.
     pub(crate) disk_hang_started: Notify,
+    /// The mirror state in the applied metadata.
+    pub(crate) mirrors: watch::Sender<Arc<StoredState>>,
     log_env: Arc<LogEnv>,
     /// The current configuration, including dynamic values.
     config: ArcSwap<NodeConfig>,
@@ -42,6 +45,7 @@ impl BrokerContext {
             open_files,
             work: Arc::default(),
             disk_hang_started: Notify::new(),
+            mirrors: watch::Sender::new(Arc::default()),
             io,
             node_id,
             config: ArcSwap::new(config),
@@ -96,9 +100,13 @@ impl BrokerContext {
             // this broker rejects.
             tracing::warn!(topic, %error, "ignoring a topic configuration value that is invalid on this broker");
         }
+        let mirror_state = image
+            .topics
+            .id(topic)
+            .and_then(|id| log_settings::mirror_state(&self.mirrors.borrow(), id));
         (
             Arc::new(log_settings::log_config(topic, &resolved, &node)),
-            log_settings::partition_config(topic, &resolved, &node),
+            log_settings::partition_config(topic, &resolved, &node, mirror_state),
         )
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use klamm_io::Monotonic;
 
 #[derive(Debug)]
-pub(crate) struct CopyBudget {
+pub struct CopyBudget {
     /// The limit in bytes per second.
     rate: u64,
     /// The longest wait of a ticket, after which the traffic before it is forgotten.
@@ -23,7 +23,7 @@ pub(crate) struct CopyBudget {
 }
 
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     /// The total that was charged before this ticket.
     preceding: f64,
     /// The total of the unused bytes when the fetch started.
@@ -32,7 +32,7 @@ pub(crate) struct Ticket {
 }
 
 impl CopyBudget {
-    pub(crate) fn new(wait_max: Duration) -> Self {
+    pub fn new(wait_max: Duration) -> Self {
         Self {
             rate: u64::MAX,
             wait_max,
@@ -44,7 +44,7 @@ impl CopyBudget {
     }
 
     /// Sets the rate in bytes per second. `None` removes the limit.
-    pub(crate) fn set_rate(&mut self, rate: Option<u64>) {
+    pub fn set_rate(&mut self, rate: Option<u64>) {
         let previous = std::mem::replace(&mut self.rate, rate.unwrap_or(u64::MAX));
         if rate.is_none() {
             self.allowed = self.charged;
@@ -56,17 +56,17 @@ impl CopyBudget {
     }
 
     /// Returns the bytes that the rate allows in `time`.
-    pub(crate) fn bytes_in(&self, time: Duration) -> f64 {
+    pub fn bytes_in(&self, time: Duration) -> f64 {
         self.rate as f64 * time.as_secs_f64()
     }
 
     /// Counts bytes that were fetched without a ticket.
-    pub(crate) fn charge(&mut self, bytes: u64, now: Monotonic) {
+    pub fn charge(&mut self, bytes: u64, now: Monotonic) {
         self.update(now);
         self.charged += bytes as f64;
     }
 
-    pub(crate) fn ticket(&self, now: Monotonic) -> Ticket {
+    pub fn ticket(&self, now: Monotonic) -> Ticket {
         Ticket {
             preceding: self.charged,
             unused: self.unused,
@@ -75,7 +75,7 @@ impl CopyBudget {
     }
 
     /// Returns how long the ticket must still wait at the current rate, or `None` if its fetch starts now.
-    pub(crate) fn wait_time(&mut self, ticket: &mut Ticket, now: Monotonic) -> Option<Duration> {
+    pub fn wait_time(&mut self, ticket: &mut Ticket, now: Monotonic) -> Option<Duration> {
         self.update(now);
         ticket.unused = self.unused;
         if now >= ticket.deadline {
@@ -90,7 +90,7 @@ impl CopyBudget {
 
     /// Counts the response to a ticket's fetch. The bytes that were unused during the fetch cover it first, so that a long
     /// round trip does not lower the rate.
-    pub(crate) fn settle(&mut self, ticket: &Ticket, bytes: u64, now: Monotonic) {
+    pub fn settle(&mut self, ticket: &Ticket, bytes: u64, now: Monotonic) {
         self.charge(bytes, now);
         let covered = (self.unused - ticket.unused).clamp(0.0, bytes as f64);
         self.unused -= covered;

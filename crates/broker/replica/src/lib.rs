@@ -51,8 +51,10 @@ mod write_backlog;
 mod write_latency;
 
 pub use assignments::NewPartitions;
+pub use copy_budget::{CopyBudget, Ticket};
 pub use directory::Directory;
 pub use disk_failover::{DiskFailover, FailoverActions};
+pub use fetcher::session::{FetcherSession, SessionRequest};
 pub use follower_delays::DELAY_CHECKS_PER_SECOND;
 pub use follower_stalls::StallVerdict;
 pub use isr::{FetchDecision, IsrTracker};
@@ -61,10 +63,10 @@ pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
-    Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchResult, Follower, FollowerStep,
-    IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, OffsetQuery, Partition, PartitionConfig,
-    PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus, ReplicaView, Submission, TieredReplica,
-    Traffic, TrafficCounters,
+    Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower,
+    FollowerStep, IdleFetch, Isolation, IsrChange, IsrProposal, Leader, LogEnds, MirrorLeader, MirrorLog, OffsetQuery,
+    Partition, PartitionConfig, PartitionError, Read, ReadFrom, ReadRequest, ReplicaFetch, ReplicaStatus, ReplicaView,
+    Submission, TieredReplica, Traffic, TrafficCounters,
 };
 pub use readiness::{Leadership, Readiness};
 pub use reading::{MultiRead, ReadLimits};

@@ -2,8 +2,10 @@
 
 use klamm_config::{NodeConfig, SchemaValidation, TopicConfig, keys};
 use klamm_log::{LogConfig, TieringConfig};
+use klamm_mirror::{StoredState, TopicLookup, TopicState};
 use klamm_records::validate::AppendRules;
 use klamm_records::{Compression, DecompressionLimits, TimestampType};
+use klamm_types::Uuid;
 
 use crate::partition::PartitionConfig;
 
@@ -81,12 +83,27 @@ fn tiering_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> Option<
     })
 }
 
-pub(crate) fn partition_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> PartitionConfig {
+pub(crate) fn partition_config(
+    name: &str,
+    topic: &TopicConfig,
+    node: &NodeConfig,
+    mirror_state: Option<TopicState>,
+) -> PartitionConfig {
     PartitionConfig {
+        mirror_state,
         in_sync_min: usize::try_from(topic.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
         allows_delete_records: topic.has_delete_policy() || !topic.is_compacted(),
         allows_unclean_election: topic.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
         schema_validation: SchemaValidation::resolve(name, topic, node),
+    }
+}
+
+/// Returns a topic's mirror state. An unreadable state counts as paused, which allows neither copies nor writes.
+pub(crate) fn mirror_state(mirrors: &StoredState, topic_id: Uuid) -> Option<TopicState> {
+    match mirrors.topic(topic_id) {
+        TopicLookup::NotMirrored => None,
+        TopicLookup::Mirrored(_, entry) => Some(entry.state),
+        TopicLookup::Unreadable => Some(TopicState::Paused),
     }
 }
 

@@ -90,6 +90,9 @@ pub(crate) fn map_partition_error(error: &PartitionError) -> Failure {
         PartitionError::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE.into(),
         PartitionError::OffsetNotAvailable => ErrorCode::OFFSET_NOT_AVAILABLE.into(),
         PartitionError::DeletionNotAllowed => ErrorCode::POLICY_VIOLATION.into(),
+        PartitionError::ReadOnlyMirror | PartitionError::MirrorFenced => {
+            Failure::new(ErrorCode::POLICY_VIOLATION, error.to_string())
+        }
         PartitionError::OffsetMovedToTieredStorage { log_start_offset } => Failure {
             log_start_offset: Some(*log_start_offset),
             ..ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE.into()

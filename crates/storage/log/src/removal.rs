@@ -30,6 +30,8 @@ pub enum LogStartReason {
     DeleteRecords,
     /// The leader has reported this log start offset.
     LeaderStart(Offset),
+    /// The mirrored part of the source partition starts at this offset.
+    MirrorSourceStart(Offset),
     /// Retention deletes the local segments before the new offset.
     Retention,
     /// The remote log manager has proven that the remote segments before the new offset have expired.
@@ -87,7 +89,7 @@ impl LogStartReason {
         let config = log.config();
         match self {
             Self::DeleteRecords => !is_metadata_log(log),
-            Self::LeaderStart(start) => offset <= start,
+            Self::LeaderStart(start) | Self::MirrorSourceStart(start) => offset <= start,
             Self::Retention => config.is_delete && config.copying().is_none(),
             Self::RemoteRetention => config.tiering.is_some(),
             Self::TieringDisabled => config.tiering.is_none() && offset <= log.local_start_offset(),
@@ -136,6 +138,7 @@ impl RemovalReason for LogStartReason {
         match self {
             Self::DeleteRecords => "delete-records",
             Self::LeaderStart(_) => "leader-start",
+            Self::MirrorSourceStart(_) => "mirror-source-start",
             Self::Retention => "retention",
             Self::RemoteRetention => "remote-retention",
             Self::TieringDisabled => "tiering-disabled",
@@ -148,6 +151,7 @@ impl Display for LogStartReason {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::DeleteRecords => f.write_str("of a DeleteRecords request"),
+            Self::MirrorSourceStart(start) => write!(f, "the mirror's source starts at {start}"),
             Self::LeaderStart(start) => write!(f, "the leader's log starts at offset {start}"),
             Self::Retention => f.write_str("of retention"),
             Self::RemoteRetention => f.write_str("of the retention of remote segments"),

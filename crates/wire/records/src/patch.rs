@@ -1,11 +1,11 @@
 //! In-place updates of a v2 batch. The checksum does not cover the base offset and leader epoch, so they are cheap to
 //! set. Any other change requires recomputing the checksum.
 
-use klamm_types::{LeaderEpoch, Offset, Timestamp};
+use klamm_types::{LeaderEpoch, Offset, ProducerId, Timestamp};
 
 use crate::header::{
-    ATTRIBUTES_AT, BASE_OFFSET_AT, BatchError, BatchHeader, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT, TIMESTAMP_TYPE_MASK,
-    TimestampType, put, put_crc,
+    ATTRIBUTES_AT, BASE_OFFSET_AT, BatchError, BatchHeader, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT, PRODUCER_ID_AT,
+    TIMESTAMP_TYPE_MASK, TimestampType, put, put_crc,
 };
 
 /// A mutable view of one complete v2 batch.
@@ -57,9 +57,21 @@ impl<'a> BatchMut<'a> {
         };
         put(self.bytes, ATTRIBUTES_AT, attributes.to_be_bytes());
         put(self.bytes, MAX_TIMESTAMP_AT, max_timestamp.0.to_be_bytes());
+        self.update_checksum();
+    }
+
+    /// Sets the producer ID. Recomputes the checksum only if it changes.
+    pub fn set_producer_id(&mut self, id: ProducerId) {
+        if self.header.producer_id() != id {
+            put(self.bytes, PRODUCER_ID_AT, id.0.to_be_bytes());
+            self.update_checksum();
+        }
+    }
+
+    fn update_checksum(&mut self) {
         put_crc(self.bytes);
         let Ok(Some(header)) = BatchHeader::parse(self.bytes) else {
-            panic!("the batch header is invalid after its attributes were changed");
+            panic!("the batch header is invalid after a field was changed");
         };
         self.header = header;
     }

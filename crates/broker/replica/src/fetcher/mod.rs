@@ -13,7 +13,7 @@ mod log_updater;
 mod max_wait;
 mod pacer;
 mod reconciler;
-mod session;
+pub(crate) mod session;
 mod stall_check;
 mod task;
 

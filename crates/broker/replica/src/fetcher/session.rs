@@ -14,7 +14,7 @@ pub(super) type Replica = (Uuid, PartitionId);
 pub(super) type ReplicaMap<T> = indexmap::IndexMap<Replica, T, foldhash::fast::FixedState>;
 
 #[derive(Debug, Default)]
-pub(super) struct FetcherSession {
+pub struct FetcherSession {
     id: i32,
     /// The session epoch. If it is 0, the next request is a full fetch that opens a session.
     epoch: i32,
@@ -33,15 +33,15 @@ pub(super) struct FetcherSession {
 
 /// The part of a request that concerns sessions.
 #[derive(Debug)]
-pub(super) struct SessionRequest {
-    pub(super) id: i32,
-    pub(super) epoch: i32,
-    pub(super) topics: Vec<FetchTopic>,
-    pub(super) forgotten: Vec<ForgottenTopic>,
+pub struct SessionRequest {
+    pub id: i32,
+    pub epoch: i32,
+    pub topics: Vec<FetchTopic>,
+    pub forgotten: Vec<ForgottenTopic>,
 }
 
 impl FetcherSession {
-    pub(super) fn new(is_sessionless: bool) -> Self {
+    pub fn new(is_sessionless: bool) -> Self {
         Self {
             is_sessionless,
             ..Self::default()
@@ -49,7 +49,7 @@ impl FetcherSession {
     }
 
     /// Sets the fetch position of a partition. `None` removes it from the session.
-    pub(super) fn set(&mut self, replica: Replica, position: Option<FetchPosition>) {
+    pub fn set(&mut self, replica: Replica, position: Option<FetchPosition>) {
         if self.sent.get(&replica) == position.as_ref() {
             self.changed.remove(&replica);
         } else {
@@ -58,12 +58,12 @@ impl FetcherSession {
     }
 
     /// Returns the position that the last request used for `replica`.
-    pub(super) fn sent_position(&self, replica: &Replica) -> Option<FetchPosition> {
+    pub fn sent_position(&self, replica: &Replica) -> Option<FetchPosition> {
         self.sent.get(replica).copied()
     }
 
     /// Records that the last response contained records for `replica`.
-    pub(super) fn mark_served(&mut self, replica: Replica) {
+    pub fn mark_served(&mut self, replica: Replica) {
         // A small sessionless fetch leaves only a remainder for the partitions after the first, so they keep their turn.
         if !self.is_sessionless || !self.has_served {
             self.served = Some(replica);
@@ -72,12 +72,12 @@ impl FetcherSession {
     }
 
     /// Whether there is nothing to fetch.
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         let has_left = |replica: &Replica| matches!(self.changed.get(replica), Some(None));
         self.sent.keys().all(has_left) && self.changed.values().all(Option::is_none)
     }
 
-    pub(super) fn next_request(&mut self, partition_max_bytes: i32) -> SessionRequest {
+    pub fn next_request(&mut self, partition_max_bytes: i32) -> SessionRequest {
         let mut forgotten: Vec<ForgottenTopic> = Vec::new();
         let mut topics = Vec::new();
         let is_full = self.epoch == 0;
@@ -120,7 +120,7 @@ impl FetcherSession {
     }
 
     /// Advances the session after a response with session `id`, which is 0 if the leader has no free session slot.
-    pub(super) fn handle_response(&mut self, id: i32) {
+    pub fn handle_response(&mut self, id: i32) {
         self.epoch = match id {
             0 => 0,
             _ if id == self.id || self.epoch == 0 => self.epoch.checked_add(1).unwrap_or(1),
@@ -131,7 +131,7 @@ impl FetcherSession {
     }
 
     /// Resets the session after a lost or failed response. The next request opens a new session and closes the old one.
-    pub(super) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.epoch = 0;
     }
 }

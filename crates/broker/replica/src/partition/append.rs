@@ -240,7 +240,12 @@ impl Partition {
     /// Locks the state if the role, the ISR and the disk allow an append.
     fn lock_to_append(&self, append: Append) -> Result<StateGuard<'_>, PartitionError> {
         let state = self.state.lock_for_request(LeaderEpoch::NONE)?;
-        state.check_in_sync(append)?;
+        if state.config.is_read_only() {
+            return Err(PartitionError::ReadOnlyMirror);
+        }
+        if append.needs_in_sync_min {
+            state.check_in_sync()?;
+        }
         check_not_stalled(&state.disk)?;
         Ok(state)
     }
@@ -251,7 +256,12 @@ impl Partition {
         append: Append,
         may_sync: bool,
     ) -> Result<Option<AppendResults>, PartitionError> {
-        let mut state = self.lock_to_append(append)?;
+        let mut state = match self.lock_to_append(append) {
+            Err(PartitionError::ReadOnlyMirror) if append.origin == AppendOrigin::Coordinator => {
+                return super::mirror::skip_markers(self, batches).map(Some);
+            }
+            locked => locked?,
+        };
         let writer = match append.origin {
             AppendOrigin::Client => Writer::Producer,
             AppendOrigin::Coordinator | AppendOrigin::Replication | AppendOrigin::RaftLeader => Writer::Node,
@@ -308,11 +318,11 @@ impl Partition {
 }
 
 impl State {
-    fn check_in_sync(&self, append: Append) -> Result<(), PartitionError> {
+    pub(super) fn check_in_sync(&self) -> Result<(), PartitionError> {
         let leader = self.role.leader()?;
         let in_sync = leader.in_sync_count();
         let required = self.in_sync_min(leader);
-        if append.needs_in_sync_min && in_sync < required {
+        if in_sync < required {
             Err(PartitionError::NotEnoughReplicas { in_sync, required })
         } else {
             Ok(())
@@ -321,7 +331,7 @@ impl State {
 
     /// Advances the high watermark if the leader does not have to wait for followers or a sync, and returns the events that
     /// the append caused.
-    fn events_after_append(&mut self) -> Events {
+    pub(super) fn events_after_append(&mut self) -> Events {
         if self.advance_high_watermark() {
             Events::of(&[Event::End, Event::HighWatermark])
         } else {
@@ -338,7 +348,7 @@ impl State {
         }
     }
 
-    fn append_result(&self, info: AppendInfo, throttle_ms: u32) -> Result<AppendResult, PartitionError> {
+    pub(super) fn append_result(&self, info: AppendInfo, throttle_ms: u32) -> Result<AppendResult, PartitionError> {
         let log = self.log()?;
         Ok(AppendResult {
             throttle_ms,

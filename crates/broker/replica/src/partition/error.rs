@@ -48,6 +48,14 @@ pub enum PartitionError {
     /// Clients cannot delete records from a topic whose cleanup policy is compaction only.
     #[error("the topic's cleanup policy does not allow deleting records")]
     DeletionNotAllowed,
+    #[error(
+        "the topic is a read-only mirror of another cluster; write to the source, or make the topic writable with \
+         `klamm mirror promote` or `klamm mirror failover`"
+    )]
+    ReadOnlyMirror,
+    /// A mirror's write is based on an outdated topic state or log end offset.
+    #[error("the mirror state or the log end offset of the partition has changed")]
+    MirrorFenced,
     /// A follower requested an offset that is only in remote storage (KIP-405).
     #[error("the offset is only in remote storage")]
     OffsetMovedToTieredStorage { log_start_offset: Offset },

@@ -19,13 +19,13 @@ use crate::waiting::{Event, Events};
 
 /// The position from which a follower fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FetchPosition {
-    pub(crate) leader_epoch: LeaderEpoch,
+pub struct FetchPosition {
+    pub leader_epoch: LeaderEpoch,
     /// The local log end offset.
-    pub(crate) offset: Offset,
+    pub offset: Offset,
     /// The leader epoch of the last record; -1 if there is none.
-    pub(crate) last_epoch: LeaderEpoch,
-    pub(crate) log_start: Offset,
+    pub last_epoch: LeaderEpoch,
+    pub log_start: Offset,
 }
 
 /// A follower's next fetch, with all fields from the same leader epoch.
@@ -451,6 +451,7 @@ mod tests {
             allows_delete_records: true,
             allows_unclean_election: false,
             schema_validation: None,
+            mirror_state: None,
         };
         let disk = Arc::new(DiskGuard::new(Uuid::ZERO, Arc::new(log_dir)));
         let name = log.topic_partition().clone();

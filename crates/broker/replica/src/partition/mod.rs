@@ -14,6 +14,7 @@ mod follower;
 mod follower_truncation;
 mod in_sync;
 mod leader;
+mod mirror;
 mod offsets;
 mod progress;
 mod read;
@@ -32,6 +33,7 @@ use klamm_config::SchemaValidation;
 use klamm_io::Monotonic;
 use klamm_log::{CleanedSegment, CompactionGaps, LogError, PartitionLog};
 use klamm_metadata::PartitionRegistration;
+use klamm_mirror::TopicState;
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicPartition, Uuid};
 
 use crate::disk_guard::{DiskGuard, Writer};
@@ -42,7 +44,8 @@ use disk_work::PartitionDiskWork;
 pub use error::PartitionError;
 pub use fetch_clock::{FetchClock, IdleFetch};
 pub(crate) use flush_queue::{FlushQueue, PartitionQueue};
-pub(crate) use follow::{FetchPosition, FetchedRecords};
+pub use follow::FetchPosition;
+pub(crate) use follow::FetchedRecords;
 pub(crate) use follower::FetcherKind;
 pub use follower::{FetchResult, Follower, FollowerStep};
 pub(crate) use follower_truncation::PendingTruncation;
@@ -50,6 +53,7 @@ use follower_truncation::TruncationCount;
 pub use in_sync::IsrChange;
 pub(crate) use in_sync::{ActiveBrokers, SyncRules};
 pub use leader::{FetchEffect, IsrProposal, Leader, LogEnds, ReplicaFetch};
+pub use mirror::{MirrorLeader, MirrorLog};
 pub use offsets::{OffsetQuery, ReplicaStatus};
 pub use read::{Isolation, Read, ReadFrom, ReadRequest};
 use role::Role;
@@ -86,6 +90,15 @@ pub struct PartitionConfig {
     /// The topic setting `unclean.leader.election.enable`.
     pub allows_unclean_election: bool,
     pub schema_validation: Option<SchemaValidation>,
+    /// The topic's state if it belongs to a mirror.
+    pub mirror_state: Option<TopicState>,
+}
+
+impl PartitionConfig {
+    /// Returns whether only a mirror may change the log.
+    fn is_read_only(&self) -> bool {
+        self.mirror_state.is_some_and(|state| !state.is_stopped())
+    }
 }
 
 impl Partition {

@@ -135,6 +135,9 @@ impl Partition {
     /// (KIP-107).
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         let mut state = self.state.lock_in_role(ReadFrom::Leader, LeaderEpoch::NONE)?;
+        if state.config.is_read_only() {
+            return Err(PartitionError::ReadOnlyMirror);
+        }
         if !state.config.allows_delete_records {
             return Err(PartitionError::DeletionNotAllowed);
         }

@@ -16,14 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::NodeConfig;
-use klamm_io::{TaskKind, Tasks, time};
+use klamm_io::{TaskKind, Tasks, time, watch};
 use klamm_log::PartitionLog;
-use klamm_metadata::{MetadataDelta, MetadataImage, PartitionRegistration, ResourceType};
+use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, PartitionRegistration, ResourceType};
+use klamm_mirror::StoredState;
 use klamm_types::{TopicPartition, Uuid};
 
 use super::ReplicaManager;
 use crate::context::TopicSettings;
 use crate::directory_removal::DeletionReason;
+use crate::log_settings::mirror_state;
 use crate::metadata_state::{DirectoryAssignment, DiskJob, MetadataProgress};
 use crate::opening::{OpenError, OpenPlan, Opening, Outcome};
 use crate::partition::Partition;
@@ -435,6 +437,7 @@ impl ReplicaManager {
         let mut change = self.table.change();
         opened.iter().for_each(|partition| change.insert(partition.clone()));
         change.publish();
+        self.notify_mirrors(opened.iter().map(|partition| partition.topic_id()));
         for partition in opened {
             // Queue a flush, because the records that recovery read after a crash may not be durable yet.
             partition.queue_flush_if_needed();
@@ -457,17 +460,52 @@ impl ReplicaManager {
         let topics = delta
             .changed_configs()
             .filter(|resource| resource.kind == ResourceType::Topic);
-        for resource in topics {
+        let topics = topics.map(|resource| image.topics.get_by_name(&resource.name));
+        let mirrored = self.update_mirrors(delta, image);
+        for topic in topics.chain(mirrored.into_iter().map(|id| image.topics.get(id))) {
             progress.settings_version += 1;
-            let Some(topic) = image.topics.get_by_name(&resource.name) else {
-                continue;
-            };
+            let Some(topic) = topic else { continue };
             let hosted = topic
                 .partitions
                 .keys()
                 .filter_map(|id| self.table.identified(topic.id, *id));
             let hosted: Vec<Arc<Partition>> = hosted.collect();
             self.configure_all(&hosted, image);
+        }
+    }
+
+    /// Returns a watch on the mirror state. It also signals every change to a partition of a mirrored topic.
+    pub fn watch_mirrors(&self) -> watch::Receiver<Arc<StoredState>> {
+        self.context.mirrors.subscribe()
+    }
+
+    /// Returns the metadata that the partitions reflect.
+    pub fn applied_image(&self) -> MetadataImage {
+        self.metadata.lock().image.clone()
+    }
+
+    /// Reads the mirror state if it may have changed, and returns the IDs of the topics whose state differs.
+    fn update_mirrors(&self, delta: &MetadataDelta, image: &MetadataImage) -> BTreeSet<Uuid> {
+        self.notify_mirrors(delta.changed_partitions().map(|change| change.topic.id));
+        self.notify_mirrors(delta.deleted_topics().map(|topic| topic.id));
+        let cluster = ConfigResource::default_broker();
+        if !delta.changed_configs().any(|resource| *resource == cluster) {
+            return BTreeSet::new();
+        }
+        let next = Arc::new(StoredState::from_keys(
+            image.configs.for_resource(&cluster).map(|(key, _)| key),
+        ));
+        let previous = self.context.mirrors.send_replace(next.clone());
+        let topics = previous.topic_ids().chain(next.topic_ids());
+        topics
+            .filter(|id| mirror_state(&previous, *id) != mirror_state(&next, *id))
+            .collect()
+    }
+
+    fn notify_mirrors(&self, mut changed_topics: impl Iterator<Item = Uuid>) {
+        let mirrors = self.context.mirrors.borrow().clone();
+        if !mirrors.is_empty() && changed_topics.any(|id| mirror_state(&mirrors, id).is_some()) {
+            self.context.mirrors.send_modify(|_| {});
         }
     }
 

@@ -1,0 +1,182 @@
+//! The leader's operations on a mirror partition, whose batches already have the source's offsets (decision 35).
+//!
+//! Every change checks the leader epoch and the topic's mirror state under the partition lock, so no copied batch can follow
+//! the start of a cutover.
+
+use std::sync::Arc;
+
+use klamm_io::DiskThreads;
+use klamm_log::{ActiveProducer, AppendInfo, LogError, LogStartReason, PartitionLog};
+use klamm_mirror::TopicState;
+use klamm_records::BatchHeader;
+use klamm_types::{LeaderEpoch, Offset, Timestamp};
+
+use super::{
+    AppendResults, Isolation, Partition, PartitionError, ReadRequest, StateGuard, Submission, check_not_stalled,
+};
+use crate::disk_guard::Writer;
+use crate::waiting::{Event, Events, Wake};
+
+/// A partition in one leader epoch and one mirror state. All operations fail once either has changed.
+#[derive(Clone, Debug)]
+pub struct MirrorLeader {
+    pub partition: Arc<Partition>,
+    pub epoch: LeaderEpoch,
+    pub state: TopicState,
+}
+
+/// A mirror partition's log at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct MirrorLog {
+    pub start: Offset,
+    pub high_watermark: Offset,
+    pub end: Offset,
+    /// The setting `delete.retention.ms` if the topic is compacted.
+    pub tombstone_retention_ms: Option<i64>,
+}
+
+impl MirrorLeader {
+    pub fn log(&self) -> Result<MirrorLog, PartitionError> {
+        let state = self.lock()?;
+        let log = state.log()?;
+        Ok(MirrorLog {
+            start: log.log_start_offset(),
+            high_watermark: log.high_watermark(),
+            end: log.log_end_offset(),
+            tombstone_retention_ms: log.config().is_compact.then_some(log.config().delete_retention_ms),
+        })
+    }
+
+    pub fn open_transactions(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
+        Ok(open_transactions(self.lock()?.log()?))
+    }
+
+    /// Fails if the ISR or the disk currently allows no append.
+    pub fn check_writable(&self) -> Result<(), PartitionError> {
+        self.lock_to_append(0).map(drop)
+    }
+
+    /// Appends batches that have their offsets and this leader epoch, provided that the log ends at `end`. Returns the time
+    /// in milliseconds for which the disk throttles the caller.
+    pub fn append(&self, end: Offset, batches: &[u8]) -> Result<u32, PartitionError> {
+        let (mut state, throttle_ms) = self.lock_to_append(batches.len())?;
+        let disk = state.disk.clone();
+        let log = state.log_mut()?;
+        if log.log_end_offset() != end {
+            return Err(PartitionError::MirrorFenced);
+        }
+        let append = || disk.latency().measure(|| log.append_as_follower(batches, self.epoch));
+        let appended = DiskThreads::allow_inline_sync(append);
+        if appended.as_ref().is_err_and(LogError::is_out_of_space) {
+            disk.record_out_of_space();
+        }
+        // A failed append may have written its first batches.
+        let events = state.events_after_append();
+        self.partition.disk_work.queue(&self.partition, &state);
+        drop(state);
+        self.partition.waiting.wake(events);
+        self.partition.traffic.count_produced(&appended?, batches.len());
+        Ok(throttle_ms)
+    }
+
+    /// Advances the log start offset to that of the source, but not past the high watermark.
+    pub fn advance_log_start(&self, source_start: Offset) -> Result<(), PartitionError> {
+        let mut state = self.lock()?;
+        let log = state.log_mut()?;
+        let start = source_start.min(log.high_watermark());
+        log.increment_log_start_offset(start, LogStartReason::MirrorSourceStart(source_start))?;
+        drop(state);
+        self.partition.flush_queue.request_log_start_checkpoint();
+        self.partition.waiting.wake(Event::Start);
+        Ok(())
+    }
+
+    /// Waits until the high watermark reaches `end`.
+    pub async fn wait_for_commit(&self, end: Offset) -> Result<(), PartitionError> {
+        loop {
+            let wake = Wake::new();
+            let _parked = self.partition.park(&wake, Events::OF_COMMIT);
+            if self.log()?.high_watermark >= end {
+                return Ok(());
+            }
+            wake.woken().await;
+        }
+    }
+
+    /// Reads the first batch that ends at or after `offset`, committed or not. Returns no bytes if the offset is not on the
+    /// local disk. Blocks, so it is only for disk threads.
+    pub fn read_batch(&self, offset: Offset) -> Result<Vec<u8>, PartitionError> {
+        let directory = self.lock()?.log()?.dir().to_owned();
+        match self
+            .partition
+            .read_unless_hung(ReadRequest::new(offset, 1, Isolation::Replica))
+        {
+            Ok(read) => Ok(read
+                .region
+                .map(|region| region.read(&directory))
+                .transpose()?
+                .unwrap_or_default()),
+            Err(PartitionError::OffsetOutOfRange { .. } | PartitionError::OffsetMovedToTieredStorage { .. }) => {
+                Ok(Vec::new())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn lock(&self) -> Result<StateGuard<'_>, PartitionError> {
+        let state = self.partition.state.lock_for_request(self.epoch)?;
+        if state.config.mirror_state == Some(self.state) {
+            Ok(state)
+        } else {
+            Err(PartitionError::MirrorFenced)
+        }
+    }
+
+    fn lock_to_append(&self, bytes: usize) -> Result<(StateGuard<'_>, u32), PartitionError> {
+        let state = self.lock()?;
+        state.check_in_sync()?;
+        check_not_stalled(&state.disk)?;
+        // The abort markers of a cutover may use the disk's reserve.
+        let writer = if self.state.is_active() {
+            Writer::Producer
+        } else {
+            Writer::Node
+        };
+        let throttle_ms = state.disk.admit(bytes, writer).ok_or(PartitionError::DiskFull)?;
+        let throttle_ms = throttle_ms.max(state.disk.backlog().throttle_ms());
+        Ok((state, throttle_ms))
+    }
+}
+
+/// Acknowledges the markers of local transactions without writing them, because they would take offsets of the source.
+///
+/// A producer can add a mirror partition to its transaction before its records are rejected, and an error would keep the
+/// coordinator from ever completing that transaction. A marker that would end a mirrored transaction is rejected.
+pub(super) fn skip_markers(partition: &Partition, batches: &[Submission<'_>]) -> Result<AppendResults, PartitionError> {
+    let state = partition.state.lock_for_request(LeaderEpoch::NONE)?;
+    let log = state.log()?;
+    let open = open_transactions(log);
+    let is_open = |header: BatchHeader| open.iter().any(|producer| producer.producer_id == header.producer_id());
+    let info = AppendInfo {
+        first_offset: log.high_watermark(),
+        last_offset: log.high_watermark() - 1,
+        max_timestamp: Timestamp::NONE,
+        log_append_time: None,
+        log_start_offset: log.log_start_offset(),
+        is_duplicate: true,
+    };
+    let results = batches.iter().map(|batch| match BatchHeader::parse(batch.bytes) {
+        Ok(Some(header)) if header.is_control() && !is_open(header) => state.append_result(info, 0),
+        _ => Err(PartitionError::ReadOnlyMirror),
+    });
+    Ok(results.collect())
+}
+
+fn open_transactions(log: &PartitionLog) -> Vec<ActiveProducer> {
+    if log.producers().first_undecided_offset().is_none() {
+        return Vec::new();
+    }
+    let mut producers = log.producers().describe();
+    producers.retain(|producer| producer.current_txn_start_offset.is_some());
+    producers
+}
