@@ -1,0 +1,152 @@
+//! The live state of the mirror partitions that this broker leads, from which the report and the metrics are computed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use klamm_log::ActiveProducer;
+use klamm_mirror::batch::ProducerIdMapping;
+use klamm_mirror::divergence::LagTracker;
+use klamm_mirror::{
+    BrokerReport, Failure, Gap, PartitionKey, PartitionReport, PartitionState, SyncProblem, TopicEntry, TopicReport,
+};
+use klamm_replica::{MirrorLeader, PartitionError};
+use klamm_types::Offset;
+use parking_lot::Mutex;
+
+use crate::sync::SyncReports;
+
+/// A handle to the state of mirroring on this broker. It is empty while no mirror exists.
+#[derive(Clone, Default)]
+pub struct MirrorReports {
+    /// The partitions, grouped by topic.
+    pub(super) partitions: Arc<Mutex<Vec<Arc<LedPartition>>>>,
+    pub(super) syncs: SyncReports,
+}
+
+/// A partition in one local leader epoch and one revision of its topic's entry.
+pub(super) struct LedPartition {
+    pub(super) mirror_name: Arc<str>,
+    pub(super) entry: TopicEntry,
+    pub(super) leader: MirrorLeader,
+    pub(super) started_at_ms: i64,
+    pub(super) status: Mutex<Status>,
+}
+
+#[derive(Default)]
+pub(super) struct Status {
+    pub(super) state: PartitionState,
+    pub(super) failure: Option<Failure>,
+    pub(super) problem: Option<String>,
+    /// The gaps by their first offset.
+    pub(super) gaps: BTreeMap<i64, Gap>,
+    pub(super) lag: Option<LagTracker>,
+    /// The confirmation time of the fetch session in which the partition waits. All its partitions share it, so that idle
+    /// ones need no update.
+    pub(super) confirmed_at_ms: Option<Arc<AtomicI64>>,
+}
+
+impl MirrorReports {
+    /// Selects the topics and groups that a principal may see. The returned function builds the report for the given wall
+    /// clock time. It locks every selected partition, so a network thread must not call it.
+    pub fn select(
+        &self,
+        shows_topic: &dyn Fn(&str) -> bool,
+        shows_group: &dyn Fn(&str) -> bool,
+    ) -> impl FnOnce(i64) -> BrokerReport + Send + use<> {
+        let mut topics = self.topics();
+        topics.retain(|partitions| shows_topic(&partitions[0].entry.name));
+        let is_visible = |problem: &SyncProblem| {
+            problem.topic.as_deref().is_none_or(shows_topic) && problem.group.as_deref().is_none_or(shows_group)
+        };
+        let mut syncs = self.syncs.all();
+        for sync in &mut syncs {
+            sync.problems.retain(is_visible);
+            sync.notes.retain(is_visible);
+        }
+        move |now_ms| {
+            let topics = topics.iter().map(|partitions| {
+                let reports = partitions.iter().filter_map(|partition| partition.report(now_ms).ok());
+                TopicReport::new(&partitions[0].entry, reports.collect())
+            });
+            BrokerReport {
+                now_ms,
+                topics: topics.collect(),
+                syncs,
+            }
+        }
+    }
+
+    /// Returns the partitions of each topic. No list is empty.
+    pub(super) fn topics(&self) -> Vec<Vec<Arc<LedPartition>>> {
+        let partitions = self.partitions.lock();
+        partitions
+            .chunk_by(|a, b| a.entry.topic_id == b.entry.topic_id)
+            .map(<[_]>::to_vec)
+            .collect()
+    }
+}
+
+impl LedPartition {
+    pub(super) fn key(&self) -> PartitionKey {
+        self.entry.partition_key(self.leader.partition.name().partition.0)
+    }
+
+    /// Returns the open transactions that were copied from the source.
+    pub(super) fn mirrored_transactions(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
+        let mut open = self.leader.open_transactions()?;
+        open.retain(|producer| !self.entry.state.is_stopped() || ProducerIdMapping::is_foreign(producer.producer_id));
+        Ok(open)
+    }
+
+    /// Fails if the leader epoch or the topic's state has changed, or the log is unavailable.
+    pub(super) fn report(&self, now_ms: i64) -> Result<PartitionReport, PartitionError> {
+        // Read the status first, so that the offsets of a stopped partition are final.
+        let status = self.status.lock().report(now_ms);
+        let log = self.leader.log()?;
+        Ok(PartitionReport {
+            partition: self.key().partition,
+            leader_epoch: self.leader.epoch.0,
+            log_start_offset: log.start.0,
+            high_watermark: log.high_watermark.0,
+            log_end_offset: log.end.0,
+            open_transactions: self.mirrored_transactions()?.len() as u32,
+            ..status
+        })
+    }
+}
+
+impl Status {
+    /// Returns the lag, including the confirmations of the fetch session.
+    pub(super) fn current_lag(&self) -> Option<LagTracker> {
+        let mut lag = self.lag?;
+        if let Some(confirmed) = &self.confirmed_at_ms {
+            let progress = lag.progress();
+            let end = Offset(progress.source_end_offset);
+            lag.observe(end, progress.seen_at_ms.max(confirmed.load(Ordering::Relaxed)), end);
+        }
+        Some(lag)
+    }
+
+    pub(super) fn report(&self, now_ms: i64) -> PartitionReport {
+        let lag = self.current_lag();
+        let lag_ms = lag.map(|lag| lag.lag_ms(now_ms).unsigned_abs());
+        let is_current = self.confirmed_at_ms.is_some() && lag_ms < Some(LONG_POLL_AGE_MS);
+        PartitionReport {
+            state: if self.failure.is_some() {
+                PartitionState::Failed
+            } else {
+                self.state
+            },
+            progress: lag.map(|lag| lag.progress()),
+            lag_ms: lag_ms.map(|lag_ms| if is_current { 0 } else { lag_ms }),
+            failure: self.failure.clone(),
+            problem: self.problem.clone(),
+            gaps: self.gaps.values().copied().collect(),
+            ..PartitionReport::default()
+        }
+    }
+}
+
+/// The confirmation of a healthy idle session reaches this age, which is no lag, because a record would complete the fetch.
+const LONG_POLL_AGE_MS: u64 = 1500;

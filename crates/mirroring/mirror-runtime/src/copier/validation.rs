@@ -1,0 +1,219 @@
+//! Collects the evidence that a source leader's log continues the local copy, and finds the offset to fetch from.
+
+use futures_util::future::try_join;
+use klamm_client::IsolationLevel::{ReadCommitted, ReadUncommitted};
+use klamm_client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, fetched_bytes};
+use klamm_mirror::batch::InvalidBatch;
+use klamm_mirror::divergence::{Evidence, Verdict};
+use klamm_mirror::{Definition, FailureKind};
+use klamm_records::{Batch, BatchHeader};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset};
+
+use super::interruption::{Interruption, Result};
+use super::link::SourceLeader;
+use super::local_copy::LocalCopy;
+
+pub(super) struct Validation<'a> {
+    pub(super) copy: &'a mut LocalCopy,
+    pub(super) source: &'a SourceLeader,
+    pub(super) definition: &'a Definition,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    /// The offset to fetch. It is after the local log end at the start of the copy and at a gap.
+    pub(super) next: Offset,
+    /// Whether the copy starts at `next`, so that the earlier offsets are no gap.
+    pub(super) is_initial: bool,
+    pub(super) source_start: Offset,
+    pub(super) source_end: Offset,
+}
+
+impl Validation<'_> {
+    pub(super) async fn find_position(mut self) -> Result<Position> {
+        let source = self.source;
+        let _turn = source.link.validations.acquire().await;
+        let end = self.copy.led.leader.log()?.end;
+        self.copy.end = end;
+        self.check_leader_epoch()?;
+        let now_ms = self.copy.io.clock.wall().0;
+        let list = |timestamp| source.list_offset(timestamp, ReadUncommitted);
+        let (source_start, source_end) = try_join(list(EARLIEST_TIMESTAMP), list(LATEST_TIMESTAMP)).await?;
+        if source_end < end {
+            return Err(self.explain_shorter_source(source_end).await);
+        }
+        if source_start < end {
+            self.compare_last_batch().await?;
+        } else {
+            self.check_earlier_failure()?;
+        }
+        if end > Offset::ZERO {
+            self.recover_initial_state(source_start).await?;
+        }
+        let was_complete = self
+            .copy
+            .lag()
+            .is_some_and(|lag| lag.progress().caught_up_at_ms.is_some());
+        let is_initial = end == Offset::ZERO && !was_complete;
+        let wanted = if is_initial { self.find_start().await? } else { end };
+        let next = wanted.max(source_start);
+        let source_end = source_end.max(next);
+        self.copy.observe_source(source_end, now_ms);
+        Ok(Position {
+            next,
+            is_initial,
+            source_start,
+            source_end,
+        })
+    }
+
+    /// Fails if the source has replaced the last copied offset, and stores an empty gap if that cannot be ruled out.
+    pub(super) async fn compare_last_batch(&mut self) -> Result<()> {
+        let end = self.copy.end;
+        let last = end - 1;
+        let (kind, cause) = match self.judge_last_batch().await? {
+            Verdict::Continuous => {
+                self.copy.clear_failures();
+                return Ok(());
+            }
+            Verdict::Unknown => {
+                self.check_earlier_failure()?;
+                let has_not_started = self.copy.last_source_epoch().is_none() && self.find_start().await? >= end;
+                return if has_not_started {
+                    Ok(())
+                } else {
+                    self.copy.store_gap(end).await
+                };
+            }
+            Verdict::Truncated => (FailureKind::SourceTruncated, "is from another leader epoch"),
+            Verdict::Diverged => (FailureKind::Diverged, "has different records"),
+        };
+        Err(Interruption::Fail(
+            kind,
+            format!("the source's batch at offset {last} {cause} than the copy; {CAUSES}"),
+        ))
+    }
+
+    async fn judge_last_batch(&self) -> Result<Verdict> {
+        let end = self.copy.end;
+        let fetched = self.source.fetch_batch(end - 1, REMOTE_READ_WAIT_MS).await?;
+        let batch = Batch::parse(fetched_bytes(&fetched.data)).map_err(InvalidBatch::from)?;
+        let shows_epoch = batch.is_some_and(|batch| batch.base_offset() < end);
+        let epoch = self.copy.last_source_epoch();
+        let epoch_end = match epoch.filter(|_| !shows_epoch) {
+            Some(epoch) => self.source.find_epoch_end(epoch).await?,
+            None => None,
+        };
+        let has_same_topic_id = self.source.has_topic_id;
+        let mapping = self.copy.translator()?.mapping;
+        let leader = self.copy.led.leader.clone();
+        let judge = move || {
+            let local = leader.read_batch(end - 1)?;
+            let evidence = Evidence {
+                end,
+                local: Batch::parse(&local).map_err(InvalidBatch::from)?,
+                source: Batch::parse(fetched_bytes(&fetched.data)).map_err(InvalidBatch::from)?,
+                epoch,
+                epoch_end,
+                has_same_topic_id,
+                is_compacted: leader.log()?.tombstone_retention_ms.is_some(),
+                mapping,
+            };
+            Ok(evidence.judge()?)
+        };
+        self.copy.io.disk_threads.read_cold(judge).await
+    }
+
+    /// Rejects a leader that is older than the copied records, because its log proves nothing.
+    fn check_leader_epoch(&self) -> Result<()> {
+        let current = self.source.epoch;
+        let copied = self.copy.last_source_epoch().unwrap_or(LeaderEpoch::NONE);
+        if current == LeaderEpoch::NONE || current >= copied {
+            return Ok(());
+        }
+        let fact = format!("the source's leader epoch has decreased from {copied} to {current}");
+        Err(if self.source.has_topic_id {
+            Interruption::Retry(format!("{fact}; its metadata is stale"))
+        } else {
+            Interruption::Suspect(
+                FailureKind::SourceRecreated,
+                format!("{fact}; the topic was re-created"),
+            )
+        })
+    }
+
+    /// Repeats an earlier failure when there is no evidence, so that `resume` cannot hide it once the evidence has expired.
+    fn check_earlier_failure(&self) -> Result<()> {
+        let mut failures = self.copy.failures.values();
+        let failure = failures.rfind(|failure| failure.kind != FailureKind::InvalidBatch);
+        failure.map_or(Ok(()), |failure| {
+            Err(Interruption::Fail(failure.kind, failure.message.clone()))
+        })
+    }
+
+    /// Distinguishes a truncated log from a new leader whose high watermark has not caught up (KIP-207).
+    async fn explain_shorter_source(&self, source_end: Offset) -> Interruption {
+        let end = self.copy.end;
+        let fact = format!("the source ends at offset {source_end}, but the copy ends at {end}");
+        match self.source.fetch_batch(end, 0).await {
+            Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+                Interruption::Fail(FailureKind::SourceTruncated, format!("{fact}; {CAUSES}"))
+            }
+            _ => Interruption::Retry(format!("{fact}; waiting for the source's high watermark to advance")),
+        }
+    }
+
+    /// Returns the offset of the start time. It is at most the last stable offset, so open transactions are copied entirely.
+    async fn find_start(&self) -> Result<Offset> {
+        let Some(time) = self.definition.start_time_ms else {
+            return Ok(Offset::ZERO);
+        };
+        // In the other order, a record that arrives between the two requests would be skipped.
+        let stable = self.source.list_offset(LATEST_TIMESTAMP, ReadCommitted).await?;
+        let found = self.source.list_offset(time, ReadUncommitted).await?;
+        Ok(if found < Offset::ZERO {
+            stable
+        } else {
+            found.min(stable)
+        })
+    }
+
+    /// Derives from the log the state that an interrupted first append, a reversal or a lost history leaves unset.
+    async fn recover_initial_state(&mut self, source_start: Offset) -> Result<()> {
+        let end = self.copy.end;
+        if self.copy.lag().is_none() {
+            let last = self.read_header(end - 1).await?;
+            let written_at_ms = last.map_or(0, |header| header.max_timestamp().0);
+            self.copy
+                .observe_source(end, written_at_ms.min(self.copy.io.clock.wall().0));
+        }
+        let limit = if self.definition.start_time_ms.is_some() {
+            end
+        } else {
+            source_start
+        };
+        if limit > Offset::ZERO
+            && self.copy.led.leader.log()?.start == Offset::ZERO
+            && let Some(first) = self.read_header(Offset::ZERO).await?
+            && first.magic() == 2
+        {
+            // The log has no record below this offset.
+            let start = if first.records_count() == 0 {
+                first.next_offset()
+            } else {
+                first.base_offset()
+            };
+            self.copy.advance_log_start(start.min(limit)).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_header(&self, offset: Offset) -> Result<Option<BatchHeader>> {
+        let leader = self.copy.led.leader.clone();
+        let read = move || Ok(BatchHeader::parse(&leader.read_batch(offset)?).map_err(InvalidBatch::from)?);
+        self.copy.io.disk_threads.read_cold(read).await
+    }
+}
+
+const CAUSES: &str = "the source was truncated or re-created, or an Apache Kafka leader accepted writes to the copy";
+const REMOTE_READ_WAIT_MS: i32 = 2000;
