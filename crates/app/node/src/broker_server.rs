@@ -127,6 +127,7 @@ impl BrokerServer {
         lifecycle.unfence().await.then_some(()).ok_or(StartError::Stopped)?;
         IsolationMonitor::start(shared, &session);
         background.enter(|| remote_logs.iter().for_each(RemoteLogManager::start));
+        background.enter(|| shared.start_mirroring(replicas.clone(), broker.mirrors.clone()));
         Ok(Self {
             config: config.clone(),
             replicas,

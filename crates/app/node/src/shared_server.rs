@@ -12,6 +12,8 @@ use klamm_cruise_control::ReporterParts;
 use klamm_http::GroupLags;
 use klamm_io::{Io, SocketAddr};
 use klamm_lifecycle::{AdvertisedListener, BrokerChannels, FencingCheck};
+use klamm_mirror_runtime::copier::{MirrorReports, MirroringParts, start_mirroring};
+use klamm_mirror_runtime::store::Store;
 use klamm_quorum::{MetadataCache, MetadataPublisher, Quorum, QuorumConfig, QuorumHandle};
 use klamm_raft::Endpoint;
 use klamm_registry_runtime::{Registry, RegistryParts};
@@ -121,6 +123,26 @@ impl SharedServer {
             brokers: self.broker_channels(REPORTER_CLIENT),
             replicas,
             config: Box::new(move || configs.node()),
+        });
+    }
+
+    /// Starts a broker's copier and metadata sync, which work while a mirror exists.
+    pub(crate) fn start_mirroring(&self, replicas: Arc<ReplicaManager>, reports: MirrorReports) {
+        let store = |client_id| {
+            Store::new(Cluster::for_node(
+                &self.io,
+                self.broker_channels(client_id),
+                self.metadata.clone(),
+            ))
+        };
+        start_mirroring(MirroringParts {
+            io: self.io.clone(),
+            cluster_id: self.cluster_id.clone(),
+            metadata: self.metadata.clone(),
+            replicas,
+            copier_store: store("klamm-mirror"),
+            sync_store: store("klamm-mirror-sync"),
+            reports,
         });
     }
 

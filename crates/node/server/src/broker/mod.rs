@@ -18,6 +18,7 @@ use klamm_io::Io;
 use klamm_io::metrics::{Collect, Sample};
 use klamm_io::sharding::Striped;
 use klamm_lifecycle::{BrokerLifecycle, ControllerChannel};
+use klamm_mirror_runtime::copier::MirrorReports;
 use klamm_quorum::{MetadataCache, QuorumHandle};
 use klamm_registry_runtime::Registry;
 use klamm_registry_runtime::validation::SchemaValidator;
@@ -78,6 +79,8 @@ pub struct BrokerState {
     /// The rate limiter for the log lines about rejected record batches.
     pub(crate) rejected_batches: FailureLog,
     pub(crate) schema_validator: SchemaValidator,
+    /// The live state of mirroring, which the copier and the metadata sync update.
+    pub mirrors: MirrorReports,
     pub(crate) forwarder: Forwarder,
     pub(crate) quotas: Arc<ClientQuotaManager>,
     pub(crate) producer_ids: ProducerIds,
@@ -170,6 +173,7 @@ impl Broker {
             producer_ids: ProducerIds::new(&io, config.node_id(), controller.clone(), lifecycle.watch()),
             rejected_batches: FailureLog::new(Arc::default(), io.clock.clone()),
             schema_validator: SchemaValidator::new(&io, parts.registry),
+            mirrors: MirrorReports::default(),
             forwarder: Forwarder::new(controller),
             creates_topics: config.get(keys::AUTO_CREATE_TOPICS_ENABLE),
             partitions_per_response_max: config.get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT),

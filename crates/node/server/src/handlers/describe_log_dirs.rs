@@ -4,16 +4,21 @@
 //! an extension to Kafka, a broker that sends the tag of [`Activity`], [`ClientList`] or [`TelemetryQuery`] also receives
 //! this broker's activity, clients or client telemetry. The balancer requests a [`LoadReport`] in the same way,
 //! and the tools request a [`StorageReport`] or a [`HealthReport`]. Brokers and tools request a [`ReachabilityProbe`].
+//! Mirroring adds the [`BrokerReport`] and the [`SourceProbe`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use klamm_client::{
     ConnectionConfig, Endpoint, HealthReport, LoadQuery, LoadReport, ReachabilityProbe, StorageReport, StrayData,
     VoterProbe,
 };
+use klamm_config::keys;
 use klamm_metadata::MetadataVersion;
+use klamm_mirror::{BrokerReport, SourceLocation, SourceProbe};
+use klamm_mirror_runtime::source::Source;
 use klamm_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -43,7 +48,11 @@ pub(crate) fn handle(
     let version = session.metadata().features().metadata_version;
     let supports_cordons = version.is_some_and(MetadataVersion::supports_cordoned_log_dirs);
     let probe = requested_probe(session, &request);
+    let mirror_query = requested_mirror_query(session, &request);
     async move {
+        if let Some(query) = mirror_query {
+            return query.await;
+        }
         if let Some(probe) = probe {
             return probe.run(&broker.io).await;
         }
@@ -102,6 +111,39 @@ fn requested_probe(session: &Session<'_>, request: &DescribeLogDirsRequest) -> O
             ..ConnectionConfig::default()
         },
     })
+}
+
+/// Returns the pending response if the request is for the mirror report or for a probe of a mirror's source.
+fn requested_mirror_query(
+    session: &Session<'_>,
+    request: &DescribeLogDirsRequest,
+) -> Option<Pin<Box<dyn Future<Output = DescribeLogDirsResponse> + Send>>> {
+    let broker = session.broker.clone();
+    if BrokerReport::is_requested(request) {
+        let shows_topic = |topic: &str| session.allows(Operation::Describe, Resource::Topic(topic));
+        let shows_group = |group: &str| session.allows(Operation::Describe, Resource::Group(group));
+        let report = broker.mirrors.select(&shows_topic, &shows_group);
+        let clock = broker.io.clock.clone();
+        let respond = move || report(clock.wall().0).to_response();
+        return Some(Box::pin(async move { broker.io.disk_threads.compute(respond).await }));
+    }
+    let location = SourceProbe::requested(request)?;
+    // The request chooses the address, so it needs the permission with which it could also create the mirror.
+    let is_allowed = session.allows(Operation::AlterConfigs, Resource::Cluster);
+    Some(Box::pin(async move {
+        SourceProbe::to_response(&if is_allowed {
+            probe_source(&broker, &location).await
+        } else {
+            Err("creating a mirror needs the AlterConfigs permission on the cluster".to_owned())
+        })
+    }))
+}
+
+/// Connects to a source, and returns its cluster ID.
+async fn probe_source(broker: &Broker, location: &SourceLocation) -> Result<String, String> {
+    let directory = broker.configs.node().get(keys::KLAMM_MIRROR_SOURCES_DIR);
+    let source = Source::open(&broker.io, location, &directory, None).await;
+    Ok(source.map_err(|error| error.to_string())?.cluster_id().to_owned())
 }
 
 fn health_report(broker: &Broker, replicas: &ReplicaManager) -> HealthReport {
