@@ -33,7 +33,7 @@ pub use history::{History, PartitionHistory};
 pub use record::{
     CutoverPoint, Failure, FailureKind, Gap, HISTORY_TOPIC, PartitionKey, Progress, Record, RecordKey, SyncedKind,
 };
-pub use report::{BrokerReport, PartitionReport, PartitionState, SourceReport, SyncProblem, SyncReport, TopicReport};
+pub use report::{BrokerReport, PartitionReport, PartitionState, SyncProblem, SyncReport, TopicReport};
 pub use source_probe::SourceProbe;
 pub use stored_state::{Mirror, StateChange, StoredState, TopicLookup};
 pub use topic_entry::{Cutover, TopicEntry, TopicState};

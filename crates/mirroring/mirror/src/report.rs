@@ -17,7 +17,6 @@ use crate::topic_entry::{TopicEntry, TopicState};
 pub struct BrokerReport {
     pub now_ms: i64,
     pub topics: Vec<TopicReport>,
-    pub sources: Vec<SourceReport>,
     /// The metadata sync of each mirror. Only the lease holder reports it.
     pub syncs: Vec<SyncReport>,
 }
@@ -68,13 +67,6 @@ pub enum PartitionState {
     #[default]
     #[serde(other)]
     Unknown,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceReport {
-    pub mirror: MirrorId,
-    /// The reason why this broker cannot read the source, or `None` if it can.
-    pub problem: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

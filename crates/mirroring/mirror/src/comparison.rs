@@ -1,0 +1,266 @@
+//! Compares the log of a source partition with its mirror, record by record.
+//!
+//! Two records are equal if their offset, timestamp, key, value, headers and mapped producer are. Transaction markers are
+//! compared too, so equal logs have equal transaction outcomes. Batch boundaries, compression and leader epochs are
+//! ignored, and so are the control records that a mirror does not copy.
+
+use std::ops::Range;
+
+use klamm_records::control::ControlRecord;
+use klamm_records::{BatchHeader, Batches, DecompressionLimits, Record, Records};
+use klamm_types::{ProducerEpoch, ProducerId, Timestamp};
+use thiserror::Error;
+
+use crate::batch::ProducerIdMapping;
+
+/// The progress of comparing a range of offsets.
+#[derive(Clone, Debug)]
+pub struct Comparison {
+    /// The offsets that are not compared yet.
+    pub remaining: Range<i64>,
+    /// The number of equal records, without transaction markers.
+    pub equal_records: u64,
+    /// The number of records and markers that only one side of a compacted topic has.
+    pub unmatched_records: u64,
+    pub is_compacted: bool,
+    mapping: ProducerIdMapping,
+}
+
+/// The reason why a comparison stops early.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ComparisonError {
+    #[error("offset {offset} has a different {field} in the mirror than on the source")]
+    Different { offset: i64, field: &'static str },
+    #[error("offset {0} is missing from the mirror")]
+    OnlyOnSource(i64),
+    #[error("offset {0} is in the mirror, but not on the source")]
+    OnlyInMirror(i64),
+    #[error("cannot read a record batch of the {side}: {reason}")]
+    Unreadable { side: &'static str, reason: String },
+}
+
+/// Reads the comparable records of one side within a range of offsets.
+struct Cursor<'a> {
+    side: &'static str,
+    range: Range<i64>,
+    batches: Batches<'a>,
+    current: Option<(BatchHeader, Records<'a>)>,
+}
+
+/// A record or a transaction marker.
+struct Entry {
+    offset: i64,
+    timestamp: Timestamp,
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
+    is_transactional: bool,
+    /// The outcome of a marker, or `None` for a record.
+    is_commit: Option<bool>,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl Comparison {
+    pub fn new(offsets: Range<i64>, mapping: ProducerIdMapping, is_compacted: bool) -> Self {
+        Self {
+            remaining: offsets,
+            equal_records: 0,
+            unmatched_records: 0,
+            is_compacted,
+            mapping,
+        }
+    }
+
+    /// Returns whether `batches` end before the remaining offsets, so that the caller must fetch again.
+    pub fn has_consumed(&self, batches: &[u8]) -> bool {
+        end_offset(batches) <= self.remaining.start
+    }
+
+    /// Compares the offsets that both buffers cover. Each must come from a fetch at or before the first remaining offset.
+    pub fn advance(&mut self, source: &[u8], mirror: &[u8]) -> Result<(), ComparisonError> {
+        let end = end_offset(source).min(end_offset(mirror)).min(self.remaining.end);
+        let mut source = Cursor::new("source", source, self.remaining.start..end);
+        let mut mirror = Cursor::new("mirror", mirror, self.remaining.start..end);
+        let mut original = source.read()?;
+        let mut copy = mirror.read()?;
+        loop {
+            let original_offset = original.as_ref().map_or(end, |entry| entry.offset);
+            let copy_offset = copy.as_ref().map_or(end, |entry| entry.offset);
+            match (&original, &copy) {
+                (None, None) => break,
+                (Some(original), Some(copy)) if original_offset == copy_offset => self.compare(original, copy)?,
+                _ if self.is_compacted => self.unmatched_records += 1,
+                _ if original_offset < copy_offset => return Err(ComparisonError::OnlyOnSource(original_offset)),
+                _ => return Err(ComparisonError::OnlyInMirror(copy_offset)),
+            }
+            if original_offset <= copy_offset {
+                original = source.read()?;
+            }
+            if copy_offset <= original_offset {
+                copy = mirror.read()?;
+            }
+        }
+        self.remaining.start = self.remaining.start.max(end);
+        Ok(())
+    }
+
+    fn compare(&mut self, original: &Entry, copy: &Entry) -> Result<(), ComparisonError> {
+        let fields = [
+            ("transaction outcome", original.is_commit == copy.is_commit),
+            ("key", original.key == copy.key),
+            ("value", original.value == copy.value),
+            ("list of headers", original.headers == copy.headers),
+            ("timestamp", original.timestamp == copy.timestamp),
+            (
+                "producer ID",
+                self.mapping.map(original.producer_id) == copy.producer_id,
+            ),
+            ("producer epoch", original.producer_epoch == copy.producer_epoch),
+            ("transactional flag", original.is_transactional == copy.is_transactional),
+        ];
+        if let Some((field, _)) = fields.into_iter().find(|(_, is_equal)| !is_equal) {
+            let offset = original.offset;
+            return Err(ComparisonError::Different { offset, field });
+        }
+        self.equal_records += u64::from(original.is_commit.is_none());
+        Ok(())
+    }
+}
+
+impl<'a> Cursor<'a> {
+    fn new(side: &'static str, batches: &'a [u8], range: Range<i64>) -> Self {
+        Self {
+            side,
+            range,
+            batches: Batches::new(batches),
+            current: None,
+        }
+    }
+
+    fn read(&mut self) -> Result<Option<Entry>, ComparisonError> {
+        self.decode_next().map_err(|error| ComparisonError::Unreadable {
+            side: self.side,
+            reason: error.to_string(),
+        })
+    }
+
+    fn decode_next(&mut self) -> Result<Option<Entry>, Box<dyn std::error::Error>> {
+        loop {
+            while let Some((header, records)) = &mut self.current
+                && let Some(record) = records.next_record()?
+            {
+                if record.offset.0 >= self.range.end {
+                    return Ok(None);
+                }
+                if record.offset.0 < self.range.start {
+                    continue;
+                }
+                if !header.is_control() {
+                    return Ok(Some(Entry::new(header, &record, None)));
+                }
+                if let Ok(ControlRecord::EndTransaction(marker)) = ControlRecord::decode(&record) {
+                    return Ok(Some(Entry::new(header, &record, Some(marker.is_commit))));
+                }
+            }
+            self.current = None;
+            let Some(batch) = self.batches.next().transpose()? else {
+                return Ok(None);
+            };
+            if batch.last_offset().0 >= self.range.start {
+                batch.verify_crc()?;
+                self.current = Some((*batch.header(), batch.records(&DecompressionLimits::default())?));
+            }
+        }
+    }
+}
+
+impl Entry {
+    fn new(header: &BatchHeader, record: &Record<'_>, is_commit: Option<bool>) -> Self {
+        let headers = record.headers.iter();
+        Self {
+            offset: record.offset.0,
+            timestamp: record.timestamp,
+            producer_id: header.producer_id(),
+            producer_epoch: header.producer_epoch(),
+            is_transactional: header.is_transactional(),
+            is_commit,
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+            headers: headers
+                .map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)))
+                .collect(),
+        }
+    }
+}
+
+/// Returns the offset after the last complete batch. A corrupt batch covers all offsets, so that a cursor reports it.
+fn end_offset(batches: &[u8]) -> i64 {
+    let end = Batches::new(batches).try_fold(0, |_, batch| batch.map(|batch| batch.last_offset().0.saturating_add(1)));
+    end.unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_records::control::EndTransactionMarker;
+    use klamm_records::{BatchBuilder, BatchSpec};
+    use klamm_types::Offset;
+
+    use super::*;
+
+    /// Builds a log with one character per offset: `C` commits, `A` aborts, `.` is a gap, and any other is a value.
+    fn build_log(text: &str, producer_id: ProducerId) -> Vec<u8> {
+        let mut log = Vec::new();
+        for (offset, byte) in (0..).zip(text.bytes()).filter(|(_, byte)| *byte != b'.') {
+            let mut builder = BatchBuilder::new(BatchSpec {
+                base_offset: Offset(offset),
+                producer_id,
+                producer_epoch: ProducerEpoch(0),
+                is_transactional: true,
+                is_control: byte.is_ascii_uppercase(),
+                ..BatchSpec::default()
+            });
+            if byte.is_ascii_uppercase() {
+                let marker = EndTransactionMarker {
+                    is_commit: byte == b'C',
+                    coordinator_epoch: 0,
+                };
+                builder
+                    .push_control(Timestamp(1), &ControlRecord::EndTransaction(marker))
+                    .unwrap();
+            } else {
+                builder.push(Timestamp(1), None, Some(&[byte]));
+            }
+            log.extend(builder.build());
+        }
+        log
+    }
+
+    #[test]
+    fn logs_are_compared_within_the_offsets_that_both_cover() {
+        let check =
+            |source: &str, mirror: &str, is_compacted: bool, expected: Result<(i64, u64, u64), ComparisonError>| {
+                let mapping = ProducerIdMapping::new("source", "destination").unwrap();
+                let mut comparison = Comparison::new(1..5, mapping, is_compacted);
+                let result = comparison.advance(
+                    &build_log(source, ProducerId(7)),
+                    &build_log(mirror, mapping.map(ProducerId(7))),
+                );
+                let counts = (
+                    comparison.remaining.start,
+                    comparison.equal_records,
+                    comparison.unmatched_records,
+                );
+                assert_eq!(result.map(|()| counts), expected, "{source} {mirror}");
+            };
+        let different = |offset, field| Err(ComparisonError::Different { offset, field });
+        check("xabcCx", "yabcCy", false, Ok((5, 3, 0)));
+        check("xabcC", "xab", false, Ok((3, 2, 0)));
+        check("xabcC", "", false, Ok((1, 0, 0)));
+        check("xabcC", "xabcA", true, different(4, "transaction outcome"));
+        check("xabcC", "xaxcC", true, different(2, "value"));
+        check("xabcC", "xa.cC", false, Err(ComparisonError::OnlyOnSource(2)));
+        check("x.bcC", "xabcC", false, Err(ComparisonError::OnlyInMirror(1)));
+        check("x.bcC", "xa.cC", true, Ok((5, 1, 2)));
+    }
+}

@@ -1,0 +1,114 @@
+//! The problems and notes that the commands and the console report about a mirror.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::{Failure, FailureKind, Gap};
+
+/// A statement about a mirror, one of its topics or one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    pub topic: Option<String>,
+    pub partition: Option<i32>,
+    pub kind: FindingKind,
+    pub message: String,
+}
+
+/// The class of a finding. Scripts depend on the serialized names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FindingKind {
+    Failure,
+    Gap,
+    Difference,
+    SourceWritten,
+    Setting,
+    Permission,
+    Source,
+    Broker,
+    TopicExists,
+    MissingTopic,
+    State,
+    KafkaLeader,
+    OpenTransaction,
+    Lag,
+    Offsets,
+    Sync,
+    NotCompared,
+    Unknown,
+}
+
+impl Finding {
+    pub fn new(kind: FindingKind, message: impl Into<String>) -> Self {
+        Self {
+            topic: None,
+            partition: None,
+            kind,
+            message: message.into(),
+        }
+    }
+
+    pub fn for_topic(mut self, topic: &str) -> Self {
+        self.topic = Some(topic.to_owned());
+        self
+    }
+
+    pub fn for_partition(mut self, topic: &str, partition: i32) -> Self {
+        self.partition = Some(partition);
+        self.for_topic(topic)
+    }
+}
+
+impl From<&Gap> for Finding {
+    fn from(gap: &Gap) -> Self {
+        let remedy = if gap.start_offset < gap.end_offset {
+            "raise its retention to prevent further gaps"
+        } else {
+            "run verify"
+        };
+        Self::new(
+            FindingKind::Gap,
+            format!("{}; {remedy}. A promotion needs --accept-gaps", describe_gap(gap)),
+        )
+    }
+}
+
+impl From<&Failure> for Finding {
+    fn from(failure: &Failure) -> Self {
+        let remedy = match failure.kind {
+            FailureKind::SourceDeleted => "run failover with --topics to make it writable, or delete the topic",
+            FailureKind::InvalidBatch | FailureKind::Other => "fix the cause, and run resume",
+            _ => {
+                "run failover with --topics to make it writable, or delete the topic and run resume with --topics to \
+                 copy it again"
+            }
+        };
+        Self::new(
+            FindingKind::Failure,
+            format!("{}. The copy is kept: {remedy}", failure.message),
+        )
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.topic, self.partition) {
+            (Some(topic), Some(partition)) => write!(f, "{topic}-{partition}: {}", self.message),
+            (Some(topic), None) => write!(f, "{topic}: {}", self.message),
+            (None, _) => f.write_str(&self.message),
+        }
+    }
+}
+
+pub(super) fn describe_gap(gap: &Gap) -> String {
+    let start = gap.start_offset;
+    if start < gap.end_offset {
+        format!(
+            "the source deleted offsets {start} to {} before they were copied",
+            gap.end_offset - 1
+        )
+    } else {
+        format!("the copy could not be compared with the source at offset {start}")
+    }
+}

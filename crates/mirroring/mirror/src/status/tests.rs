@@ -1,0 +1,103 @@
+//! Tests that missing information is neither healthy nor a proof for a promotion.
+
+use klamm_types::Uuid;
+
+use super::*;
+use crate::{
+    Definition, Gap, MirrorId, PartitionReport, PartitionState, Progress, SourceLocation, SyncReport, TopicReport,
+};
+
+/// Assesses one partition that has copied all 10 records, after `change` has altered its leader's report.
+fn assess(change: impl FnOnce(BrokerReport) -> Result<Option<BrokerReport>, String>) -> MirrorStatus {
+    let mirror = Mirror::new(
+        MirrorId(1),
+        "m",
+        Definition::new(SourceLocation::File("m".to_owned()), "source"),
+    );
+    let entry = TopicEntry::new(mirror.id, "t", Uuid::default(), None, None);
+    let partition = PartitionReport {
+        state: PartitionState::Mirroring,
+        high_watermark: 10,
+        log_end_offset: 10,
+        progress: Some(Progress {
+            source_end_offset: 10,
+            ..Progress::default()
+        }),
+        ..PartitionReport::default()
+    };
+    let report = BrokerReport {
+        topics: vec![TopicReport::new(&entry, vec![partition])],
+        syncs: vec![SyncReport {
+            mirror: mirror.id,
+            synced_at_ms: Some(0),
+            problems: Vec::new(),
+            notes: Vec::new(),
+        }],
+        ..BrokerReport::default()
+    };
+    let leaders = vec![Some(Leader { broker: 1, epoch: 0 })];
+    MirrorStatus::assess(
+        &mirror,
+        vec![LocalTopic { entry, leaders }],
+        &Reports::from([(1, change(report))]),
+    )
+}
+
+#[test]
+fn only_a_current_report_determines_the_lag() {
+    let check = |change: fn(&mut BrokerReport), health: Health, lag: Option<u64>| {
+        let status = assess(|mut report| {
+            change(&mut report);
+            Ok(Some(report))
+        });
+        assert_eq!((status.health(), status.lag().records), (health, lag), "{status:?}");
+    };
+    const GAP: Gap = Gap {
+        start_offset: 1,
+        end_offset: 2,
+        at_ms: 0,
+    };
+    check(|_| {}, Health::Ok, Some(0));
+    check(
+        |report| report.topics[0].partitions[0].high_watermark = 7,
+        Health::Ok,
+        Some(3),
+    );
+    check(
+        |report| report.topics[0].partitions[0].gaps.push(GAP),
+        Health::Failed,
+        Some(0),
+    );
+    check(
+        |report| report.topics[0].partitions[0].leader_epoch = -1,
+        Health::Unknown,
+        None,
+    );
+    check(|report| report.topics[0].revision = 1, Health::Unknown, None);
+    check(|report| report.now_ms = 31_000, Health::Unknown, None);
+    check(|report| report.syncs.clear(), Health::Unknown, Some(0));
+    assert_eq!(assess(|_| Ok(None)).problems[0].kind, FindingKind::KafkaLeader);
+    assert_eq!(assess(|_| Err("timed out".to_owned())).lag(), Lag::default());
+}
+
+#[test]
+fn a_promotion_needs_equal_ends_and_no_open_transaction() {
+    let check = |state: PartitionState, high_watermark: i64, last_stable_offset: i64, expected: Option<FindingKind>| {
+        let status = assess(|mut report| {
+            report.topics[0].partitions[0].state = state;
+            Ok(Some(report))
+        });
+        let finding = status.topics[0].partitions[0].check_complete(SourceEnd {
+            high_watermark,
+            last_stable_offset,
+        });
+        assert_eq!(finding.map(|finding| finding.kind), expected);
+    };
+    check(PartitionState::Mirroring, 10, 10, None);
+    check(PartitionState::Mirroring, 11, 11, Some(FindingKind::Lag));
+    check(PartitionState::Mirroring, 9, 9, Some(FindingKind::Difference));
+    check(PartitionState::Mirroring, 10, 9, Some(FindingKind::OpenTransaction));
+    check(PartitionState::Validating, 10, 10, Some(FindingKind::Unknown));
+    check(PartitionState::Stopped, 10, 10, None);
+    check(PartitionState::Stopped, 11, 11, Some(FindingKind::SourceWritten));
+}
