@@ -1,0 +1,174 @@
+//! Fails over to the mirror, and makes topics writable at the end of any cutover.
+//!
+//! A failover contacts neither the source nor `__klamm_mirror`. Each topic becomes writable as soon as its own leaders have
+//! stopped, so an offline partition delays no other topic.
+
+use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
+use klamm_mirror::{Cutover, Entry, StoredState, TopicState};
+
+use super::destination::{Destination, names_of};
+use super::{CutoverRequest, Outcome, Result, Selection, topic_configs};
+
+pub(super) async fn fail_over(destination: &Destination, request: &CutoverRequest) -> Result<Outcome> {
+    let observation = destination.observe(&request.selection).await?;
+    let status = &observation.status;
+    request.selection.require_match(status.topics.len())?;
+    topic_configs::check_permission(destination.store.cluster(), &names_of(status.read_only_topics())).await?;
+    let mut outcome = Outcome {
+        notes: describe_losses(status),
+        ..Outcome::default()
+    };
+    if request.is_dry_run {
+        outcome.topics = names_of(&status.topics);
+        outcome.problems = status.read_only_topics().flat_map(check_reported).collect();
+        return Ok(outcome);
+    }
+    let closed = request
+        .selection
+        .is_whole_mirror()
+        .then_some(Entry::Closed(status.mirror.id));
+    let stopping = status
+        .topics
+        .iter()
+        .filter_map(|topic| topic.entry.with_state(FAILING_OVER));
+    let entries: Vec<Entry> = closed.into_iter().chain(stopping.map(Entry::Topic)).collect();
+    let state = destination.write(&observation.state, &entries).await?;
+    // An error here must not keep the other topics read-only.
+    let adoption = Box::pin(adopt_unrecorded_topics(destination, &state, &request.selection)).await;
+    let deadline = destination.start_wait();
+    loop {
+        // An error must not discard the notes, because a later run no longer sees the aborted transactions.
+        if let Err(error) = Box::pin(advance(destination, request, &mut outcome)).await {
+            outcome.problems = vec![error.into()];
+        }
+        let can_progress = outcome
+            .problems
+            .iter()
+            .any(|problem| problem.kind == FindingKind::Unknown);
+        if !can_progress || !destination.sleep_before(deadline).await {
+            outcome.add_findings(adoption.unwrap_or_else(|error| Outcome::rejected(vec![error.into()])));
+            return Ok(outcome);
+        }
+    }
+}
+
+/// Adds the topics that have no entry yet to the failover, because the metadata sync cannot do so without the source.
+async fn adopt_unrecorded_topics(
+    destination: &Destination,
+    state: &StoredState,
+    selection: &Selection,
+) -> Result<Outcome> {
+    let mut outcome = Outcome::default();
+    let mut entries = Vec::new();
+    for entry in destination.find_unrecorded_topics(state).await? {
+        if selection.contains(&entry.name)? {
+            let note = Finding::new(
+                FindingKind::MissingTopic,
+                "the topic is new, and all of its records may be missing",
+            );
+            outcome.notes.push(note.for_topic(&entry.name));
+            entries.extend(entry.with_state(FAILING_OVER).map(Entry::Topic));
+        }
+    }
+    if !entries.is_empty() {
+        destination.write(state, &entries).await?;
+    }
+    Ok(outcome)
+}
+
+/// Makes the topics writable whose leaders have stopped, and reports the others as problems.
+async fn advance(destination: &Destination, request: &CutoverRequest, outcome: &mut Outcome) -> Result<()> {
+    let observation = destination.observe(&request.selection).await?;
+    let is_ready = |topic: &&TopicStatus| topic.entry.state.is_stopped() || check_stopped(topic).is_empty();
+    let (ready, waiting): (Vec<_>, Vec<_>) = observation.status.topics.iter().partition(is_ready);
+    // The metadata sync may have added a topic before it saw that the mirror is closed.
+    if waiting.iter().any(|topic| topic.entry.state.is_active()) {
+        destination
+            .set_state(&observation.state, &waiting, FAILING_OVER)
+            .await?;
+    }
+    let names = names_of(ready.iter().copied());
+    if names != outcome.topics {
+        make_writable(destination, &observation.state, &ready, Cutover::Failover).await?;
+        outcome.topics = names;
+    }
+    outcome.problems = waiting.into_iter().flat_map(check_stopped).collect();
+    Ok(())
+}
+
+/// Completes the cutover of topics whose leaders have stopped. A topic that is already stopped keeps its kind of cutover.
+///
+/// The state is stored first, so that no Kafka leader accepts a write while the topic can still be reported as read-only.
+/// After an interruption, the next run or the metadata sync removes the barrier.
+pub(super) async fn make_writable(
+    destination: &Destination,
+    state: &StoredState,
+    topics: &[&TopicStatus],
+    cutover: Cutover,
+) -> Result<()> {
+    let stopping: Vec<&TopicStatus> = topics
+        .iter()
+        .copied()
+        .filter(|topic| !topic.entry.state.is_stopped())
+        .collect();
+    let state = destination
+        .set_state(state, &stopping, TopicState::Stopped(cutover))
+        .await?;
+    let entries = topics
+        .iter()
+        .filter_map(|topic| state.topic(topic.entry.topic_id).entry());
+    let stopped = entries.filter(|entry| entry.state.is_stopped()).collect();
+    topic_configs::remove_barriers(destination.store.cluster(), stopped).await?;
+    destination.wait_for_brokers().await;
+    Ok(())
+}
+
+pub(super) fn check_stopped(topic: &TopicStatus) -> Vec<Finding> {
+    topic.check_partitions(PartitionStatus::check_stopped)
+}
+
+/// Reports the partitions whose leader has not confirmed the stored state.
+pub(super) fn check_reported(topic: &TopicStatus) -> Vec<Finding> {
+    topic.check_partitions(|partition| partition.report.as_ref().err().cloned())
+}
+
+fn describe_losses(status: &MirrorStatus) -> Vec<Finding> {
+    if status
+        .topics
+        .iter()
+        .all(|topic| topic.entry.state == TopicState::Stopped(Cutover::Promotion))
+    {
+        return Vec::new();
+    }
+    let ago = |age_ms: Option<u64>| {
+        age_ms.map_or_else(
+            || "at an unknown time".to_owned(),
+            |ms| format!("up to {} s ago", ms.div_ceil(1000)),
+        )
+    };
+    let partitions = status.read_only_topics().flat_map(|topic| &topic.partitions);
+    let contact = partitions
+        .map(|partition| partition.contact_age_ms)
+        .reduce(|a, b| Some(a?.max(b?)))
+        .flatten();
+    let records = format!(
+        "the source was last read {}; later records and topics may be missing, and transactions may be incomplete",
+        ago(contact)
+    );
+    let offsets = format!(
+        "group offsets were last synced {}; consumers may repeat records",
+        ago(status.sync_age_ms)
+    );
+    let mut losses = vec![
+        Finding::new(FindingKind::Source, records),
+        Finding::new(FindingKind::Offsets, offsets),
+    ];
+    losses.extend(
+        status
+            .read_only_topics()
+            .flat_map(|topic| topic.check_partitions(PartitionStatus::possible_losses)),
+    );
+    losses
+}
+
+const FAILING_OVER: TopicState = TopicState::Stopping(Cutover::Failover);

@@ -1,0 +1,150 @@
+//! The operations of `klamm mirror`.
+//!
+//! An operation reads metadata that is proven current, checks everything before its first change, and stores its intent
+//! before it acts. Repeating an interrupted operation therefore finishes it.
+
+mod creation;
+mod cutover;
+mod deletion;
+mod destination;
+mod outcome;
+mod partition_reader;
+mod pausing;
+mod promotion;
+mod reversal;
+mod source_topics;
+mod topic_configs;
+mod verification;
+
+use std::time::Duration;
+
+use klamm_client::Client;
+use klamm_mirror::status::{Finding, MirrorStatus};
+use klamm_mirror::{Definition, Filter, Matcher, Mirror};
+
+use self::destination::Destination;
+
+pub use outcome::{OperationError, Outcome};
+pub use verification::Verification;
+
+/// Runs the operations on one mirror.
+pub struct Operator(Destination);
+
+/// The topics of a mirror to which an operation applies. The default is the whole mirror.
+#[derive(Clone, Debug, Default)]
+pub struct Selection(Option<Matcher>);
+
+#[derive(Clone, Debug)]
+pub struct CreateRequest {
+    pub settings: Definition,
+    /// Whether to continue on the existing topics that the source has promoted from this cluster.
+    pub is_reverse: bool,
+    pub is_dry_run: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct CutoverRequest {
+    pub selection: Selection,
+    pub is_dry_run: bool,
+    /// Whether a promotion accepts records that the source deleted before they were copied.
+    pub accepts_gaps: bool,
+}
+
+type Result<T, E = OperationError> = std::result::Result<T, E>;
+
+impl Operator {
+    /// `timeout` limits each wait for the brokers. Requests have the client's timeouts.
+    pub fn new(destination: Client, name: &str, timeout: Duration) -> Self {
+        Self(Destination::new(destination, name, timeout))
+    }
+
+    /// Returns the names of all mirrors of a cluster, sorted.
+    pub async fn list(destination: Client) -> Result<Vec<String>> {
+        let state = Destination::new(destination, "", Duration::ZERO).read_state().await?;
+        let mut names: Vec<String> = state.mirrors().map(|mirror| mirror.name.clone()).collect();
+        names.sort();
+        Ok(names)
+    }
+
+    pub async fn mirror(&self) -> Result<Mirror> {
+        self.0.find_mirror(&self.0.read_state().await?)
+    }
+
+    /// Runs those checks of [`Self::create`] that need no connection from this process to the source.
+    pub async fn check_destination(&self, settings: &Definition) -> Vec<Finding> {
+        Box::pin(creation::check_destination(&self.0, settings)).await.problems
+    }
+
+    pub async fn create(&self, source: &Client, request: CreateRequest) -> Result<Outcome> {
+        Box::pin(creation::create(&self.0, source, request)).await
+    }
+
+    pub async fn status(&self, selection: &Selection) -> Result<MirrorStatus> {
+        let observation = self.0.observe(selection).await?;
+        selection.require_match(observation.status.topics.len())?;
+        Ok(observation.status)
+    }
+
+    /// Compares the records of both clusters. `progress` receives the number of newly compared offsets, and of all.
+    pub async fn verify(
+        &self,
+        source: &Client,
+        selection: &Selection,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<Verification> {
+        Box::pin(verification::verify(&self.0, source, selection, &mut progress)).await
+    }
+
+    pub async fn pause(&self, selection: &Selection) -> Result<Outcome> {
+        Box::pin(pausing::set_paused(&self.0, selection, true)).await
+    }
+
+    /// Resumes paused topics and retries failed partitions. A pattern also copies deleted topics again.
+    pub async fn resume(&self, selection: &Selection) -> Result<Outcome> {
+        Box::pin(pausing::set_paused(&self.0, selection, false)).await
+    }
+
+    pub async fn promote(&self, source: &Client, request: &CutoverRequest) -> Result<Outcome> {
+        Box::pin(promotion::promote(&self.0, source, request)).await
+    }
+
+    pub async fn failover(&self, request: &CutoverRequest) -> Result<Outcome> {
+        Box::pin(cutover::fail_over(&self.0, request)).await
+    }
+
+    pub async fn delete(&self) -> Result<Outcome> {
+        Box::pin(deletion::delete(&self.0)).await
+    }
+}
+
+impl Selection {
+    /// Selects the topics whose whole name matches a Java regular expression.
+    pub fn matching(pattern: &str) -> Result<Self> {
+        let filter = Filter {
+            include: vec![pattern.to_owned()],
+            exclude: Vec::new(),
+        };
+        Ok(Self(Some(filter.compile().map_err(OperationError::Rejected)?)))
+    }
+
+    fn is_whole_mirror(&self) -> bool {
+        self.0.is_none()
+    }
+
+    fn contains(&self, topic: &str) -> Result<bool> {
+        self.0
+            .as_ref()
+            .map_or(Ok(true), |matcher| matcher.matches(topic))
+            .map_err(OperationError::Rejected)
+    }
+
+    /// Rejects a pattern that selects no topic, so that a typing error is not reported as a success.
+    fn require_match(&self, topic_count: usize) -> Result<()> {
+        if topic_count == 0 && !self.is_whole_mirror() {
+            return Err(OperationError::Rejected(
+                "no topic of the mirror matches --topics".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}

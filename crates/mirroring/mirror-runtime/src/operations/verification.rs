@@ -1,0 +1,335 @@
+//! Reads both clusters and compares the offsets that both still have. Every other offset is reported as not compared.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use futures_util::{StreamExt, stream};
+use klamm_client::{Client, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP, LeaderCache};
+use klamm_mirror::batch::ProducerIdMapping;
+use klamm_mirror::comparison::{Comparison, ComparisonError};
+use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
+use klamm_types::{ErrorCode, TopicPartition};
+
+use super::destination::{Destination, names_of};
+use super::partition_reader::PartitionReader;
+use super::source_topics::{Offsets, SourceTopics, partitions_of};
+use super::{OperationError, Outcome, Result, Selection, topic_configs};
+
+#[derive(Clone, Debug, Default)]
+pub struct Verification {
+    /// The differences and errors as problems, and the offsets that were not compared as notes.
+    pub outcome: Outcome,
+    pub compared_records: u64,
+}
+
+struct Verifier<'a> {
+    source: Side<'a>,
+    mirror: Side<'a>,
+    mapping: ProducerIdMapping,
+    cleanup_policies: BTreeMap<String, String>,
+    /// The source's offsets at the mirror's start time, if it has one.
+    start_offsets: Option<Offsets>,
+}
+
+/// The logs of one cluster when the verification started.
+struct Side<'a> {
+    name: &'static str,
+    client: &'a Client,
+    leaders: LeaderCache,
+    starts: Offsets,
+    ends: Offsets,
+}
+
+/// The verification of one partition.
+struct Job {
+    partition: TopicPartition,
+    comparison: Comparison,
+    findings: Vec<Finding>,
+}
+
+pub(super) async fn verify(
+    destination: &Destination,
+    source: &Client,
+    selection: &Selection,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Verification> {
+    let observation = destination.observe(selection).await?;
+    let status = &observation.status;
+    let source_topics = SourceTopics::read(source, &status.mirror.definition, selection).await?;
+    let mut problems = source_topics.find_missing(&observation);
+    selection.require_match(status.topics.len() + problems.len())?;
+    problems.extend(
+        status
+            .topics
+            .iter()
+            .filter_map(|topic| source_topics.check_topic(topic)),
+    );
+    problems.extend(
+        status
+            .topics
+            .iter()
+            .flat_map(|topic| topic.check_partitions(find_reported_losses)),
+    );
+    let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
+    let mut verification = verifier.run(verifier.plan(&status.topics), progress).await;
+    verification.outcome.problems.extend(problems);
+    verification.outcome.topics = names_of(&status.topics);
+    Ok(verification)
+}
+
+/// Compares the last offset of each read-only partition, and returns the problems.
+pub(super) async fn verify_ends(
+    destination: &Destination,
+    source: &Client,
+    status: &MirrorStatus,
+) -> Result<Vec<Finding>> {
+    let source_topics = SourceTopics::read(source, &status.mirror.definition, &Selection::default()).await?;
+    let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
+    let mut jobs = verifier.plan(status.read_only_topics());
+    for job in &mut jobs {
+        let offsets = &mut job.comparison.remaining;
+        offsets.start = offsets.start.max(offsets.end.saturating_sub(1));
+    }
+    Ok(verifier.run(jobs, &mut |_, _| {}).await.outcome.problems)
+}
+
+impl<'a> Verifier<'a> {
+    async fn new(
+        destination: &'a Destination,
+        source: &'a Client,
+        source_leaders: LeaderCache,
+        status: &MirrorStatus,
+    ) -> Result<Self> {
+        let definition = &status.mirror.definition;
+        let names: Vec<&str> = status.topics.iter().map(|topic| topic.entry.name.as_str()).collect();
+        let cleanup_policies = topic_configs::describe(destination.store.cluster(), &names, "cleanup.policy").await?;
+        let local = destination.describe(names).await?;
+        let mapping = ProducerIdMapping::new(&definition.source_cluster_id, &local.cluster_id);
+        let mapping = mapping
+            .ok_or_else(|| OperationError::Rejected("both clusters have the same producer ID tag".to_owned()))?;
+        let partitions = partitions_of(&status.topics);
+        // The mirror is read first, so that it can end after the source only if the source has lost records.
+        let mirror = Side::read("destination", &destination.client, local.topics, &partitions).await?;
+        let source = Side::read("source", source, source_leaders, &partitions)
+            .await
+            .map_err(OperationError::Source)?;
+        let mut start_offsets = None;
+        if let Some(time) = definition.start_time_ms {
+            start_offsets = Some(
+                list(source.client, &partitions, time)
+                    .await
+                    .map_err(OperationError::Source)?,
+            );
+        }
+        Ok(Self {
+            source,
+            mirror,
+            mapping,
+            cleanup_policies,
+            start_offsets,
+        })
+    }
+
+    fn plan<'t>(&self, topics: impl IntoIterator<Item = &'t TopicStatus>) -> Vec<Job> {
+        let mut jobs = Vec::new();
+        for topic in topics {
+            let policy = self.cleanup_policies.get(topic.entry.name.as_str());
+            let is_compacted = policy.is_some_and(|policy| policy.contains("compact"));
+            for PartitionStatus { partition, .. } in &topic.partitions {
+                let mut job = Job {
+                    partition: TopicPartition::new(&topic.entry.name, *partition),
+                    comparison: Comparison::new(0..0, self.mapping, is_compacted),
+                    findings: Vec::new(),
+                };
+                let result = self.choose_offsets(&mut job, topic.entry.state.is_active());
+                job.findings.extend(result.err());
+                jobs.push(job);
+            }
+        }
+        jobs
+    }
+
+    /// Selects the offsets that both logs have. `is_active` is whether the topic's cutover has not started.
+    fn choose_offsets(&self, job: &mut Job, is_active: bool) -> Result<(), Finding> {
+        let source = self.source.offsets(&job.partition)?;
+        let mirror = self.mirror.offsets(&job.partition)?;
+        let end = source.end.min(mirror.end);
+        let mut start = source.start;
+        job.skip(mirror.start..start.min(end), "the source no longer has them");
+        if let Some(offsets) = &self.start_offsets {
+            let first = Some(offsets.get(&job.partition, "source")?)
+                .filter(|offset| *offset >= 0)
+                .unwrap_or(end);
+            job.skip(start..first, "they precede the mirror's start time");
+            start = start.max(first);
+        }
+        job.skip(start..mirror.start.min(end), "the mirror no longer has them");
+        job.comparison.remaining = start.max(mirror.start)..end;
+        if is_active && mirror.end <= source.end {
+            job.skip(end..source.end, "they are not copied yet");
+        } else if !is_active && source.end <= mirror.end {
+            job.skip(end..mirror.end, "they were written after the cutover");
+        } else {
+            let message = format!(
+                "the copy ends at offset {}, and the source at {}",
+                mirror.end, source.end
+            );
+            return Err(Finding::new(FindingKind::Difference, message));
+        }
+        Ok(())
+    }
+
+    async fn run(&self, jobs: Vec<Job>, progress: &mut dyn FnMut(u64, u64)) -> Verification {
+        let total = jobs.iter().map(Job::remaining_count).fold(0, u64::saturating_add);
+        let progress = RefCell::new(progress);
+        let advance = &|offsets| (progress.borrow_mut())(offsets, total);
+        let comparisons = stream::iter(jobs).map(|mut job| async move {
+            let result = Box::pin(self.compare(&mut job, advance)).await;
+            job.findings.extend(result.err());
+            job
+        });
+        let mut verification = Verification::default();
+        let mut finished = comparisons.buffered(CONCURRENT_PARTITIONS_MAX);
+        while let Some(mut job) = finished.next().await {
+            verification.compared_records += job.comparison.equal_records;
+            let unmatched = job.comparison.unmatched_records;
+            if unmatched > 0 {
+                let message = format!(
+                    "{unmatched} records were not compared, because only one side of the compacted topic has them"
+                );
+                job.findings.push(Finding::new(FindingKind::NotCompared, message));
+            }
+            for finding in job.findings {
+                let outcome = &mut verification.outcome;
+                let findings = if finding.kind == FindingKind::NotCompared {
+                    &mut outcome.notes
+                } else {
+                    &mut outcome.problems
+                };
+                findings.push(finding.for_partition(&job.partition.topic, job.partition.partition.0));
+            }
+        }
+        verification
+    }
+
+    /// Compares a partition up to its first difference.
+    async fn compare(&self, job: &mut Job, advance: &dyn Fn(u64)) -> Result<(), Finding> {
+        let partition = job.partition.clone();
+        let mut source = PartitionReader::new(self.source.client, &self.source.leaders, &partition);
+        let mut mirror = PartitionReader::new(self.mirror.client, &self.mirror.leaders, &partition);
+        while !job.comparison.remaining.is_empty() {
+            let before = job.remaining_count();
+            self.source.refill(&mut source, job).await?;
+            self.mirror.refill(&mut mirror, job).await?;
+            job.comparison
+                .advance(source.batches(), mirror.batches())
+                .map_err(|error| match error {
+                    ComparisonError::Unreadable { .. } => Finding::new(FindingKind::Unknown, error.to_string()),
+                    _ => Finding::new(FindingKind::Difference, error.to_string()),
+                })?;
+            advance(before - job.remaining_count());
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Side<'a> {
+    async fn read(
+        name: &'static str,
+        client: &'a Client,
+        leaders: LeaderCache,
+        partitions: &[TopicPartition],
+    ) -> Result<Self, ClientError> {
+        let starts = list(client, partitions, EARLIEST_TIMESTAMP).await?;
+        let ends = list(client, partitions, LATEST_TIMESTAMP).await?;
+        Ok(Self {
+            name,
+            client,
+            leaders,
+            starts,
+            ends,
+        })
+    }
+
+    fn offsets(&self, partition: &TopicPartition) -> Result<Range<i64>, Finding> {
+        Ok(self.starts.get(partition, self.name)?..self.ends.get(partition, self.name)?)
+    }
+
+    /// Fetches until `reader` has the job's next offset, or skips the offsets that this side has removed.
+    async fn refill(&self, reader: &mut PartitionReader<'_>, job: &mut Job) -> Result<(), Finding> {
+        let Range { start, end } = job.comparison.remaining;
+        let unreadable = |reason: &dyn std::fmt::Display| {
+            Finding::new(
+                FindingKind::Unknown,
+                format!("cannot read offset {start} on the {}: {reason}", self.name),
+            )
+        };
+        let mut backoff = self.client.backoff();
+        let mut fetches = 0;
+        while start < end && job.comparison.has_consumed(reader.batches()) {
+            if fetches == EMPTY_FETCHES_MAX && job.comparison.is_compacted {
+                job.skip(
+                    start..end,
+                    "one side of the compacted topic returns no records for them",
+                );
+                job.comparison.remaining.start = end;
+                break;
+            } else if fetches == EMPTY_FETCHES_MAX {
+                return Err(unreadable(&"the leader returns no records"));
+            } else if fetches > 0 {
+                backoff.wait().await;
+            }
+            fetches += 1;
+            let Err(error) = reader.fetch(start).await else {
+                continue;
+            };
+            if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE)
+                && let Ok(starts) = list(self.client, std::slice::from_ref(&job.partition), EARLIEST_TIMESTAMP).await
+                && let Ok(log_start) = starts.get(&job.partition, self.name)
+                && log_start > start
+            {
+                job.skip(start..log_start.min(end), "they expired during the comparison");
+                job.comparison.remaining.start = log_start;
+                break;
+            }
+            return Err(unreadable(&error));
+        }
+        Ok(())
+    }
+}
+
+impl Job {
+    fn skip(&mut self, offsets: Range<i64>, reason: &str) {
+        if !offsets.is_empty() {
+            let message = format!(
+                "offsets {} to {} were not compared, because {reason}",
+                offsets.start,
+                offsets.end - 1
+            );
+            self.findings.push(Finding::new(FindingKind::NotCompared, message));
+        }
+    }
+
+    fn remaining_count(&self) -> u64 {
+        let offsets = &self.comparison.remaining;
+        offsets.end.saturating_sub(offsets.start).max(0).unsigned_abs()
+    }
+}
+
+/// Returns the gaps and the failure that a leader reports, because the offsets that both logs have do not show them.
+fn find_reported_losses(status: &PartitionStatus) -> Vec<Finding> {
+    let Ok(report) = &status.report else { return Vec::new() };
+    let gaps = report.gaps.iter().filter(|gap| gap.start_offset < gap.end_offset);
+    gaps.map(Finding::from)
+        .chain(report.failure.iter().map(Finding::from))
+        .collect()
+}
+
+async fn list(client: &Client, partitions: &[TopicPartition], timestamp: i64) -> Result<Offsets, ClientError> {
+    Offsets::list(client, partitions, timestamp, IsolationLevel::ReadUncommitted).await
+}
+
+const CONCURRENT_PARTITIONS_MAX: usize = 8;
+/// A fetch is empty after the last record of a compacted log, and while remote storage is slow.
+const EMPTY_FETCHES_MAX: u32 = 6;
