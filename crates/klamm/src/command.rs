@@ -20,7 +20,7 @@ use crate::completions::{self, Shell};
     name = "klamm",
     version = VERSION,
     about = "An Apache Kafka cluster in one binary",
-    after_help = "All commands except dev, server, check, status, balance, brokers, quorum, remote, export, import, completions and lag are Kafka's tools and take the same options. Each has --help.",
+    after_help = "All commands except dev, server, check, status, balance, brokers, mirror, quorum, remote, export, import, completions and lag are Kafka's tools and take the same options. Each has --help.",
     disable_help_subcommand = true
 )]
 struct Arguments {

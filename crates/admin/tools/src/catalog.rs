@@ -117,6 +117,7 @@ tools! {
         "status", "", Options(status), "Show the health of the cluster, or wait for it";
         "balance", "", Actions(balance), "Spread replicas and leaders evenly over the brokers and their disks";
         "brokers", "", Actions(brokers), "Decommission a broker or a log directory, or put a broker into maintenance";
+        "mirror", "", Actions(mirror), "Copy the topics of another cluster with their offsets, and cut over to them";
         "export", "", Options(backup::export), "Back up topics, configs, ACLs, quotas and offsets";
         "import", "", Options(backup::import), "Restore a backup that export wrote";
         "configs", "ConfigCommand", Options(configs), "Describe and alter configurations";

@@ -52,6 +52,7 @@ mod lists;
 mod log_dirs;
 mod metadata_quorum;
 mod metadata_shell;
+mod mirror;
 mod offset_deletion;
 mod offset_reset;
 mod options;

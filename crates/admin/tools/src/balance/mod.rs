@@ -22,8 +22,10 @@ use crate::terminal::Terminal;
 use crate::{json_file, json_output, text_file};
 
 pub(crate) use execution::{TIMED_OUT, execute, reject_impossible};
-pub(crate) use screen::{counted, print_completion, print_plan, printable, report_adopted_moves};
-pub(crate) use session::{Action, Session, options as shared_options};
+pub(crate) use screen::{
+    counted, first_lines, first_rows, print_completion, print_plan, printable, report_adopted_moves,
+};
+pub(crate) use session::{Action, Session, number, options as shared_options};
 
 pub(crate) const OPTIONS: &[Opt] = &[
     shared_options::BOOTSTRAP_SERVER,

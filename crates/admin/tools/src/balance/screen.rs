@@ -278,7 +278,7 @@ fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]
 }
 
 /// Formats a table of which only the first rows are shown, unless `is_verbose` is set.
-fn first_rows<const N: usize>(
+pub(crate) fn first_rows<const N: usize>(
     head: [&str; N],
     rows: impl ExactSizeIterator<Item = [String; N]>,
     is_verbose: bool,
@@ -291,7 +291,7 @@ fn first_rows<const N: usize>(
 }
 
 /// Returns the first few lines with a count of the others, or all lines if `is_verbose` is set.
-pub(super) fn first_lines(mut lines: Vec<String>, is_verbose: bool) -> Vec<String> {
+pub(crate) fn first_lines(mut lines: Vec<String>, is_verbose: bool) -> Vec<String> {
     if !is_verbose && lines.len() > LINES_MAX {
         let omitted = lines.split_off(LINES_MAX).len();
         lines.push(describe_omitted(omitted));

@@ -235,7 +235,7 @@ fn is_given(options: &Options, name: &str) -> bool {
     options.given_names().any(|given| given == name)
 }
 
-fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
+pub(crate) fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
     options: &Options,
     name: &str,
     range: RangeInclusive<T>,

@@ -1,0 +1,151 @@
+//! Prints the result of an operation, and chooses the exit code.
+
+use std::collections::BTreeMap;
+
+use klamm_mirror::status::{Finding, FindingKind};
+use klamm_mirror_runtime::operations::{self, Verification};
+use serde_json::json;
+
+use crate::balance::{counted, first_lines};
+use crate::failure::{Failure, Outcome};
+use crate::json_output;
+use crate::options::Options;
+use crate::terminal::{Terminal, printable};
+
+pub(super) fn print_change(
+    action: &str,
+    name: &str,
+    outcome: &operations::Outcome,
+    options: &Options,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    let is_dry_run = options.has("dry-run");
+    if options.has("json") {
+        let mut document = json!({
+            "mirror": name,
+            "dryRun": is_dry_run,
+            "topics": outcome.topics,
+            "problems": outcome.problems,
+            "notes": outcome.notes,
+        });
+        if matches!(action, "promote" | "failover") {
+            document["proven"] = json!(outcome.is_proven);
+        }
+        json_output::print(&document, terminal)?;
+    } else {
+        let mut lines = vec![summarize(action, name, outcome, is_dry_run)];
+        lines.extend(first_lines(
+            outcome.topics.iter().map(|topic| format!("- {topic}")).collect(),
+            options.has("verbose"),
+        ));
+        print_text(lines, outcome, options, terminal)?;
+    }
+    exit_with(&outcome.problems)
+}
+
+fn summarize(action: &str, name: &str, outcome: &operations::Outcome, is_dry_run: bool) -> String {
+    let topics = counted(outcome.topics.len(), "topic");
+    let has_problems = !outcome.problems.is_empty();
+    match action {
+        _ if has_problems && is_dry_run => format!("Dry run: {action} would fail for mirror {name}."),
+        _ if is_dry_run => format!("Dry run: {action} would apply to {topics} of mirror {name}."),
+        _ if has_problems && outcome.topics.is_empty() => format!("Mirror {name}: {action} did not complete."),
+        _ if has_problems => format!("Mirror {name}: {action} has errors, but took effect for {topics}."),
+        "create" => format!("Mirror {name} copies {topics}. klamm mirror status shows the progress."),
+        "pause" => format!("Paused {topics} of mirror {name}."),
+        "resume" => format!("Resumed {topics} of mirror {name}."),
+        "promote" if outcome.is_proven => format!("Promoted {topics}; no record is missing. {RESTART_ADVICE}"),
+        "promote" => format!("Promoted {topics}; the notes list the records that may be missing. {RESTART_ADVICE}"),
+        "failover" => format!("The failover is complete for {topics}. {RESTART_ADVICE}"),
+        _ => format!("Deleted mirror {name}, and kept {topics}."),
+    }
+}
+
+pub(super) fn print_verification(
+    name: &str,
+    verification: &Verification,
+    options: &Options,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    let Verification {
+        outcome,
+        compared_records,
+    } = verification;
+    let differences = [
+        FindingKind::Difference,
+        FindingKind::Gap,
+        FindingKind::Failure,
+        FindingKind::MissingTopic,
+    ];
+    let verdict = match &outcome.problems[..] {
+        [] => "identical",
+        problems if problems.iter().any(|problem| differences.contains(&problem.kind)) => "different",
+        _ => "unknown",
+    };
+    if options.has("json") {
+        let document = json!({
+            "mirror": name,
+            "verdict": verdict,
+            "comparedRecords": compared_records,
+            "problems": outcome.problems,
+            "notes": outcome.notes,
+        });
+        json_output::print(&document, terminal)?;
+    } else {
+        let scope = if outcome.notes.is_empty() || !outcome.problems.is_empty() {
+            ""
+        } else {
+            " where it could be compared"
+        };
+        let topics = counted(outcome.topics.len(), "topic");
+        let summary = format!("Mirror {name}: {verdict}{scope}. Equal records: {compared_records} in {topics}.");
+        print_text(vec![summary], outcome, options, terminal)?;
+    }
+    exit_with(&outcome.problems)
+}
+
+/// Prints `lines` and the notes to standard output, and the problems to standard error.
+fn print_text(
+    mut lines: Vec<String>,
+    outcome: &operations::Outcome,
+    options: &Options,
+    terminal: &mut Terminal<'_>,
+) -> Outcome {
+    lines.extend(list_findings("Note", &outcome.notes, options));
+    print_lines(&lines, terminal)?;
+    for line in list_findings("Error", &outcome.problems, options) {
+        terminal.error_line(line)?;
+    }
+    Ok(())
+}
+
+pub(super) fn print_lines(lines: &[String], terminal: &mut Terminal<'_>) -> Outcome {
+    terminal.print_checked(lines.iter().map(|line| printable(line) + "\n").collect::<String>())
+}
+
+/// Lists the first findings of each kind, so that thousands of one kind do not hide another.
+pub(super) fn list_findings(label: &str, findings: &[Finding], options: &Options) -> Vec<String> {
+    let mut by_kind: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for finding in findings {
+        by_kind
+            .entry((finding.topic.is_some(), finding.kind))
+            .or_default()
+            .push(format!("{label}: {finding}"));
+    }
+    by_kind
+        .into_values()
+        .flat_map(|lines| first_lines(lines, options.has("verbose")))
+        .collect()
+}
+
+pub(super) fn exit_with(problems: &[Finding]) -> Outcome {
+    match problems {
+        [] => Ok(()),
+        _ if problems.iter().all(|problem| problem.kind == FindingKind::Unknown) => Err(Failure::Exit(UNKNOWN)),
+        _ => Err(Failure::Reported),
+    }
+}
+
+/// The exit code for a result that is unknown.
+pub(super) const UNKNOWN: u8 = 2;
+const RESTART_ADVICE: &str = "Restart the clients with this cluster's address.";

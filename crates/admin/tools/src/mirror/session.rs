@@ -1,0 +1,181 @@
+//! Connects to both clusters and runs an operation. Errors become findings, so that `--json` also reports them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use klamm_client::Client;
+use klamm_io::time;
+use klamm_mirror::SourceLocation;
+use klamm_mirror::status::{Finding, FindingKind};
+use klamm_mirror_runtime::operations::{
+    CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, Verification,
+};
+use klamm_mirror_runtime::source::{Source, SourceError};
+
+use super::settings;
+use crate::balance::number;
+use crate::failure::{Failure, failure};
+use crate::options::Options;
+use crate::progress_bar::ProgressBar;
+use crate::terminal::Terminal;
+use crate::{admin, client_properties, properties};
+
+pub(super) struct Session<'a> {
+    pub(super) options: &'a Options,
+    pub(super) destination: Client,
+    pub(super) selection: Selection,
+    pub(super) timeout: Option<Duration>,
+    source_config: Option<&'a str>,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn open(action: &str, options: &'a Options, terminal: &Terminal<'_>) -> Result<Self, Failure> {
+        // The patterns of `create` are settings, which it checks together with the others.
+        let pattern = if action == "create" {
+            None
+        } else {
+            options.value("topics")?
+        };
+        let selection = pattern
+            .map(Selection::matching)
+            .transpose()
+            .map_err(|error| failure!("Invalid --topics: {error}"))?;
+        let servers = options.value("bootstrap-server")?.unwrap_or("localhost:9092");
+        let properties = properties::from_option(options, "command-config", terminal)?;
+        let mut properties = client_properties::prepare(&terminal.io, &properties)?;
+        properties::set_default(&mut properties, "client.id", "klamm-mirror");
+        properties::set_default(&mut properties, "default.api.timeout.ms", "15000");
+        Ok(Self {
+            options,
+            destination: admin::broker_client(&terminal.io, servers, &properties)?,
+            selection: selection.unwrap_or_default(),
+            timeout: number(options, "timeout", 0..=u32::MAX)?.map(|seconds| Duration::from_secs(seconds.into())),
+            source_config: options.value("source-config")?,
+        })
+    }
+
+    pub(super) fn operator(&self, name: &str) -> Operator {
+        let default = if self.options.has("dry-run") {
+            DRY_RUN_TIMEOUT
+        } else {
+            DEFAULT_TIMEOUT
+        };
+        Operator::new(self.destination.clone(), name, self.timeout.unwrap_or(default))
+    }
+
+    /// Runs an action that changes the mirror.
+    pub(super) async fn change(&self, action: &str, name: &str) -> Result<Outcome, Failure> {
+        let operator = self.operator(name);
+        let request = CutoverRequest {
+            selection: self.selection.clone(),
+            is_dry_run: self.options.has("dry-run"),
+            accepts_gaps: self.options.has("accept-gaps"),
+        };
+        let result = match action {
+            "create" => return Box::pin(self.create(&operator, name)).await,
+            "pause" => operator.pause(&self.selection).await,
+            "resume" => operator.resume(&self.selection).await,
+            "promote" => match Box::pin(self.open_stored_source(&operator)).await {
+                Ok(source) => operator.promote(source.client(), &request).await,
+                Err(rejection) => Ok(rejection),
+            },
+            "failover" => operator.failover(&request).await,
+            _ => operator.delete().await,
+        };
+        Ok(result.unwrap_or_else(reject))
+    }
+
+    async fn create(&self, operator: &Operator, name: &str) -> Result<Outcome, Failure> {
+        let (mut settings, mut problems) = settings::parse(name, self.options, self.destination.io().clock.wall().0)?;
+        let source = match self.open_source(&settings.source, None).await {
+            Ok(source) => source,
+            Err(rejection) => {
+                problems.extend(rejection.problems);
+                problems.extend(operator.check_destination(&settings).await);
+                problems.dedup();
+                return Ok(Outcome::rejected(problems));
+            }
+        };
+        settings.source_cluster_id = source.cluster_id().to_owned();
+        let request = CreateRequest {
+            settings,
+            is_reverse: self.options.has("reverse"),
+            is_dry_run: self.options.has("dry-run") || !problems.is_empty(),
+        };
+        let outcome = operator.create(source.client(), request).await.unwrap_or_else(reject);
+        if problems.is_empty() {
+            return Ok(outcome);
+        }
+        Ok(Outcome::rejected([problems, outcome.problems].concat()))
+    }
+
+    pub(super) async fn verify(&self, name: &str, terminal: &mut Terminal<'_>) -> Verification {
+        let operator = self.operator(name);
+        let mut bar = None;
+        let show_progress = |offsets, total| {
+            let bar = bar.get_or_insert_with(|| ProgressBar::new("offsets compared", total, terminal));
+            // Printing the result reports a broken output.
+            let _ = bar.advance(offsets, terminal);
+        };
+        let verification = Box::pin(async {
+            let source = self.open_stored_source(&operator).await?;
+            operator
+                .verify(source.client(), &self.selection, show_progress)
+                .await
+                .map_err(reject)
+        });
+        let timed_out = |_| {
+            Err(Outcome::rejected(vec![Finding::new(
+                FindingKind::Unknown,
+                "the comparison timed out",
+            )]))
+        };
+        let result = match self.timeout {
+            Some(timeout) => time::timeout(timeout, verification).await.unwrap_or_else(timed_out),
+            None => verification.await,
+        };
+        result.unwrap_or_else(|outcome| Verification {
+            outcome,
+            compared_records: 0,
+        })
+    }
+
+    async fn open_stored_source(&self, operator: &Operator) -> Result<Source, Outcome> {
+        let definition = operator.mirror().await.map_err(reject)?.definition;
+        self.open_source(&definition.source, Some(&definition.source_cluster_id))
+            .await
+    }
+
+    /// Connects with `--source-config` if it is given, and otherwise to the address, without credentials.
+    async fn open_source(&self, location: &SourceLocation, cluster_id: Option<&str>) -> Result<Source, Outcome> {
+        let io = self.destination.io();
+        let result = match (self.source_config, location) {
+            (Some(path), _) => Box::pin(Source::from_file(io, Path::new(path), cluster_id)).await,
+            (None, SourceLocation::Address(_)) => Box::pin(Source::open(io, location, "", cluster_id)).await,
+            (None, SourceLocation::File(_)) => Err(SourceError::Settings(vec![format!(
+                "this command reads the source; pass a copy of {location} with --source-config"
+            )])),
+        };
+        result.map_err(|error| {
+            let kind = match error {
+                SourceError::Settings(_) => FindingKind::Setting,
+                _ if error.is_transient() => FindingKind::Unknown,
+                _ => FindingKind::Source,
+            };
+            Outcome::rejected(
+                error
+                    .problems()
+                    .into_iter()
+                    .map(|problem| Finding::new(kind, problem))
+                    .collect(),
+            )
+        })
+    }
+}
+
+fn reject(error: OperationError) -> Outcome {
+    Outcome::rejected(vec![error.into()])
+}
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,0 +1,88 @@
+//! Builds a mirror's definition from the options of `create`.
+
+use klamm_mirror::status::{Finding, FindingKind};
+use klamm_mirror::{Definition, Filter, SourceLocation};
+
+use crate::balance::number;
+use crate::date_time::parse_date_time;
+use crate::failure::{Failure, bail, failure};
+use crate::options::Options;
+
+/// Returns a definition without the source's cluster ID, and one problem for each option whose value it omits.
+pub(super) fn parse(name: &str, options: &Options, now_ms: i64) -> Result<(Definition, Vec<Finding>), Failure> {
+    let source = match (options.value("source")?, options.has("source-config")) {
+        (Some(servers), false) => SourceLocation::Address(servers.to_owned()),
+        (None, true) => SourceLocation::File(name.to_owned()),
+        _ => bail!("Specify either --source HOST:PORT or --source-config FILE."),
+    };
+    options.exclude("reverse", &["from"])?;
+    let start_time = options.value("from")?.map(|text| {
+        parse_time(text, now_ms).ok_or_else(|| {
+            failure!("--from must be a past time such as 2026-01-31T12:00:00Z, or an age such as 2h, not '{text}'.")
+        })
+    });
+    let mut problems = Vec::new();
+    let definition = Definition {
+        topics: parse_filter(options, "topics", "exclude-topics"),
+        groups: parse_filter(options, "groups", "exclude-groups"),
+        syncs_acls: options.has("acls"),
+        start_time_ms: keep_valid(start_time.transpose(), &mut problems),
+        follows_log_start: options.has("follow-log-start"),
+        bytes_per_second_max: keep_valid(number(options, "throttle", 1..=1 << 50), &mut problems),
+        replication_factor: keep_valid(number(options, "replication-factor", 1..=i16::MAX), &mut problems),
+        ..Definition::new(source, "")
+    };
+    Ok((definition, problems))
+}
+
+fn keep_valid<T>(value: Result<Option<T>, Failure>, problems: &mut Vec<Finding>) -> Option<T> {
+    value.unwrap_or_else(|failure| {
+        problems.push(Finding::new(FindingKind::Setting, failure.to_string()));
+        None
+    })
+}
+
+fn parse_filter(options: &Options, include: &str, exclude: &str) -> Filter {
+    let patterns = |name: &str| options.values(name).map(str::to_owned).collect();
+    Filter {
+        include: if options.has(include) {
+            patterns(include)
+        } else {
+            Filter::all().include
+        },
+        exclude: patterns(exclude),
+    }
+}
+
+/// Parses an ISO 8601 date or time, milliseconds since the Unix epoch, or an age with the unit s, m, h or d.
+fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
+    let subtract_age = |(unit, unit_ms): (char, i64)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        Some(now_ms.saturating_sub(i64::from(count) * unit_ms).max(0))
+    };
+    let mut units = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)].into_iter();
+    units
+        .find_map(subtract_age)
+        .or_else(|| text.parse().ok())
+        .or_else(|| parse_date_time(text))
+        .or_else(|| parse_date_time(&format!("{text}T00:00:00")))
+        .filter(|time| (0..=now_ms).contains(time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_time_is_a_past_time_or_an_age() {
+        let check = |text: &str, expected: Option<i64>| assert_eq!(parse_time(text, 100_000_000), expected, "{text}");
+        check("2h", Some(92_800_000));
+        check("4000000000d", Some(0));
+        check("1234", Some(1234));
+        check("1970-01-01T01:00:01+01:00", Some(1000));
+        check("1970-01-02", Some(86_400_000));
+        for invalid in ["1970-01-03", "-2h", "-1", "h", ""] {
+            check(invalid, None);
+        }
+    }
+}
