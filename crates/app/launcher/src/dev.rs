@@ -16,7 +16,8 @@ use klamm_server::BoundListener;
 use klamm_types::NodeId;
 
 use crate::dev_bucket::DevBucket;
-use crate::dev_cluster;
+use crate::dev_cluster::{self, ClusterPlan};
+use crate::dev_mirror::{DevMirror, MirrorOptions};
 use crate::dev_ports::{HttpPorts, PortOptions, describe_registry};
 use crate::server;
 
@@ -39,6 +40,8 @@ pub struct DevOptions {
     /// Enable tiered storage, with the directory DIR-remote as the bucket
     #[arg(long)]
     tiered: bool,
+    #[command(flatten)]
+    mirror: MirrorOptions,
     /// The properties file of a node started as part of a multi-node cluster
     #[arg(long, hide = true)]
     member: Option<PathBuf>,
@@ -65,19 +68,21 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
     let data_dir = &options.data_dir;
     let ports = HttpPorts::choose(&options.ports, listen.port, options.nodes)?;
     let bucket = DevBucket::new(data_dir, options.tiered)?;
+    let mirror = DevMirror::new(&options.mirror, data_dir)?;
     if let Some(notice) = logging::build_notice().filter(|_| std::io::stderr().is_terminal()) {
         eprintln!("{notice}");
     }
     if options.nodes > 1 {
-        return dev_cluster::run(
-            data_dir,
+        let plan = ClusterPlan {
+            data_dir: data_dir.clone(),
             listen,
             advertised,
             ports,
-            options.nodes,
-            options.log_to_stdout,
+            count: options.nodes,
             bucket,
-        );
+            mirror,
+        };
+        return dev_cluster::run(&plan, options.log_to_stdout);
     }
     let members = dev_cluster::count_formatted_members(data_dir)?;
     if members > 0 {
@@ -86,7 +91,7 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
             "{data} contains the data of {members} nodes: use --nodes {members} to restart them, or another --data-dir"
         );
     }
-    let properties = bucket.configure(properties(data_dir, &listen, &advertised, &ports));
+    let properties = mirror.configure(bucket.configure(properties(data_dir, &listen, &advertised, &ports)));
     let config = NodeConfig::from_properties(&properties, &[])?;
     if data_dir.to_str().is_none_or(|dir| config.log_dirs() != [dir]) {
         bail!(
@@ -98,19 +103,21 @@ pub fn run(options: &DevOptions) -> anyhow::Result<()> {
     check_available(&config, data_dir).map_err(|error| explain_start_error(error, options, &listen))?;
     std::fs::create_dir_all(data_dir).with_context(|| format!("cannot create the directory {}", data_dir.display()))?;
     bucket.create()?;
+    mirror.write_source_file()?;
     let log = data_dir.join("klamm.log");
     let log = (!options.log_to_stdout).then_some(log.as_path());
     logging::start_dev(log)?;
     server::log_settings(&config, &[]);
     format_if_empty(&config, data_dir)?;
-    let on_started = |node: &Node| {
+    let on_started = |node: &Node| -> server::Setup {
         let port = node.client_addresses().first().map_or(0, |(_, address)| address.port());
         let server = Address { host: advertised, port }.to_string();
         let program = std::env::args().next().unwrap_or_default();
         let banner = format_banner(&display_program_name(&program), &server, node, data_dir, log);
         logging::print(&(banner + &bucket.describe()));
+        Box::pin(async move { mirror.create(&server).await })
     };
-    server::serve(Arc::new(config), on_started).map_err(|error| explain_start_error(error, options, &listen))
+    server::serve_with_setup(Arc::new(config), on_started).map_err(|error| explain_start_error(error, options, &listen))
 }
 
 /// Checks that the data directory and the ports are free. The node acquires them later, when it starts.

@@ -18,20 +18,21 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::dev::{Address, development_defaults, display_program_name, is_in_use, shell_quote};
 use crate::dev_bucket::DevBucket;
+use crate::dev_mirror::DevMirror;
 use crate::dev_ports::{HttpPorts, describe_registry};
 use crate::server;
 use crate::stop_signals::StopSignals;
 
 /// The settings shared by all nodes.
-#[derive(Debug)]
-struct ClusterPlan {
-    data_dir: PathBuf,
-    listen: Address,
+pub(crate) struct ClusterPlan {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) listen: Address,
     /// The host that all nodes advertise to clients.
-    advertised: String,
-    ports: HttpPorts,
-    count: u16,
-    bucket: DevBucket,
+    pub(crate) advertised: String,
+    pub(crate) ports: HttpPorts,
+    pub(crate) count: u16,
+    pub(crate) bucket: DevBucket,
+    pub(crate) mirror: DevMirror,
 }
 
 #[derive(Debug)]
@@ -42,32 +43,17 @@ struct Member {
 }
 
 /// Runs a cluster until a signal arrives or all nodes have exited.
-pub(crate) fn run(
-    data_dir: &Path,
-    listen: Address,
-    advertised: String,
-    ports: HttpPorts,
-    count: u16,
-    to_stdout: bool,
-    bucket: DevBucket,
-) -> anyhow::Result<()> {
-    let plan = ClusterPlan {
-        data_dir: data_dir.to_owned(),
-        listen,
-        advertised,
-        ports,
-        count,
-        bucket,
-    };
+pub(crate) fn run(plan: &ClusterPlan, to_stdout: bool) -> anyhow::Result<()> {
     plan.validate()?;
     let io = Io::real(1)?;
     // Check the ports before creating anything, so that a failed start leaves no files behind.
     block_on(plan.check_ports(&io.net))??;
     plan.format()?;
     plan.bucket.create()?;
+    plan.mirror.write_source_file()?;
     block_on(async {
         let mut signals = StopSignals::listen()?;
-        let mut members = (1..=count)
+        let mut members = (1..=plan.count)
             .map(|id| plan.spawn_member(id, to_stdout))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let supervise = async {
@@ -75,6 +61,7 @@ pub(crate) fn run(
             // Ignore a write error, so that the nodes keep serving even if standard output is closed.
             let banner = plan.format_banner(&members) + &plan.bucket.describe();
             let _ = std::io::Write::write_all(&mut std::io::stdout(), banner.as_bytes());
+            plan.mirror.create(&plan.bootstrap_servers()).await?;
             plan.report_exits(&mut members).await
         };
         let outcome = tokio::select! {
@@ -262,7 +249,7 @@ impl ClusterPlan {
             properties.set(key, value);
         }
         self.ports.configure(id, &mut properties);
-        Ok(self.bucket.configure(properties))
+        Ok(self.mirror.configure(self.bucket.configure(properties)))
     }
 
     fn spawn_member(&self, id: u16, to_stdout: bool) -> anyhow::Result<Member> {

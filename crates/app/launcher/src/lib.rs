@@ -6,6 +6,7 @@ pub mod container;
 pub mod dev;
 mod dev_bucket;
 mod dev_cluster;
+mod dev_mirror;
 mod dev_ports;
 pub mod server;
 mod stop_signals;

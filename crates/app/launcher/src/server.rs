@@ -76,6 +76,17 @@ pub(crate) fn log_warnings(warnings: &[String]) {
 
 /// Runs a node until a signal or a fatal error. Calls `on_started` once the node is serving.
 pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> anyhow::Result<()> {
+    serve_with_setup(config, |node| {
+        on_started(node);
+        Box::pin(async { Ok(()) })
+    })
+}
+
+/// Work that runs while a node is serving. Its failure shuts the node down.
+pub(crate) type Setup = std::pin::Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
+
+/// Like [`serve`], and runs the work that `on_started` returns.
+pub(crate) fn serve_with_setup(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node) -> Setup) -> anyhow::Result<()> {
     // Connections and open logs share the file descriptor limit.
     if let Err(e) = raise_open_files_limit() {
         tracing::warn!(error = %e, "cannot raise the file descriptor limit");
@@ -113,21 +124,19 @@ pub(crate) fn serve(config: Arc<NodeConfig>, on_started: impl FnOnce(&Node)) -> 
         tracing::info!(target: "kafka.server.KafkaRaftServer", "[KafkaRaftServer nodeId={node_id}] Kafka Server started");
         logging::mark_started();
         notify_service_manager(&io, ServiceState::Ready);
-        on_started(&node);
-        let fatal = tokio::select! {
+        let setup = on_started(&node);
+        let outcome = tokio::select! {
             biased;
-            fatal = node.failed() => Some(fatal),
-            () = signals.recv() => None,
-        };
-        if let Some(fatal) = fatal {
             // The failed task's state cannot be trusted, so exit as in a crash and recover at the next start.
-            bail!("{} failed: {}", fatal.kind.name(), fatal.reason);
-        }
+            fatal = node.failed() => bail!("{} failed: {}", fatal.kind.name(), fatal.reason),
+            () = signals.recv() => Ok(()),
+            Err(error) = setup => Err(error),
+        };
         notify_service_manager(&io, ServiceState::Stopping);
         leave_cluster(&node, &io, &mut signals).await;
         node.close().await;
         tracing::info!(target: "kafka.server.KafkaRaftServer", "[KafkaRaftServer nodeId={node_id}] Kafka Server stopped");
-        Ok(())
+        outcome
     })?
 }
 
