@@ -59,7 +59,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     integer(
         "replication-factor",
         "count",
-        "The replication factor of the copies. (default: the cluster's default)",
+        "The replication factor of the copies. (default: the source's, up to the number of brokers)",
     ),
     flag(
         "reverse",
