@@ -202,6 +202,11 @@ fn run_simulators(steps: &mut Steps, seed: u64) {
     steps.attempt(&format!("cluster simulator, {SIMULATOR_SEEDS} seeds"), || {
         command::execute(sim::command().args(["--seed", &first, "--seeds", SIMULATOR_SEEDS]))
     });
+    for run in ["registry", "mirror"] {
+        steps.attempt(&format!("{run} simulator, {SIMULATOR_SEEDS} seeds"), || {
+            command::execute(sim::command().args(["--only", run, "--seed", &first, "--seeds", SIMULATOR_SEEDS]))
+        });
+    }
     steps.attempt("quorum simulator", || raft_sim::run(&["--first".to_owned(), first]));
 }
 

@@ -208,8 +208,8 @@ impl Selection<'_> {
                 continue;
             }
             let mut harness = short(match name {
-                "streams-swapped-in-warmup" => NEWEST,
-                "rolling-zookeeper-swap" => KAFKA_3,
+                "streams-swapped-in-warmup" | "mirror-kafka" => NEWEST,
+                "rolling-zookeeper-swap" | "mirror-zookeeper" => KAFKA_3,
                 _ => DEFAULT,
             });
             for longer in catalog.lines().filter(|other| *other != name && other.contains(name)) {
