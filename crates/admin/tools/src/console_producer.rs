@@ -101,7 +101,8 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "prop",
         "A reader property, as key=value: parse.key, parse.headers, ignore.error, key.separator, headers.delimiter, \
          headers.separator, headers.key.separator, null.marker. To encode JSON as Avro, Protobuf or JSON Schema: \
-         schema.registry.url, and optionally value.schema, value.schema.file or value.schema.id, and the same for key.",
+         schema.registry.url, and optionally value.schema, value.schema.file or value.schema.id, and the same for key. \
+         Set avro.json.encoding=true for input in Avro's JSON encoding.",
     ),
     text("reader-config", "config file", "A properties file for the reader."),
     text(

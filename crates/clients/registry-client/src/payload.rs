@@ -66,6 +66,12 @@ impl PayloadEncoder {
         Ok(encoded.with_prefix(self.id))
     }
 
+    /// Encodes text that is in Avro's JSON encoding.
+    pub fn encode_avro_json(&self, json: &str) -> Result<Vec<u8>, RegistryError> {
+        let encoded = self.schema.encode_avro_json(json).map_err(RegistryError::invalid)?;
+        Ok(encoded.with_prefix(self.id))
+    }
+
     pub fn id(&self) -> SchemaId {
         SchemaId::Number(self.id)
     }

@@ -93,6 +93,17 @@ fn json_is_written_and_read_in_all_formats() {
 }
 
 #[test]
+fn a_property_selects_avros_json_encoding() {
+    let node = RegistryNode::start("");
+    let schema = r#"value.schema={"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
+    for properties in [schema, "avro.json.encoding=true"] {
+        success_output(&produce(&node, "--topic t", properties, "\"2\"\n"));
+    }
+    let consumer = "console-consumer --topic t --from-beginning --max-messages 2";
+    assert_eq!(success_output(&consume(&node, consumer, "")), "\"2.00\"\n\"0.50\"\n");
+}
+
+#[test]
 fn properties_select_the_schemas_and_subjects() {
     let node = RegistryNode::start("");
     let schema = format!("value.schema={PAYMENT}");

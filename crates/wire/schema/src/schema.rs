@@ -132,6 +132,16 @@ impl Schema {
             .map_err(PayloadError)
     }
 
+    /// Converts text in Avro's JSON encoding to a payload. Each character of a string for `bytes` or a decimal is one byte.
+    pub fn encode_avro_json(&self, json: &str) -> Result<EncodedPayload, PayloadError> {
+        let Parsed::Avro(schema) = &self.parsed else {
+            return Err(PayloadError("Avro's JSON encoding needs an Avro schema".to_owned()));
+        };
+        schema
+            .encode_avro_json(strip_byte_order_mark(json))
+            .map_err(PayloadError)
+    }
+
     /// Estimates the memory of this schema in bytes, for the limits of caches.
     pub fn weight(&self) -> usize {
         self.format().weight(self.text_bytes)

@@ -202,7 +202,7 @@ fn every_union_of_two_types_keeps_its_branch() {
 fn the_specifications_json_encoding_and_defaults_are_accepted() {
     let text = record("R", &["'bytes','default':'abcd'", "['null','int']", DECIMAL]);
     for json in [
-        "{'f0':'abcd','f1':{'int':1},'f2':'2'}",
+        "{'f0':'abcd','f1':{'int':1},'f2':0.5}",
         "{'f0':'YWJjZA==','f1':1,'f2':'0.500'}",
         "{'f1':{'int':1.0},'f2':'0.5'}",
         "{'f2':0.5,'f1':1}\r\n",
@@ -221,6 +221,18 @@ fn the_specifications_json_encoding_and_defaults_are_accepted() {
         check_error(encode(&text, json), expected);
     }
     check_error(encode(&record("R", &["'R','default':{}"]), "{}"), "nested more than");
+}
+
+#[test]
+fn the_text_of_a_decimal_counts_as_bytes_only_on_request() {
+    for amount in ["'$1.50'", "'1.50 '", "'+5'", "'N/A'", "'null'", "'-'"] {
+        check_error(encode(DECIMAL, amount), "expected a decimal number");
+    }
+    let text = record("R", &["['null','int']", DECIMAL]);
+    assert_eq!(encode(&text, "{'f0':{'int':1},'f1':'1'}").unwrap(), [2, 2, 2, 100]);
+    let schema = strict(&record("R", &["'bytes'", DECIMAL]));
+    let encoded = schema.encode_avro_json(&quote("{'f0':'abcd','f1':'1'}"));
+    assert_eq!(encoded.unwrap().bytes, b"\x08abcd\x021");
 }
 
 #[test]

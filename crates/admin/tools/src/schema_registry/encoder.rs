@@ -25,6 +25,8 @@ enum Serializer {
     Schema {
         encoder: PayloadEncoder,
         message_name: Option<String>,
+        /// Whether the input is in Avro's JSON encoding, which the text alone does not show for bytes and decimals.
+        is_avro_json: bool,
     },
 }
 
@@ -77,6 +79,8 @@ impl RecordEncoder {
             match loaded {
                 Some(encoder) => {
                     *serializer = Serializer::Schema {
+                        is_avro_json: encoder.schema_type() == SchemaType::Avro
+                            && properties::flag(properties, "avro.json.encoding", false),
                         encoder,
                         message_name: choice.message_name,
                     }
@@ -146,8 +150,16 @@ impl Serializer {
                 let number = number.ok_or_else(|| format!("it is not a {bits}-bit integer"))?;
                 Ok(number.to_be_bytes()[8 - size..].to_vec())
             }
-            Self::Schema { encoder, message_name } => {
-                let encoded = encoder.encode(text, message_name.as_deref());
+            Self::Schema {
+                encoder,
+                message_name,
+                is_avro_json,
+            } => {
+                let encoded = if *is_avro_json {
+                    encoder.encode_avro_json(text)
+                } else {
+                    encoder.encode(text, message_name.as_deref())
+                };
                 encoded.map_err(|error| format!("{error} ({}, {})", encoder.schema_type().title(), encoder.id()))
             }
         }

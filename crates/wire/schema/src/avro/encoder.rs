@@ -1,7 +1,7 @@
 //! Converts JSON to Avro's binary encoding.
 //!
-//! The input is read in the form that the decoder prints, or else in the specification's JSON encoding. The choice applies to
-//! the whole document, because a string such as `"abcd"` is valid for `bytes` in both forms. A missing field takes its default.
+//! The input is read in the first [`Form`] that fits. The choice applies to the whole document, because a string such as
+//! `"abcd"` is valid for `bytes` in every form. A missing field takes its default.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +17,7 @@ use crate::decimal::parse_decimal;
 use crate::json_text::{Json, Object};
 use crate::limits::{DEPTH_MAX, STEPS_MAX, too_deep};
 
-pub(super) fn encode(schema: &AvroSchema, text: &str) -> Result<Vec<u8>, String> {
+pub(super) fn encode(schema: &AvroSchema, text: &str, forms: &[Form]) -> Result<Vec<u8>, String> {
     let (value, rest) = Json::parse_prefix(text, 2 * DEPTH_MAX + 1).map_err(|error| error.to_string())?;
     if !rest.is_empty() {
         return Err("there is text after the JSON value".to_owned());
@@ -28,7 +28,7 @@ pub(super) fn encode(schema: &AvroSchema, text: &str) -> Result<Vec<u8>, String>
         progress: 0,
         budget: Budget::new(STEPS_MAX + 4 * text.len()),
     };
-    let result = encoder.write_first([Form::Printed, Form::Specification], |encoder, form| {
+    let result = encoder.write_first(forms.iter().copied(), |encoder, form| {
         encoder.write_value(schema.root, &value, form, 0)
     });
     result.map(|()| encoder.output).map_err(|error| error.to_string())
@@ -36,11 +36,14 @@ pub(super) fn encode(schema: &AvroSchema, text: &str) -> Result<Vec<u8>, String>
 
 /// A way to represent Avro values in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+pub(super) enum Form {
     /// The output of the decoder. The name of a union's branch is optional.
     Printed,
     /// Avro's JSON encoding: a union names its branch, and each character of a string is one byte of `bytes`.
     Specification,
+    /// Like `Specification`, but a decimal is a number. Almost any short text is valid as the bytes of a decimal, so a fallback
+    /// to `Specification` would write `"$1.50"` as another amount.
+    NumericDecimals,
     /// The default of a field, which is like `Specification` without the names of branches.
     Default,
 }
@@ -82,7 +85,7 @@ impl Encoder<'_> {
             _ => {
                 let start = self.output.len();
                 self.write_scalar(node, value, form)
-                    .ok_or_else(|| describe_expected(node))?;
+                    .ok_or_else(|| describe_expected(node, form))?;
                 self.spend(self.output.len() - start)
             }
         }
@@ -135,7 +138,8 @@ impl Encoder<'_> {
     fn write_union(&mut self, branches: &[TypeId], value: &Json, form: Form, depth: usize) -> ValueResult {
         self.spend(branches.len())?;
         let schema = self.schema;
-        let allows_name = form == Form::Specification || form == Form::Printed && is_ambiguous(schema, branches);
+        let needs_name = matches!(form, Form::Specification | Form::NumericDecimals);
+        let allows_name = needs_name || form == Form::Printed && is_ambiguous(schema, branches);
         let wrapper = value.as_object().filter(|members| allows_name && members.len() == 1);
         if let Some((name, inner)) = wrapper.and_then(Object::first)
             && let Some((index, id)) = (0..).zip(branches).find(|(_, id)| schema[**id].name() == name)
@@ -147,7 +151,7 @@ impl Encoder<'_> {
         let is_null = *value == Json::Null;
         let candidates = (0..)
             .zip(branches)
-            .filter(|(_, id)| (schema[**id].name() == "null") == is_null && (is_null || form != Form::Specification));
+            .filter(|(_, id)| (schema[**id].name() == "null") == is_null && (is_null || !needs_name));
         // In an unambiguous union, the decoder prints a number only for a numeric branch, although a decimal accepts one too.
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_by_key(|(_, id)| is_decimal(&schema[**id]));
@@ -204,10 +208,13 @@ impl Encoder<'_> {
     }
 }
 
-fn describe_expected(node: &Type) -> String {
+fn describe_expected(node: &Type, form: Form) -> String {
     match (node.logical, &node.kind) {
+        (_, Kind::Primitive(Primitive::Bytes) | Kind::Fixed(_)) if form == Form::Specification => {
+            format!("expected a valid {} with one character per byte", node.describe())
+        }
         (Some(LogicalType::Decimal { precision, scale }), _) => {
-            format!("expected a decimal with precision {precision} and scale {scale}")
+            format!("expected a decimal number with precision {precision} and scale {scale}")
         }
         (Some(LogicalType::BigDecimal), _) => "expected a decimal".to_owned(),
         (Some(LogicalType::Duration), _) => "expected months, days and milliseconds".to_owned(),
@@ -274,16 +281,12 @@ fn parse_bytes(node: &Type, value: &Json, form: Form) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns whether the string for a decimal is meant as a number. Digits around a point or comma are, even in the
-/// specification's form. Otherwise, a mistyped amount would be written as the bytes of its text.
+/// Returns whether the string for a decimal is meant as a number.
 fn is_number(text: &str, form: Form) -> bool {
     match form {
         Form::Printed => parse_decimal(text).is_some(),
-        Form::Specification => {
-            let inner = text.trim_matches(['-', '.', ',']);
-            inner.contains(['.', ',']) && inner.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b','))
-        }
-        Form::Default => false,
+        Form::NumericDecimals => true,
+        Form::Specification | Form::Default => false,
     }
 }
 

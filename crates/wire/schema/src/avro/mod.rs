@@ -13,6 +13,7 @@ mod value_error;
 
 use std::borrow::Cow;
 
+use self::encoder::Form;
 use self::model::{Kind, Primitive};
 use self::printer::Style;
 use crate::format::Format;
@@ -26,6 +27,13 @@ impl AvroSchema {
     pub(crate) fn is_raw_bytes(&self) -> bool {
         let root = &self[self.root];
         matches!(root.kind, Kind::Primitive(Primitive::Bytes)) && root.logical.is_none()
+    }
+
+    pub(crate) fn encode_avro_json(&self, json: &str) -> Result<EncodedPayload, String> {
+        Ok(EncodedPayload {
+            indexes: Vec::new(),
+            bytes: encoder::encode(self, json, &[Form::Specification])?,
+        })
     }
 }
 
@@ -69,7 +77,7 @@ impl Format for AvroSchema {
     fn encode(&self, json: &str, _message_name: Option<&str>) -> Result<EncodedPayload, String> {
         Ok(EncodedPayload {
             indexes: Vec::new(),
-            bytes: encoder::encode(self, json)?,
+            bytes: encoder::encode(self, json, &[Form::Printed, Form::NumericDecimals])?,
         })
     }
 
