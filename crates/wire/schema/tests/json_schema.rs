@@ -53,7 +53,10 @@ fn an_incompatibility_names_the_field_and_the_rule() {
     #[rustfmt::skip]
     let cases = [
         (nullable(3), nullable(2), "MAX_LENGTH_DECREASED #/properties/a"),
-        (json!({"type": "object"}), json!({"required": ["a"]}), "REQUIRED_ATTRIBUTE_ADDED #/properties/a"),
+        (json!({"properties": {"a": {}}}), json!({"required": ["a"]}), "REQUIRED_ATTRIBUTE_ADDED #/properties/a"),
+        (json!({"type": "object"}), json!({"required": ["a"]}), ""),
+        (json!({"allOf": [{"minimum": 1}]}), json!({"allOf": [{"minimum": 0}, {"minimum": 0}]}), ""),
+        (json!({"items": {}}), json!({"items": {}, "additionalItems": false}), "ADDITIONAL_ITEMS_REMOVED #/additionalItems"),
         (json!({"exclusiveMaximum": 4}), json!({"exclusiveMaximum": 2}), "EXCLUSIVE_MAXIMUM_DECREASED #"),
         (json!({"maximum": i64::MAX}), json!({"maximum": i64::MAX - 1}), "MAXIMUM_DECREASED #"),
         (json!({"multipleOf": 0.3}), json!({"multipleOf": 0.1}), ""),
@@ -204,7 +207,7 @@ fn nesting_and_long_chains_do_not_overflow_the_stack() {
 
 #[test]
 fn exponential_work_stops_at_the_step_limit() {
-    let schema = chain(60, |next| json!({"allOf": [next, next]}));
+    let schema = chain(60, |next| json!({"allOf": [next, {"allOf": [next]}]}));
     assert_eq!(compare(&schema, &schema).unwrap(), "");
     assert!(validate(&load(&schema), "\"\"").unwrap_err().contains("step limit"));
     let schema = load(&json!({"not": {"pattern": r"^(a|aa)+\1$"}}));

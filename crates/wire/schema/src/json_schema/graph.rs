@@ -93,6 +93,8 @@ pub(super) struct ArrayContent {
     pub(super) prefix: Vec<NodeId>,
     /// The schema of all other items.
     pub(super) additional: Option<NodeId>,
+    /// `additionalItems` without a tuple. It constrains no value, but Confluent's registry compares it.
+    pub(super) unused_additional: Option<NodeId>,
     /// The schema of `contains`, and the permitted number of matches.
     pub(super) contains: Option<(NodeId, std::ops::RangeInclusive<u64>)>,
 }

@@ -171,7 +171,13 @@ impl<'a> Loader<'a> {
         };
         let count = |keyword| keywords.get(keyword).and_then(Value::as_f64).map(|count| count as u64);
         let matches = count("minContains").unwrap_or(1)..=count("maxContains").unwrap_or(u64::MAX);
+        let unused_additional = if additional == "items" && keywords.draft < Draft::V2020 {
+            self.optional_child(keywords, "additionalItems")?
+        } else {
+            None
+        };
         Ok(ArrayContent {
+            unused_additional,
             prefix: self.children(keywords, prefix)?,
             additional: self.optional_child(keywords, additional)?,
             contains: self
@@ -237,9 +243,18 @@ impl<'a> Loader<'a> {
     }
 
     fn children(&mut self, keywords: Keywords<'a>, keyword: &str) -> Result<Vec<NodeId>, String> {
-        let values = keywords.get(keyword).and_then(Value::as_array).into_iter().flatten();
+        let values = keywords
+            .get(keyword)
+            .and_then(Value::as_array)
+            .map_or(&[][..], Vec::as_slice);
+        // A repeated member of `allOf` is not an additional constraint.
+        let is_repeated = |index: usize| {
+            keyword == "allOf" && values[index.saturating_sub(REPETITION_DISTANCE_MAX)..index].contains(&values[index])
+        };
         values
+            .iter()
             .enumerate()
+            .filter(|(index, _)| !is_repeated(*index))
             .map(|(index, value)| self.child(value, format_args!("{keyword}/{index}")))
             .collect()
     }
@@ -282,5 +297,7 @@ fn read_names(value: &Value) -> Option<IndexSet<String>> {
 }
 
 const SUBSCHEMAS_MAX: usize = 50_000;
+/// Keeps the search for repeated subschemas linear.
+const REPETITION_DISTANCE_MAX: usize = 16;
 const PATTERNS_MAX: usize = 256;
 const PATTERN_BYTES_MAX: usize = 32 << 10;

@@ -112,6 +112,10 @@ impl Checker<'_> {
         let length = writer.1.prefix.len().max(reader.1.prefix.len());
         let members = |index| (Member::item(writer, index), Member::item(reader, index));
         self.budget.spend(length)?;
+        if length == 0 {
+            let unused = [writer, reader].map(|(parent, array)| Member::additional(parent, array.unused_additional));
+            self.compare_members(unused.into(), &ITEM_RULES, &format_args!("{path}/additionalItems"))?;
+        }
         for index in 0..length {
             self.compare_members(members(index), &ITEM_RULES, &format_args!("{path}/items/{index}"))?;
         }
@@ -204,7 +208,9 @@ impl Checker<'_> {
             self.budget.spend(count_text_steps(name))?;
             let has_default = match read.properties.get(name).map(|id| reader.at(*id)) {
                 Some(property) => property.has_default() || property.resolve(self.budget)?.has_default(),
-                None => false,
+                None if written.properties.contains_key(name) => false,
+                // Confluent's registry ignores a required name that neither schema declares.
+                None => continue,
             };
             if !has_default && !written.required.contains(name) {
                 self.report(
