@@ -20,6 +20,12 @@ fn options_and_built_in_imports_need_no_references() {
 }
 
 #[test]
+fn an_optional_field_may_be_inside_its_synthetic_oneof() {
+    let schema = proto3("message M { oneof _a { optional int32 a = 1; } }");
+    check_decode(&schema, &[0, 8, 0], Ok("{'a': 0}"));
+}
+
+#[test]
 fn all_built_in_types_are_decoded() {
     let names = "CalendarPeriod Color Date DateTime Decimal Expr Fraction Interval LatLng Money Month PhoneNumber \
                  PostalAddress Quaternion TimeOfDay";

@@ -60,7 +60,9 @@ fn build_outline(tokens: &[Token<'_>]) -> Result<String, String> {
             },
             ([_, before], text) if before == "=" || is_numeric(text) => cursor.read_literal(0).map(|_| "1")?,
             ([_, "1"] | ["to", "max"], "[") => cursor.read_option_list().map(|_| "")?,
-            (["oneof", _], "{") => cursor.require("{").map(|()| "{ bool placeholder = 1;")?,
+            (["oneof", _], "{") => cursor.require("{").map(|()| ONEOF_START)?,
+            // Other registries have stored a proto3 `optional` field inside its synthetic oneof, where a label is invalid.
+            ([name, ONEOF_START], "optional") if name.starts_with('_') => cursor.require("optional").map(|()| "")?,
             _ => cursor.advance(),
         };
         depth = (depth + usize::from(line.starts_with('{'))).saturating_sub(usize::from(line == "}"));
@@ -394,3 +396,6 @@ const ENUM_VALUE_NUMBER: i32 = 2;
 const SERVICE_METHOD: i32 = 2;
 const SERVICE_OPTIONS: i32 = 3;
 const METHOD_OPTIONS: i32 = 4;
+
+/// The start of a oneof in the outline. The parser rejects a oneof without fields.
+const ONEOF_START: &str = "{ bool placeholder = 1;";
