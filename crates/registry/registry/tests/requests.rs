@@ -33,6 +33,14 @@ fn the_accept_header_selects_the_media_type() {
 }
 
 #[test]
+fn a_lookup_without_a_schema_finds_no_version() {
+    let mut registry = Registry::default();
+    registry.register("s", &avro(1));
+    registry.fails(r#"POST /subjects/s {"schema":""}"#, 40403);
+    registry.fails("POST /subjects/s {}", 40403);
+}
+
+#[test]
 fn malformed_requests_are_rejected() {
     let mut registry = Registry::default();
     for (line, code) in [

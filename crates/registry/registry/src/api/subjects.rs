@@ -63,6 +63,10 @@ pub(super) fn find_by_metadata(call: &Call<'_>, subject: &str) -> Reply {
 pub(super) fn look_up(call: &Call<'_>, subject: &str, request: &SchemaRequest) -> Reply {
     let includes_deleted = call.query.flag("deleted");
     call.find_latest(subject, includes_deleted)?;
+    // Only a registration treats a missing schema as the latest one.
+    if request.schema.as_ref().is_none_or(|text| text.trim().is_empty()) {
+        return Err(schema_not_found());
+    }
     let candidate = Candidate::new(call, subject, request)?;
     let entry = candidate.find_version(&|version| includes_deleted || version.is_live())?;
     let mut body = SchemaBody::stored(entry.ok_or_else(schema_not_found)?);
