@@ -93,24 +93,28 @@ impl<'a> Transfer<'a> {
         let requested = self.position;
         let batches = self.advance_position(&fetched).await?;
         let is_lagging = self.position.next < self.position.source_end;
-        let prefetch = OptionFuture::from(is_lagging.then(|| self.catch_up()));
+        let previous_end = self.copy.end;
+        let is_replicated = self.copy.led.leader.log()?.high_watermark >= previous_end;
+        let prefetch = OptionFuture::from((is_lagging && is_replicated).then(|| self.catch_up()));
         // A failed prefetch must not cancel the append: the source may be lost, and these records with it.
         let prefetch = async move { Ok::<_, Interruption>(prefetch.await) };
-        let append = async move {
-            let previous_end = self.copy.end;
+        let append = async {
             if self.empty_responses == 0 {
                 self.append(requested, batches).await?;
             }
             self.copy
                 .observe_source(self.position.source_end, fetched.requested_at_ms);
             drop((fetched, share));
-            if is_lagging {
-                // Without this wait, a fast source would push the followers out of the ISR.
-                self.copy.wait_for_commit(previous_end).await?;
-            }
             Ok(())
         };
-        try_join(prefetch, append).await?.0.transpose()
+        let (prefetched, ()) = try_join(prefetch, append).await?;
+        if is_lagging && !is_replicated {
+            // Without this wait, a fast source would push the followers out of the ISR. It holds no share of the window, so
+            // a stalled follower blocks no other partition.
+            self.copy.wait_for_commit(previous_end).await?;
+            return self.catch_up().await.map(Some);
+        }
+        prefetched.transpose()
     }
 
     /// Reads the batch headers of a response, and moves the position past its batches.
