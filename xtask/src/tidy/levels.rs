@@ -84,7 +84,6 @@ const FOLDERS: &[&str] = &[
     "coordination",
     "balancing",
     "registry",
-    "mirroring",
     "node",
     "admin",
     "app",
