@@ -136,7 +136,10 @@ impl ClusterNode {
     }
 
     pub fn topics(&self) -> Vec<String> {
-        self.run_tool("topics --list").lines().map(str::to_owned).collect()
+        self.run_tool("topics --list")
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect()
     }
 
     pub fn produce(&self, topic: &str, value: &str) {
