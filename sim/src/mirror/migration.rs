@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use klamm_io::Random;
 use klamm_io::sim::SimRandom;
-use tokio::sync::watch;
+use klamm_io::watch;
 
 use super::application::Application;
 use super::eventually;

@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
+use klamm_io::watch;
 use klamm_io::{sim, time};
-use tokio::sync::watch;
 
 use self::commands::Commands;
 use self::faults::Nodes;
