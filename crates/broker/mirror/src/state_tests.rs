@@ -195,7 +195,7 @@ fn every_invalid_setting_is_named_without_credentials() {
 }
 
 #[test]
-fn records_have_a_stable_encoding_and_an_unreadable_value_is_an_error() {
+fn records_have_a_stable_encoding() {
     let key = topic().partition_key(2);
     let progress = Progress {
         source_end_offset: 9,
@@ -256,6 +256,16 @@ fn records_have_a_stable_encoding_and_an_unreadable_value_is_an_error() {
     };
     assert_eq!(history.partition(key), Ok(expected));
     assert_eq!(history.synced(MIRROR, SyncedKind::Group, "g"), Ok(Some(6)));
+    for key in history.clone().keys() {
+        history.apply(Record::tombstone(key.clone()));
+    }
+    assert_eq!(history, History::default());
+}
+
+#[test]
+fn an_unreadable_value_is_an_error_of_its_partition() {
+    let key = topic().partition_key(2);
+    let mut history = History::default();
     history.apply(Record {
         key: RecordKey::Gap(key, 3),
         value: Some("{".into()),
@@ -265,10 +275,6 @@ fn records_have_a_stable_encoding_and_an_unreadable_value_is_an_error() {
         history.partition(topic().partition_key(1)),
         Ok(PartitionHistory::default())
     );
-    for key in history.clone().keys() {
-        history.apply(Record::tombstone(key.clone()));
-    }
-    assert_eq!(history, History::default());
 }
 
 #[test]
