@@ -212,6 +212,30 @@ fn an_interrupted_restoration_completes_after_any_truncation() {
 }
 
 #[test]
+fn a_restoration_undoes_only_the_deletions_that_precede_its_state() {
+    let mut registry = Registry::default();
+    let fill = |registry: &mut Registry| {
+        registry.register("a", &avro(1));
+        registry.ok(r#"PUT /config/b {"compatibility":"NONE"}"#);
+        registry.ok(r#"PUT /mode/b {"mode":"READONLY"}"#);
+    };
+    fill(&mut registry);
+    let stale = registry.state.clone();
+    registry.purge("a");
+    registry.ok("DELETE /mode/b");
+    registry.ok("DELETE /config/b");
+    assert_eq!(Restoration::plan(&stale, &registry.state).records, []);
+
+    let mut truncated = registry.compacted_at(|_| false);
+    fill(&mut registry);
+    let plan = Restoration::plan(&registry.state, &truncated.state);
+    plan.records.into_iter().for_each(|record| truncated.append(record));
+    for line in ["GET /subjects/a/versions/1/schema", "GET /config/b", "GET /mode/b"] {
+        assert_eq!(truncated.ok(line), registry.ok(line));
+    }
+}
+
+#[test]
 fn a_contradicted_restoration_only_reserves_ids() {
     let mut lost = Registry::default();
     lost.produce_version("a", 1, 2, &avro(1));

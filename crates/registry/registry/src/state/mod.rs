@@ -17,6 +17,7 @@ use serde_json::Value;
 pub(crate) use self::ids::Id;
 use self::ids::Ids;
 use self::key_encodings::KeyEncodings;
+use self::restoration::History;
 pub use self::restoration::Restoration;
 use self::unreadable::UnreadableRecords;
 use crate::access::Unrestricted;
@@ -49,6 +50,7 @@ pub struct State {
     pub(crate) unreadable: UnreadableRecords,
     /// The offset after the last record that was not a plain NOOP.
     pub(crate) revision: i64,
+    history: History,
     version_count: usize,
     id_count: usize,
     text_bytes: usize,

@@ -55,12 +55,14 @@ impl State {
             return Ok(());
         }
         self.revision = offset.saturating_add(1);
+        self.history.observe_timestamp(timestamp_ms);
         let mut problem = None;
         if let Some(value) = value {
             let applied = record.and_then(|record| self.apply_value(&record, value));
             problem = applied.map_err(|reason| self.skip_unreadable(offset, key_bytes, value, reason))?;
         } else if let Ok(record) = record {
             self.apply_tombstone(&record);
+            self.history.add_tombstone(record.key, timestamp_ms);
         }
         self.unreadable.remove(key_bytes);
         problem.map_or(Ok(()), Err)
