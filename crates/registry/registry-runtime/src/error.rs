@@ -42,6 +42,11 @@ pub enum StoreError {
     )]
     Diverged,
     #[error(
+        "the schemas topic is a mirror, and lacks schemas that this node has; copy it again with klamm mirror resume, \
+         or restart this node to discard them"
+    )]
+    IncompleteMirror,
+    #[error(
         "the records of the schemas topic before offset {0} were deleted; set cleanup.policy=compact on it, and add \
          klamm.schema.registry.accepted.start.offset={0} to server.properties; {RECOVERY_ADVICE}"
     )]

@@ -13,10 +13,37 @@ use crate::barrier::Barrier;
 use crate::reader::Reader;
 use crate::store::Store;
 use crate::writer::Writer;
-use crate::{RegistryParts, StoreError};
+use crate::{RegistryParts, StoreError, topic};
+
+/// Repairs the log and recovers from each loss. Returns if the registry cannot resume without an operator.
+pub(crate) async fn maintain(parts: &RegistryParts, store: &Store, writer: &Writer) {
+    loop {
+        let mut was_mirror = false;
+        tokio::select! {
+            biased;
+            () = track_mirror(parts, &mut was_mirror) => {}
+            () = writer.run_repairs() => {}
+        }
+        if !recover(parts, store, was_mirror).await {
+            return;
+        }
+    }
+}
+
+/// Records whether the topic is a mirror, which the metadata no longer shows after its deletion. Never returns.
+async fn track_mirror(parts: &RegistryParts, was_mirror: &mut bool) {
+    loop {
+        let is_mirror = topic::is_mirror(&parts.metadata.load().image, &parts.topic);
+        *was_mirror = is_mirror.unwrap_or(*was_mirror);
+        parts
+            .metadata
+            .wait_for(|published| topic::is_mirror(&published.image, &parts.topic) != is_mirror)
+            .await;
+    }
+}
 
 /// Recovers from the loss that `store` has reported. Returns `false` if the registry cannot resume without an operator.
-pub(crate) async fn recover(parts: &RegistryParts, store: &Store) -> bool {
+async fn recover(parts: &RegistryParts, store: &Store, was_mirror: bool) -> bool {
     if !store.has_last_copy() {
         return false;
     }
@@ -30,7 +57,7 @@ pub(crate) async fn recover(parts: &RegistryParts, store: &Store) -> bool {
         let writer = Writer::new(&parts, current.clone(), barrier.clone());
         let result = tokio::select! {
             biased;
-            result = Box::pin(write_back(&writer, store, &current)) => result,
+            result = Box::pin(write_back(&writer, store, &current, was_mirror)) => result,
             () = Box::pin(Reader::new(&parts, current.clone()).run()) => continue,
             () = Box::pin(barrier.run()) => continue,
         };
@@ -54,11 +81,11 @@ pub(crate) async fn recover(parts: &RegistryParts, store: &Store) -> bool {
 }
 
 /// Retries until the log has the schemas, contradicts them, or loses records again.
-async fn write_back(writer: &Writer, lost: &Store, current: &Store) -> Result<(), StoreError> {
+async fn write_back(writer: &Writer, lost: &Store, current: &Store, was_mirror: bool) -> Result<(), StoreError> {
     let warnings = LogRateLimiter::new();
     loop {
         current.tail()?;
-        match time::timeout(ATTEMPT_TIMEOUT, writer.restore(lost)).await {
+        match time::timeout(ATTEMPT_TIMEOUT, writer.restore(lost, was_mirror)).await {
             Ok(result @ (Ok(()) | Err(StoreError::Diverged))) => return result,
             Ok(Err(error)) if warnings.is_due(lost.io.clock.monotonic()) => {
                 tracing::error!(%error, "cannot restore the schemas from memory; retrying");

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use crate::StoreError;
 use crate::barrier::Barrier;
 use crate::reader::Reader;
-use crate::recovery::recover;
+use crate::recovery::maintain;
 use crate::store::{Call, Store};
 use crate::writer::{Draft, Writer};
 
@@ -64,12 +64,7 @@ impl Registry {
         let store = service.store.clone();
         let parts = self.0.parts.clone();
         service.thread.spawn(0, TaskKind::SchemaRegistry, |_| async move {
-            loop {
-                writer.run_repairs().await;
-                if !recover(&parts, &store).await {
-                    return;
-                }
-            }
+            maintain(&parts, &store, &writer).await;
         });
         Ok(())
     }

@@ -152,8 +152,9 @@ impl Replay {
         if batch.is_control() {
             return Ok(None);
         }
-        // A copy of the topic has the same headers at other offsets, but another producer.
-        let is_stamped = batch.producer_id() == ProducerId::SCHEMA_REGISTRY;
+        // MirrorMaker's copy has the same headers at other offsets, but another producer. Klamm's mirror keeps the offsets,
+        // so it must discard the same batches as its source.
+        let is_stamped = (batch.producer_id().0 ^ ProducerId::SCHEMA_REGISTRY.0) & !MIRROR_TAG_MASK == 0;
         let mut valid_stamp = None;
         let mut records = batch.records(&DecompressionLimits::default())?;
         while let Some(record) = records.next_record()? {
@@ -200,6 +201,38 @@ impl Replay {
 
 /// The time without writes after a foreign record. A registry that has lost its group membership may still be writing.
 const FOREIGN_BACKOFF: Duration = Duration::from_secs(3);
+/// The bits of a producer ID that a mirror changes (decision 35).
+const MIRROR_TAG_MASK: i64 = (1 << 62) - (1 << 40);
 /// Stands in for the records of an undecodable batch.
 const UNKNOWN_SCHEMA_KEY: &[u8] = br#"{"keytype":"SCHEMA"}"#;
 const LOGGED_PROBLEMS_MAX: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use klamm_io::SystemClock;
+    use klamm_records::BatchMut;
+    use klamm_types::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_mirror_discards_the_same_batches_as_its_source() {
+        let mirrored = ProducerId(ProducerId::SCHEMA_REGISTRY.0 ^ (0x20_0001 << 40));
+        for (producer, offset, is_applied) in [(mirrored, 0, true), (mirrored, 5, false), (ProducerId(7), 5, true)] {
+            let record = Record {
+                key: br#"{"keytype":"MODE","magic":0}"#.to_vec(),
+                value: Some(br#"{"mode":"READONLY"}"#.to_vec()),
+            };
+            let stamp = Stamp {
+                writer: 1,
+                number: 1,
+                offset,
+            };
+            let mut bytes = crate::batch::encode(&[record], stamp, Sequence(0), Timestamp(0));
+            BatchMut::parse(&mut bytes).unwrap().unwrap().set_producer_id(producer);
+            let mut replay = Replay::new(None, 2);
+            replay.apply(&Batch::parse(&bytes).unwrap().unwrap(), &SystemClock::new());
+            assert_eq!(replay.has_values, is_applied);
+        }
+    }
+}

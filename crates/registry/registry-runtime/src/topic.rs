@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_client::{
     Admin, ClientError, fetch_partition, fetch_topic, fetched_partition, new_topic, requests, resource_type,
 };
-use klamm_metadata::MetadataImage;
+use klamm_metadata::{ConfigResource, MetadataImage};
 use klamm_protocol::messages::describe_producers_request::TopicRequest;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::{DescribeProducersRequest, FetchRequest};
@@ -24,6 +24,12 @@ pub(crate) struct TopicSettings {
 
 pub(crate) fn find_leader(image: &MetadataImage, topic: &str) -> Option<Leader> {
     Leader::find(image, topic, PARTITION)
+}
+
+/// Returns whether the topic has the write barrier of a mirror, or `None` if it does not exist.
+pub(crate) fn is_mirror(image: &MetadataImage, topic: &str) -> Option<bool> {
+    image.topics.get_by_name(topic)?;
+    Some(image.configs.get(&ConfigResource::topic(topic), "max.message.bytes") == Some("0"))
 }
 
 /// Creates the topic unless it exists, and waits until this node's metadata has it.

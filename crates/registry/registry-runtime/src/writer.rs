@@ -87,18 +87,28 @@ impl Writer {
         }
     }
 
-    /// Appends the schemas of `lost` that the log lacks, and recreates the topic if necessary.
-    pub(crate) async fn restore(&self, lost: &Store) -> Result<(), StoreError> {
+    /// Appends the schemas of `lost` that the log lacks, and recreates the topic if necessary. A mirror is only checked,
+    /// because a writable replacement would assign the same IDs as its source.
+    pub(crate) async fn restore(&self, lost: &Store, was_mirror: bool) -> Result<(), StoreError> {
         let mut appender = self.appender.lock().await;
         // The topic's owner may be replacing it.
         self.check_group(&self.store.tail()?).await?;
+        if self.is_mirror().unwrap_or(was_mirror) {
+            self.barrier.pass().await?.ok_or(StoreError::IncompleteMirror)?;
+            let plan = self.plan_restoration(lost);
+            if plan.has_conflicts {
+                return Err(StoreError::Diverged);
+            }
+            return plan
+                .records
+                .is_empty()
+                .then_some(())
+                .ok_or(StoreError::IncompleteMirror);
+        }
         let bytes_max = self.prepare_topic().await?;
         loop {
             let tail = self.take_turn(&mut appender, &mut 0).await?;
-            let plan = lost.read(|lost| {
-                self.store
-                    .read(|current| Restoration::plan(&lost.state, &current.state))
-            });
+            let plan = self.plan_restoration(lost);
             self.check_group(&tail).await?;
             if appender.append(tail, &plan.records, bytes_max).await? {
                 return (!plan.has_conflicts).then_some(()).ok_or(StoreError::Diverged);
@@ -106,7 +116,21 @@ impl Writer {
         }
     }
 
+    fn plan_restoration(&self, lost: &Store) -> Restoration {
+        lost.read(|lost| {
+            self.store
+                .read(|current| Restoration::plan(&lost.state, &current.state))
+        })
+    }
+
+    fn is_mirror(&self) -> Option<bool> {
+        topic::is_mirror(&self.cluster.metadata.load().image, &self.cluster.topic)
+    }
+
     async fn try_repair(&self) -> Result<(), StoreError> {
+        if self.is_mirror() == Some(true) {
+            return Ok(());
+        }
         let mut appender = self.appender.lock().await;
         let now = || self.store.io.clock.monotonic();
         let tail = self.store.tail()?;
