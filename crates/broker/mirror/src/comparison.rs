@@ -3,7 +3,11 @@
 //! Two records are equal if their offset, timestamp, key, value, headers and mapped producer are. Transaction markers are
 //! compared too, so equal logs have equal transaction outcomes. Batch boundaries, compression and leader epochs are
 //! ignored, and so are the control records that a mirror does not copy.
+//!
+//! In a compacted topic, a record may be on only one side if it is a tombstone, is aborted, or has a later record with its key.
 
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 
 use klamm_records::control::ControlRecord;
@@ -23,7 +27,20 @@ pub struct Comparison {
     /// The number of records and markers that only one side of a compacted topic has.
     pub unmatched_records: u64,
     pub is_compacted: bool,
+    /// Whether a record was left out of `unexplained` because of its size limit.
+    pub has_untracked_records: bool,
+    /// The latest record of each key, by the key's hash, if only one side has it.
+    unexplained: BTreeMap<u64, UnmatchedRecord>,
+    /// The key hashes of the unexplained records in open transactions, by the source's producer ID and the offset.
+    undecided: BTreeMap<(i64, i64), u64>,
     mapping: ProducerIdMapping,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct UnmatchedRecord {
+    offset: i64,
+    producer_id: i64,
+    is_on_source: bool,
 }
 
 /// The reason why a comparison stops early.
@@ -68,6 +85,9 @@ impl Comparison {
             equal_records: 0,
             unmatched_records: 0,
             is_compacted,
+            has_untracked_records: false,
+            unexplained: BTreeMap::new(),
+            undecided: BTreeMap::new(),
             mapping,
         }
     }
@@ -94,7 +114,12 @@ impl Comparison {
                 _ if original_offset < copy_offset => return Err(ComparisonError::OnlyOnSource(original_offset)),
                 _ => return Err(ComparisonError::OnlyInMirror(copy_offset)),
             }
-            if original_offset <= copy_offset {
+            let is_on_source = original_offset <= copy_offset;
+            let first = if is_on_source { &original } else { &copy };
+            if let Some(entry) = first {
+                self.track_key(entry, is_on_source, original_offset == copy_offset);
+            }
+            if is_on_source {
                 original = source.read()?;
             }
             if copy_offset <= original_offset {
@@ -103,6 +128,67 @@ impl Comparison {
         }
         self.remaining.start = self.remaining.start.max(end);
         Ok(())
+    }
+
+    /// Returns the first unmatched record that compaction does not explain. It proves a difference only if both logs were
+    /// compared up to their ends, because a later record may have replaced it.
+    pub fn find_unexplained(&self) -> Option<ComparisonError> {
+        let first = self.unexplained.values().min_by_key(|record| record.offset)?;
+        Some(if first.is_on_source {
+            ComparisonError::OnlyOnSource(first.offset)
+        } else {
+            ComparisonError::OnlyInMirror(first.offset)
+        })
+    }
+
+    /// Removes the unexplained records that `entry` replaces or aborts, and adds `entry` if it is unmatched.
+    fn track_key(&mut self, entry: &Entry, is_on_source: bool, is_matched: bool) {
+        if is_matched && self.unexplained.is_empty() {
+            return;
+        }
+        let producer_id = if is_on_source {
+            entry.producer_id.0
+        } else {
+            self.mapping.map(entry.producer_id).0
+        };
+        let offset = entry.offset;
+        if let Some(is_commit) = entry.is_commit {
+            while let Some((&position, &hash)) = self
+                .undecided
+                .range((producer_id, i64::MIN)..=(producer_id, offset))
+                .next()
+            {
+                self.undecided.remove(&position);
+                if !is_commit {
+                    self.unexplained.remove(&hash);
+                }
+            }
+            return;
+        }
+        // Compaction removes every record without a key.
+        let Some(key) = &entry.key else { return };
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+        if let Some(replaced) = self.unexplained.remove(&hash) {
+            self.undecided.remove(&(replaced.producer_id, replaced.offset));
+        }
+        if is_matched || entry.value.is_none() {
+            return;
+        }
+        if self.unexplained.len() == UNEXPLAINED_KEYS_MAX {
+            self.has_untracked_records = true;
+            return;
+        }
+        self.unexplained.insert(
+            hash,
+            UnmatchedRecord {
+                offset,
+                producer_id,
+                is_on_source,
+            },
+        );
+        if entry.is_transactional {
+            self.undecided.insert((producer_id, offset), hash);
+        }
     }
 
     fn compare(&mut self, original: &Entry, copy: &Entry) -> Result<(), ComparisonError> {
@@ -200,6 +286,8 @@ fn end_offset(batches: &[u8]) -> i64 {
     end.unwrap_or(i64::MAX)
 }
 
+const UNEXPLAINED_KEYS_MAX: usize = 1_000_000;
+
 #[cfg(test)]
 mod tests {
     use klamm_records::control::EndTransactionMarker;
@@ -208,7 +296,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a log with one character per offset: `C` commits, `A` aborts, `.` is a gap, and any other is a value.
+    /// Builds a log with one character per offset: `C` commits, `A` aborts, `.` is a gap, `-` deletes the key `k`, `k` is a
+    /// record with that key, and any other is a value without a key.
     fn build_log(text: &str, producer_id: ProducerId) -> Vec<u8> {
         let mut log = Vec::new();
         for (offset, byte) in (0..).zip(text.bytes()).filter(|(_, byte)| *byte != b'.') {
@@ -229,11 +318,32 @@ mod tests {
                     .push_control(Timestamp(1), &ControlRecord::EndTransaction(marker))
                     .unwrap();
             } else {
-                builder.push(Timestamp(1), None, Some(&[byte]));
+                let key = b"k-".contains(&byte).then_some(&b"k"[..]);
+                builder.push(Timestamp(1), key, (byte != b'-').then_some(&[byte][..]));
             }
             log.extend(builder.build());
         }
         log
+    }
+
+    #[test]
+    fn compaction_explains_only_replaced_deleted_and_aborted_records() {
+        for (source, mirror, expected) in [
+            (".kx", "kkx", None),
+            ("..x", "k-x", None),
+            ("k-x", "..x", None),
+            ("..x", "kAx", None),
+            ("kAx", ".Ax", None),
+            ("..x", "k.x", Some(ComparisonError::OnlyInMirror(0))),
+            ("...x", "kCAx", Some(ComparisonError::OnlyInMirror(0))),
+            (".kx", "k.x", Some(ComparisonError::OnlyOnSource(1))),
+        ] {
+            let mapping = ProducerIdMapping::new("source", "destination").unwrap();
+            let mut comparison = Comparison::new(0..5, mapping, true);
+            let copy = build_log(mirror, mapping.map(ProducerId(7)));
+            comparison.advance(&build_log(source, ProducerId(7)), &copy).unwrap();
+            assert_eq!(comparison.find_unexplained(), expected, "{source} {mirror}");
+        }
     }
 
     #[test]

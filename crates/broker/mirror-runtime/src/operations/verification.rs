@@ -193,13 +193,6 @@ impl<'a> Verifier<'a> {
         let mut finished = comparisons.buffered(CONCURRENT_PARTITIONS_MAX);
         while let Some(mut job) = finished.next().await {
             verification.compared_records += job.comparison.equal_records;
-            let unmatched = job.comparison.unmatched_records;
-            if unmatched > 0 {
-                let message = format!(
-                    "{unmatched} records were not compared, because only one side of the compacted topic has them"
-                );
-                job.findings.push(Finding::new(FindingKind::NotCompared, message));
-            }
             for finding in job.findings {
                 let outcome = &mut verification.outcome;
                 let findings = if finding.kind == FindingKind::NotCompared {
@@ -218,6 +211,7 @@ impl<'a> Verifier<'a> {
         let partition = job.partition.clone();
         let mut source = PartitionReader::new(self.source.client, &self.source.leaders, &partition);
         let mut mirror = PartitionReader::new(self.mirror.client, &self.mirror.leaders, &partition);
+        let earlier_findings = job.findings.len();
         while !job.comparison.remaining.is_empty() {
             let before = job.remaining_count();
             self.source.refill(&mut source, job).await?;
@@ -230,7 +224,48 @@ impl<'a> Verifier<'a> {
                 })?;
             advance(before - job.remaining_count());
         }
-        Ok(())
+        let has_skipped = job.findings.len() > earlier_findings;
+        self.check_unmatched(job, has_skipped).await
+    }
+
+    /// Reports the records of a compacted topic that only one side has.
+    async fn check_unmatched(&self, job: &Job, has_skipped: bool) -> Result<(), Finding> {
+        let comparison = &job.comparison;
+        let unmatched = comparison.unmatched_records;
+        let reason = match comparison.find_unexplained() {
+            _ if unmatched == 0 => return Ok(()),
+            Some(error) if !has_skipped && self.has_reached_both_ends(job).await? => {
+                let message = format!(
+                    "{error}, and no later record has its key, so the mirror has missed a record or a tombstone; if a \
+                     second run confirms this, delete the topic and run resume with --topics to copy it again"
+                );
+                return Err(Finding::new(FindingKind::Difference, message));
+            }
+            Some(_) => {
+                "only one side of the compacted topic has them; to check for missed tombstones, repeat verify \
+                        while the source is idle"
+            }
+            None if comparison.has_untracked_records => "only one side of the compacted topic has them",
+            None => "compaction has removed them from one side",
+        };
+        let message = format!("{unmatched} records were not compared, because {reason}");
+        Err(Finding::new(FindingKind::NotCompared, message))
+    }
+
+    async fn has_reached_both_ends(&self, job: &Job) -> Result<bool, Finding> {
+        for side in [&self.source, &self.mirror] {
+            let ends = list(side.client, std::slice::from_ref(&job.partition), LATEST_TIMESTAMP).await;
+            let ends = ends.map_err(|error| {
+                Finding::new(
+                    FindingKind::Unknown,
+                    format!("cannot list the offsets on the {}: {error}", side.name),
+                )
+            })?;
+            if ends.get(&job.partition, side.name)? != job.comparison.remaining.end {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
