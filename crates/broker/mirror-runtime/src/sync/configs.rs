@@ -10,7 +10,8 @@ use klamm_protocol::messages::DescribeConfigsResponse;
 use klamm_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use klamm_types::ErrorCode;
 
-use super::round::{Round, SyncResult, local_error, omitted, send_once, source_error};
+use super::leaders;
+use super::round::{Role, Round, SyncResult, local_error, omitted, send_once, source_error};
 
 /// A topic with the overrides to set, or to delete if the value is `None`.
 pub(super) type TopicChanges = (String, Vec<(&'static str, Option<String>)>);
@@ -20,6 +21,7 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[Strin
     round.reload_state().await?;
     let mut changes = Vec::new();
     let mut entries = Vec::new();
+    let mut reports = None;
     for (topic, local) in describe(round, None, topics).await? {
         let Some(original) = originals.get(&topic).filter(|_| round.follows(&topic)) else {
             continue;
@@ -29,7 +31,18 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[Strin
             .entry(&topic)
             .filter(|entry| limit.is_some() && entry.max_message_bytes != limit);
         entries.extend(outdated.map(|entry| Entry::Topic(entry.with_max_message_bytes(limit))));
-        let plan = ConfigPlan::new(original, &local, round.mirror.definition.follows_log_start);
+        let mut plan = ConfigPlan::new(original, &local, round.mirror.definition.follows_log_start);
+        // A leader that lags by more than the old value needs it to detect that tombstones may already have expired.
+        if matches!(round.role, Role::LeaseHolder(_))
+            && let Some(limit_ms) = local.outdated_tombstone_retention_ms(original)
+        {
+            if reports.is_none() {
+                reports = Some(leaders::read_reports(round).await);
+            }
+            if !leaders::is_within_lag(round, reports.as_deref().unwrap_or_default(), &topic, limit_ms) {
+                plan.keep_tombstone_retention();
+            }
+        }
         if !plan.withheld.is_empty() {
             let settings = plan.withheld.join(",");
             let message = format!(
@@ -43,6 +56,10 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, topics: &[Strin
         if !plan.changes.is_empty() {
             changes.push((topic, plan.changes));
         }
+    }
+    if reports.is_some() {
+        round.reload_state().await?;
+        changes.retain(|(topic, _)| round.follows(topic));
     }
     let problems = alter(round.store.cluster(), &changes).await;
     round.outcome.problems.extend(problems);

@@ -8,6 +8,7 @@ mod acls;
 mod command;
 mod configs;
 mod groups;
+mod leaders;
 mod lease;
 mod metrics;
 mod offsets;

@@ -16,6 +16,7 @@ use klamm_quorum::MetadataCache;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 
+use super::leaders::KafkaLeaderCheck;
 use super::lease::LeaseView;
 use super::metrics::SyncMetrics;
 use super::offsets::OffsetSync;
@@ -51,6 +52,7 @@ struct MirrorLoop {
     source: Option<Source>,
     history: HistoryReader,
     offsets: OffsetSync,
+    kafka_leaders: KafkaLeaderCheck,
     renewed_at: Option<Monotonic>,
     /// The topics that the current pass over the configs has not reached yet.
     unchecked_topics: Vec<String>,
@@ -235,6 +237,7 @@ impl MirrorLoop {
         if !is_finished {
             let result = self.sync(&mut round, &(service.parts.config)()).await;
             round.report(result);
+            self.kafka_leaders.run(&mut round).await;
         }
         // Reconnecting reads the source's file again, which may have new addresses or credentials.
         if is_finished

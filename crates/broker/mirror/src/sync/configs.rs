@@ -70,16 +70,22 @@ impl TopicConfigs {
         values
     }
 
-    fn has_delete_policy(&self) -> bool {
+    /// Returns the present `delete.retention.ms` of this compacted copy if `source` has a higher one.
+    pub fn outdated_tombstone_retention_ms(&self, source: &Self) -> Option<u64> {
+        let read = |configs: &Self| parse_limit(configs.effective.get(DELETE_RETENTION)?);
+        read(self).filter(|present| self.has_policy("compact") && Some(*present) < read(source))
+    }
+
+    fn has_policy(&self, name: &str) -> bool {
         let policies = self.effective.get(CLEANUP_POLICY);
-        policies.is_some_and(|policies| policies.split(',').any(|policy| policy.trim() == "delete"))
+        policies.is_some_and(|policies| policies.split(',').any(|policy| policy.trim() == name))
     }
 }
 
 impl ConfigPlan {
     /// Compares a copy with its source. Operators purge a topic by shortening its retention, so retention only grows unless
-    /// the mirror follows the source's log start offset. Compaction always follows, because the leaders derive from the
-    /// local configs whether the source may have removed records.
+    /// the mirror follows the source's log start offset. The cleanup policy always follows, because the leaders derive from it
+    /// whether the source may have removed records. The compaction lag then protects the records that the copy retains.
     pub fn new(source: &TopicConfigs, local: &TopicConfigs, follows_log_start: bool) -> Self {
         let mut plan = Self::default();
         let mut copied = source.copied_values();
@@ -87,6 +93,7 @@ impl ConfigPlan {
             let mut wanted = copied.remove(key);
             if let Some(floor) = retention_floor(key, source, local).filter(|_| !follows_log_start)
                 && wanted.as_deref().and_then(parse_limit) < parse_limit(floor)
+                && (wanted.is_some() || key != MAX_COMPACTION_LAG)
             {
                 plan.withheld.extend(wanted.map(|value| format!("{key}={value}")));
                 wanted = Some(floor.to_owned());
@@ -96,6 +103,11 @@ impl ConfigPlan {
             }
         }
         plan
+    }
+
+    /// Leaves `delete.retention.ms` unchanged.
+    pub fn keep_tombstone_retention(&mut self) {
+        self.changes.retain(|(key, _)| *key != DELETE_RETENTION);
     }
 }
 
@@ -128,14 +140,27 @@ pub fn described_keys() -> Vec<&'static str> {
 
 /// Returns the value below which `key` would delete records that the copy retains now.
 fn retention_floor<'a>(key: &str, source: &TopicConfigs, local: &'a TopicConfigs) -> Option<&'a str> {
-    if !RETENTION_KEYS.contains(&key) || !source.has_delete_policy() {
+    // The maximum compaction lag must not be below the minimum.
+    if [MIN_COMPACTION_LAG, MAX_COMPACTION_LAG].contains(&key) {
+        uncompacted_time(local).filter(|_| source.has_policy("compact"))
+    } else if !RETENTION_KEYS.contains(&key) || !source.has_policy("delete") {
         None
-    } else if local.has_delete_policy() {
+    } else if local.has_policy("delete") {
         local.effective.get(key).map(String::as_str)
     } else {
         // Without the delete policy, the copy's retention has been unlimited.
         Some("-1")
     }
+}
+
+/// Returns the milliseconds for which a topic keeps a record that a later one has replaced.
+fn uncompacted_time(topic: &TopicConfigs) -> Option<&str> {
+    if topic.has_policy("compact") {
+        return topic.effective.get(MIN_COMPACTION_LAG).map(String::as_str);
+    }
+    let retention = topic.effective.get("retention.ms")?;
+    let is_limited = topic.has_policy("delete") && parse_limit(retention)? < u64::MAX;
+    Some(if is_limited { retention.as_str() } else { UNLIMITED_LAG })
 }
 
 /// Parses a limit for which a negative value means unlimited.
@@ -153,15 +178,19 @@ fn is_same_value(key: &str, first: Option<&String>, second: Option<&String>) -> 
 pub const BARRIER: &str = "0";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 const CLEANUP_POLICY: &str = "cleanup.policy";
+const DELETE_RETENTION: &str = "delete.retention.ms";
+const MIN_COMPACTION_LAG: &str = "min.compaction.lag.ms";
+const MAX_COMPACTION_LAG: &str = "max.compaction.lag.ms";
+const UNLIMITED_LAG: &str = "9223372036854775807";
 const RETENTION_KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
 /// The keys that are copied even if the source's topic inherits them.
 const EFFECTIVE_KEYS: [&str; 9] = [
     CLEANUP_POLICY,
     "retention.ms",
     "retention.bytes",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
+    DELETE_RETENTION,
+    MIN_COMPACTION_LAG,
+    MAX_COMPACTION_LAG,
     "message.timestamp.type",
     "message.timestamp.before.max.ms",
     "message.timestamp.after.max.ms",
@@ -233,7 +262,7 @@ pub(super) mod tests {
                 "cleanup.policy=compact",
                 "retention.ms=-1",
                 false,
-                "cleanup.policy=compact retention.ms=1000",
+                "cleanup.policy=compact retention.ms=1000 min.compaction.lag.ms=9223372036854775807",
             ),
             (
                 "message.timestamp.difference.max.ms=5",
@@ -253,6 +282,29 @@ pub(super) mod tests {
             ConfigPlan::new(&configs("retention.ms=1"), &configs(""), false).withheld,
             ["retention.ms=1"]
         );
+    }
+
+    #[test]
+    fn a_source_that_becomes_compacted_removes_no_record_sooner() {
+        let source = configs("cleanup.policy=compact min.compaction.lag.ms=0 max.compaction.lag.ms=5");
+        let plan = ConfigPlan::new(&source, &configs(""), false);
+        assert_eq!(plan.withheld, ["min.compaction.lag.ms=0", "max.compaction.lag.ms=5"]);
+        let delayed = configs("cleanup.policy=compact min.compaction.lag.ms=1000 max.compaction.lag.ms=1000");
+        assert_eq!(plan.changes, ConfigPlan::new(&delayed, &configs(""), true).changes);
+        assert!(ConfigPlan::new(&source, &delayed, false).changes.is_empty());
+        assert_eq!(ConfigPlan::new(&source, &source, false), ConfigPlan::default());
+        assert!(ConfigPlan::new(&source, &configs(""), true).withheld.is_empty());
+    }
+
+    #[test]
+    fn only_a_higher_tombstone_retention_can_wait() {
+        let low = configs("cleanup.policy=compact delete.retention.ms=5");
+        let high = configs("cleanup.policy=compact delete.retention.ms=9");
+        assert_eq!(low.outdated_tombstone_retention_ms(&high), Some(5));
+        assert_eq!(high.outdated_tombstone_retention_ms(&low), None);
+        let mut plan = ConfigPlan::new(&high, &low, false);
+        plan.keep_tombstone_retention();
+        assert!(plan.changes.is_empty());
     }
 
     #[test]

@@ -1,0 +1,75 @@
+//! Queries the local leaders of a mirror's partitions.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_io::Monotonic;
+use klamm_mirror::BrokerReport;
+use klamm_mirror::sync::SyncFindingKind;
+
+use super::round::Round;
+
+/// Finds the leaders without mirroring, which export no metric that could raise an alert.
+#[derive(Default)]
+pub(super) struct KafkaLeaderCheck {
+    /// The brokers that need no query before the next interval, because a report can be large.
+    checked: BTreeSet<i32>,
+    interval_start: Option<Monotonic>,
+}
+
+impl KafkaLeaderCheck {
+    pub(super) async fn run(&mut self, round: &mut Round<'_>) {
+        let now = round.store.cluster().now();
+        if self
+            .interval_start
+            .is_none_or(|start| now.since(start) >= CHECK_INTERVAL)
+        {
+            self.interval_start = Some(now);
+            self.checked.clear();
+        }
+        let mut leaders: BTreeSet<i32> = BTreeSet::new();
+        for (name, topic) in &round.local.topics {
+            if round.entry(name).is_some_and(|entry| entry.state.is_active()) {
+                leaders.extend(topic.leaders.values().filter(|leader| **leader >= 0));
+            }
+        }
+        let brokers: Vec<i32> = leaders.difference(&self.checked).copied().collect();
+        let reports = Box::pin(round.store.reports(&brokers, REPORT_TIMEOUT)).await;
+        for (broker, report) in reports {
+            if matches!(report, Ok(None)) {
+                let message = format!(
+                    "broker {broker} leads partitions but does not mirror; move the leadership with klamm brokers \
+                     maintenance {broker}"
+                );
+                round.outcome.problems.push(SyncFindingKind::Setting.finding(message));
+            } else {
+                self.checked.insert(broker);
+            }
+        }
+    }
+}
+
+/// Returns the reports of the brokers that respond.
+pub(super) async fn read_reports(round: &Round<'_>) -> Vec<BrokerReport> {
+    let reports = Box::pin(round.store.reports(&round.local.brokers, REPORT_TIMEOUT)).await;
+    reports.into_values().flatten().flatten().collect()
+}
+
+/// Returns whether every partition of a topic is known to lag by at most `limit_ms`.
+pub(super) fn is_within_lag(round: &Round<'_>, reports: &[BrokerReport], topic: &str, limit_ms: u64) -> bool {
+    let (Some(entry), Some(listed)) = (round.entry(topic), round.local.topics.get(topic)) else {
+        return false;
+    };
+    let current: BTreeSet<i32> = reports
+        .iter()
+        .flat_map(|report| &report.topics)
+        .filter(|report| report.is_current(entry))
+        .flat_map(|report| &report.partitions)
+        .filter(|report| report.lag_ms.is_some_and(|lag_ms| lag_ms <= limit_ms))
+        .map(|report| report.partition)
+        .collect();
+    listed.leaders.keys().all(|partition| current.contains(partition))
+}
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
