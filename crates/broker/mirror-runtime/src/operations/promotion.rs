@@ -34,6 +34,8 @@ struct Proof {
     problems: Vec<Finding>,
     /// The accepted gaps, and the topics that were failed over.
     exceptions: Vec<Finding>,
+    /// The notes of the metadata sync that preceded the comparison.
+    notes: Vec<Finding>,
 }
 
 pub(super) async fn promote(destination: &Destination, source: &Client, request: &CutoverRequest) -> Result<Outcome> {
@@ -52,6 +54,7 @@ pub(super) async fn promote(destination: &Destination, source: &Client, request:
         outcome.topics = proof.promoted_topics();
     }
     outcome.is_proven = outcome.problems.is_empty() && proof.exceptions.is_empty();
+    outcome.notes.extend(proof.notes);
     outcome.notes.splice(..0, proof.exceptions);
     Ok(outcome)
 }
@@ -69,6 +72,7 @@ impl Promotion<'_> {
                 let earlier_ends = proof.ends;
                 proof = Box::pin(self.prove()).await?;
                 proof.problems.extend(synced.problems);
+                proof.notes = synced.notes;
                 if proof.ends != earlier_ends {
                     proof.problems.push(Finding::new(
                         FindingKind::Lag,
@@ -239,18 +243,22 @@ impl Promotion<'_> {
             ends,
             problems,
             exceptions,
+            notes: Vec::new(),
         })
     }
 
     async fn sync(&self, proof: &Proof) -> Outcome {
         let status = &proof.observation.status;
         let topics = names_of(status.read_only_topics());
-        if self.request.is_dry_run || topics.is_empty() {
+        if topics.is_empty() {
             return Outcome::default();
         }
-        Box::pin(MirrorSync::new(self.source, &self.destination.store, &status.mirror).sync_once(&topics))
-            .await
-            .into()
+        let sync = MirrorSync::new(self.source, &self.destination.store, &status.mirror);
+        if self.request.is_dry_run {
+            Box::pin(sync.check_groups(&topics)).await.into()
+        } else {
+            Box::pin(sync.sync_once(&topics)).await.into()
+        }
     }
 
     async fn list_ends(&self, partitions: &[TopicPartition], isolation: IsolationLevel) -> Result<Offsets> {

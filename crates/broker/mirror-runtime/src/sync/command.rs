@@ -28,6 +28,7 @@ enum Operation {
     CreateTopics,
     AddPartitions,
     SyncOnce,
+    CheckGroups,
     AdoptGroups,
 }
 
@@ -52,6 +53,11 @@ impl<'a> MirrorSync<'a> {
     /// Syncs the configs, group offsets and ACLs of `topics`, even if they are stopping.
     pub async fn sync_once(&self, topics: &[String]) -> SyncOutcome {
         self.run(Operation::SyncOnce, topics).await
+    }
+
+    /// Names the groups that may still read `topics` at the source. It changes nothing.
+    pub async fn check_groups(&self, topics: &[String]) -> SyncOutcome {
+        self.run(Operation::CheckGroups, topics).await
     }
 
     /// Lets a reversed mirror overwrite the local offsets in `topics`, until their group commits here again.
@@ -110,6 +116,11 @@ impl<'a> MirrorSync<'a> {
             }
             Operation::AddPartitions => Box::pin(topics::add_partitions(round)).await,
             Operation::SyncOnce => Box::pin(sync_once(round, self.source, topics, history)).await,
+            Operation::CheckGroups => {
+                let groups = Box::pin(source_groups::read(round, self.source, BTreeSet::new())).await?;
+                offsets::report_active(round, &groups);
+                Ok(())
+            }
             Operation::AdoptGroups => Box::pin(offsets::adopt(round, topics, history)).await,
         }
     }

@@ -60,11 +60,9 @@ impl OffsetSync {
                     records.extend(ledger.record_removal(&group.key));
                 }
             } else if ledger.has_moved(&group.key, &group.local, |topic| round.entry(topic).is_some()) {
-                add_note(
-                    round,
-                    id,
-                    "is not synced, because it has been used in this cluster; deleting it here resumes its sync",
-                );
+                let original = originals.get(&group.key);
+                let may_be_stale = original.is_some_and(|source| ledger.may_be_stale(&group.key, &group.local, source));
+                report_unsynced(round, id, may_be_stale);
             } else {
                 let mut commits = originals.get(&group.key).cloned().unwrap_or_default();
                 remove_unchanged(&mut commits, &group.local.offsets);
@@ -101,7 +99,11 @@ impl OffsetSync {
             return BTreeMap::new();
         };
         let result = Box::pin(source_groups::read(round, source, synced - &self.deleted)).await;
-        let SourceGroups { mut offsets, active } = round.report(result).unwrap_or_default();
+        let groups = round.report(result).unwrap_or_default();
+        if matches!(round.role, Role::Command(_)) {
+            report_active(round, &groups);
+        }
+        let mut offsets = groups.offsets;
         let is_deleted = |group: &&GroupKey| {
             offsets
                 .get(group)
@@ -112,16 +114,21 @@ impl OffsetSync {
             offsets.retain(|partition, _| topics.contains(partition.topic.as_str()));
             !offsets.is_empty()
         });
-        if matches!(round.role, Role::Command(_)) {
-            for group in active.iter().filter(|group| offsets.contains_key(group)) {
-                add_note(
-                    round,
-                    &group.id,
-                    "still has members at the source, whose later commits are not copied",
-                );
-            }
-        }
         offsets
+    }
+}
+
+/// Names the source's groups whose members may be reading the followed topics. A group without offsets may read any topic.
+pub(super) fn report_active(round: &mut Round<'_>, groups: &SourceGroups) {
+    for group in &groups.active {
+        let offsets = groups.offsets.get(group).filter(|offsets| !offsets.is_empty());
+        if offsets.is_none_or(|offsets| offsets.keys().any(|partition| round.follows(&partition.topic))) {
+            add_note(
+                round,
+                &group.id,
+                "still has members at the source, whose later commits are not copied",
+            );
+        }
     }
 }
 
@@ -299,6 +306,25 @@ fn remove_unchanged(commits: &mut GroupOffsets, current: &GroupOffsets) {
             .get(partition)
             .is_none_or(|offset| !offset.is_same_position(commit))
     });
+}
+
+fn report_unsynced(round: &mut Round<'_>, group: &str, may_be_stale: bool) {
+    if may_be_stale {
+        let message = format!(
+            "group {group} lags behind the source and is not synced, because __klamm_mirror has no record of its offsets \
+             here; delete the group here to sync it, or at the source to keep these offsets"
+        );
+        round
+            .outcome
+            .problems
+            .push(SyncFindingKind::Offsets.finding(message).with_group(group));
+    } else {
+        add_note(
+            round,
+            group,
+            "is not synced, because it has been used in this cluster; deleting it here resumes its sync",
+        );
+    }
 }
 
 fn add_note(round: &mut Round<'_>, group: &str, predicate: &str) {

@@ -112,6 +112,20 @@ impl OffsetLedger {
             || mirrored.any(|(partition, offset)| !self.contains(group, partition, offset.offset))
     }
 
+    /// Returns whether a group lags behind its `source` offsets with no sign of a local consumer. The mirror may then have
+    /// committed its offsets, and lost their records in the ledger.
+    pub fn may_be_stale(&self, group: &GroupKey, local: &LocalGroup, source: &GroupOffsets) -> bool {
+        let was_used = local.has_had_members || local.offsets.values().any(|offset| offset.has_leader_epoch);
+        let is_lagging = source.iter().any(|(partition, original)| {
+            self.pages(group, partition).is_none()
+                && local
+                    .offsets
+                    .get(partition)
+                    .is_none_or(|copy| copy.offset < original.offset)
+        });
+        is_lagging && !was_used && !local.has_members
+    }
+
     /// Returns the records that must be stored before `commits` replace the `current` offsets.
     pub fn record_commits(
         &self,
@@ -287,6 +301,23 @@ mod tests {
         for local in [at(7), at(11), with_epoch, active, idle] {
             assert!(fixture.has_moved(&local), "{local:?}");
         }
+    }
+
+    #[test]
+    fn a_lagging_group_may_be_stale_only_without_a_ledger_and_a_consumer() {
+        let mut fixture = Fixture::default();
+        let is_stale = |fixture: &Fixture, local| fixture.ledger().may_be_stale(&group(), &local, &at(10).offsets);
+        assert!(is_stale(&fixture, at(7)));
+        assert!(!is_stale(&fixture, at(10)));
+        assert!(!is_stale(
+            &fixture,
+            LocalGroup {
+                has_had_members: true,
+                ..at(7)
+            }
+        ));
+        fixture.store(fixture.plan("1", 5, 10));
+        assert!(!is_stale(&fixture, at(7)));
     }
 
     #[test]
