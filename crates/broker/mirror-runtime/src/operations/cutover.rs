@@ -1,16 +1,18 @@
 //! Fails over to the mirror, and makes topics writable at the end of any cutover.
 //!
 //! A failover contacts neither the source nor `__klamm_mirror`. Each topic becomes writable as soon as its own leaders have
-//! stopped, so an offline partition delays no other topic.
+//! stopped, so an offline partition or unreadable state delays no other topic.
 
 use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
 use klamm_mirror::{Cutover, Entry, StoredState, TopicState};
 
-use super::destination::{Destination, names_of};
+use super::destination::{Destination, check_readable, names_of};
 use super::{CutoverRequest, Outcome, Result, Selection, topic_configs};
 
 pub(super) async fn fail_over(destination: &Destination, request: &CutoverRequest) -> Result<Outcome> {
+    let destination = &destination.skipping_unreadable_state();
     let observation = destination.observe(&request.selection).await?;
+    let unreadable = check_readable(&observation.state).err().map(Finding::from);
     let status = &observation.status;
     request.selection.require_match(status.topics.len())?;
     topic_configs::check_permission(destination.store.cluster(), &names_of(status.read_only_topics())).await?;
@@ -21,6 +23,7 @@ pub(super) async fn fail_over(destination: &Destination, request: &CutoverReques
     if request.is_dry_run {
         outcome.topics = names_of(&status.topics);
         outcome.problems = status.read_only_topics().flat_map(check_reported).collect();
+        outcome.problems.extend(unreadable);
         return Ok(outcome);
     }
     let closed = request
@@ -47,6 +50,7 @@ pub(super) async fn fail_over(destination: &Destination, request: &CutoverReques
             .any(|problem| problem.kind == FindingKind::Unknown);
         if !can_progress || !destination.sleep_before(deadline).await {
             outcome.add_findings(adoption.unwrap_or_else(|error| Outcome::rejected(vec![error.into()])));
+            outcome.problems.extend(unreadable);
             return Ok(outcome);
         }
     }

@@ -9,18 +9,20 @@ use klamm_io::{Monotonic, time};
 use klamm_lifecycle::{Cluster, check_action, no_error};
 use klamm_mirror::status::{Finding, Leader, LocalTopic, MirrorStatus, TopicStatus};
 use klamm_mirror::sync::{MARKER_KEY, creation_marker, is_internal_topic};
-use klamm_mirror::{Entry, Mirror, StoredState, TopicEntry, TopicState};
+use klamm_mirror::{Entry, Mirror, StoredState, TopicEntry, TopicLookup, TopicState};
 use klamm_types::ErrorCode;
 
 use super::{OperationError, Result, Selection, topic_configs};
 use crate::store::Store;
 
+#[derive(Clone)]
 pub(super) struct Destination {
     pub(super) client: Client,
     pub(super) store: Store,
     /// The mirror's name.
     pub(super) name: String,
     timeout: Duration,
+    skips_unreadable_state: bool,
 }
 
 /// The selected topics of the mirror at one time.
@@ -46,17 +48,23 @@ impl Destination {
             client,
             name: name.to_owned(),
             timeout,
+            skips_unreadable_state: false,
+        }
+    }
+
+    /// Returns a handle that works on the readable topics. The caller must report [`check_readable`] itself.
+    pub(super) fn skipping_unreadable_state(&self) -> Self {
+        Self {
+            skips_unreadable_state: true,
+            ..self.clone()
         }
     }
 
     /// Reads the stored state. Unreadable state is an error, because it can hide a mirror or a topic.
     pub(super) async fn read_state(&self) -> Result<StoredState> {
         let state = Box::pin(self.store.read()).await?;
-        if let Some(key) = state.unreadable_keys().next() {
-            return Err(OperationError::Rejected(format!(
-                "cannot read the cluster-wide config {key}; use the version of Klamm that wrote it, or delete it with \
-                 klamm configs"
-            )));
+        if !self.skips_unreadable_state || state.mirror_named(&self.name).is_none() {
+            check_readable(&state)?;
         }
         Ok(state)
     }
@@ -159,7 +167,7 @@ impl Destination {
         let mut entries = Vec::new();
         for topic in Box::pin(cluster.send_any(&request, no_error)).await?.topics {
             let name = topic.name.unwrap_or_default();
-            if state.topic(topic.topic_id).entry().is_none()
+            if state.topic(topic.topic_id) == TopicLookup::NotMirrored
                 && !is_internal_topic(&name)
                 && filter.matches(&name) == Ok(true)
             {
@@ -220,6 +228,15 @@ impl Destination {
         }
         has_time
     }
+}
+
+pub(super) fn check_readable(state: &StoredState) -> Result<()> {
+    state.unreadable_keys().next().map_or(Ok(()), |key| {
+        Err(OperationError::Rejected(format!(
+            "cannot read the cluster-wide config {key}; use the version of Klamm that wrote it, or delete it with \
+             klamm configs"
+        )))
+    })
 }
 
 pub(super) fn names_of<'a>(topics: impl IntoIterator<Item = &'a TopicStatus>) -> Vec<String> {

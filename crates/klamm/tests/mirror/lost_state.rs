@@ -1,0 +1,48 @@
+//! Tests cutovers after a mirror's state was deleted or became unreadable.
+
+use klamm_testkit::wait_until;
+
+use super::site::{Site, assert_finding};
+
+#[test]
+fn a_promotion_rejects_group_offsets_that_are_no_longer_synced() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    source.commit("orders", 3);
+    destination.create_mirror(&source, "main");
+    wait_until(|| destination.mirrored_commit("orders") == Some(3));
+    destination.node.run_tool("topics --delete --topic __klamm_mirror");
+    wait_until(|| {
+        destination
+            .try_mirror("status main")
+            .1
+            .to_string()
+            .contains("is not synced")
+    });
+    source.commit("orders", 7);
+    assert_finding(
+        &destination.mirror("promote main", 1)["problems"],
+        "offsets",
+        &["billing"],
+    );
+
+    destination.node.run_tool("consumer-groups --delete --group billing");
+    destination.mirror("promote main", 0);
+    assert_eq!(destination.mirrored_commit("orders"), Some(7));
+}
+
+#[test]
+fn unreadable_state_does_not_block_the_failover_of_other_topics() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    destination.create_mirror(&source, "main");
+    let key = "klamm.mirror.state.future.1";
+    destination.node.run_tool(&format!(
+        "configs --alter --entity-type brokers --entity-default --add-config {key}=true"
+    ));
+    assert_finding(&destination.mirror("failover main", 1)["problems"], "state", &[key]);
+    destination.append("orders", 0..1);
+}
