@@ -2,7 +2,7 @@
 
 use klamm_builders::batches;
 use klamm_testkit::{PipedNode, eventually, wait_until};
-use klamm_types::Timestamp;
+use klamm_types::{ErrorCode, Timestamp};
 
 use super::site::{START_MS, Site, assert_finding};
 use crate::assertions::AssertText;
@@ -41,6 +41,32 @@ fn a_batch_of_20_mb_is_copied_after_another_partition_has_failed() {
     destination.assert_read_only("large");
     assert_eq!(destination.end_offset("recreated"), 10);
     assert_eq!(destination.read("recreated", 10), original);
+
+    destination.node.run_tool("topics --delete --topic recreated");
+    destination.await_end_offset("recreated", -1);
+    destination.mirror("resume main --topics recreated", 0);
+    destination.mirror("status main --topics recreated --wait --timeout 120", 0);
+    assert_eq!(destination.end_offset("recreated"), 20);
+}
+
+#[test]
+fn status_waits_for_the_records_after_a_gap() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    destination.create_mirror(&source, "main --throttle 500000");
+    destination.await_end_offset("orders", 10);
+    destination.mirror("pause main", 0);
+    source.append("orders", 10..20);
+    assert_eq!(source.delete_records("orders", 20), ErrorCode::NONE);
+    for _ in 0..20 {
+        source.produce("orders", batch_of(100_000)).unwrap();
+    }
+    destination.mirror("resume main", 0);
+    let status = destination.mirror("status main --wait --timeout 120", 1);
+    assert_finding(&status["mirrors"][0]["problems"], "gap", &["orders"]);
+    assert_eq!(destination.end_offset("orders"), 40);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Connects to both clusters and runs an operation. Errors become findings, so that `--json` also reports them.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use klamm_mirror_runtime::operations::{
 use klamm_mirror_runtime::source::{Source, SourceError};
 
 use super::settings;
+use super::status::POLL_INTERVAL;
 use crate::balance::number;
 use crate::failure::{Failure, failure};
 use crate::options::Options;
@@ -74,7 +76,7 @@ impl<'a> Session<'a> {
         let result = match action {
             "create" => return Box::pin(self.create(&operator, name)).await,
             "pause" => operator.pause(&self.selection).await,
-            "resume" => operator.resume(&self.selection).await,
+            "resume" => Box::pin(self.resume(&operator)).await,
             "promote" => match Box::pin(self.open_stored_source(&operator)).await {
                 Ok(source) => operator.promote(source.client(), &request).await,
                 Err(rejection) => Ok(rejection),
@@ -107,6 +109,37 @@ impl<'a> Session<'a> {
             return Ok(outcome);
         }
         Ok(Outcome::rejected([problems, outcome.problems].concat()))
+    }
+
+    /// Resumes topics, and waits until the metadata sync has re-created deleted copies. Until then, `status` omits them.
+    async fn resume(&self, operator: &Operator) -> Result<Outcome, OperationError> {
+        let mut outcome = operator.resume(&self.selection).await?;
+        let mut missing: BTreeSet<String> = outcome.topics.iter().cloned().collect();
+        let clock = &self.destination.io().clock;
+        let start = clock.monotonic();
+        let all = Selection::default();
+        loop {
+            let status = Box::pin(operator.status(&all)).await?;
+            for topic in &status.topics {
+                missing.remove(topic.entry.name.as_str());
+            }
+            // A paused mirror creates no topics, and the outcome has a note about that.
+            if missing.is_empty() || status.mirror.definition.is_paused {
+                return Ok(outcome);
+            }
+            if clock.monotonic().since(start) >= self.timeout.unwrap_or(DEFAULT_TIMEOUT) {
+                break;
+            }
+            time::sleep(POLL_INTERVAL).await;
+        }
+        let message =
+            "the copy was not re-created yet; check that the source has the topic, and run klamm mirror status";
+        for topic in &missing {
+            outcome
+                .problems
+                .push(Finding::new(FindingKind::Unknown, message).for_topic(topic));
+        }
+        Ok(outcome)
     }
 
     pub(super) async fn verify(&self, name: &str, terminal: &mut Terminal<'_>) -> Verification {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_io::time;
 use klamm_mirror::TopicState;
-use klamm_mirror::status::{Health, MirrorStatus, PartitionStatus, TopicStatus};
+use klamm_mirror::status::{FindingKind, Health, MirrorStatus, PartitionStatus, TopicStatus};
 use klamm_mirror_runtime::operations::{OperationError, Operator};
 use serde_json::{Value, json};
 
@@ -69,9 +69,13 @@ async fn wait(session: &Session<'_>, operators: &[Operator], lag_max: u64, termi
         let is_caught_up = topics.iter().all(|topic| has_caught_up(topic, lag_max, waited));
         let is_halted = topics.iter().any(|topic| topic.entry.state != TopicState::Mirroring);
         let health = worst_health(&mirrors);
+        // Copying continues after a gap, so a gap affects only the exit code.
+        let problems = || mirrors.iter().flat_map(|status| &status.problems);
+        let has_only_gaps = problems().all(|problem| problem.kind == FindingKind::Gap);
+        let has_failure = problems().any(|problem| problem.kind == FindingKind::Failure);
         let is_settled =
-            is_caught_up && (health == Health::Ok || waited >= *caught_up_since.get_or_insert(waited) + SYNC_WAIT_MAX);
-        if is_settled || is_halted || is_late || health == Health::Failed {
+            is_caught_up && (has_only_gaps || waited >= *caught_up_since.get_or_insert(waited) + SYNC_WAIT_MAX);
+        if is_settled || is_halted || is_late || has_failure {
             drop(progress);
             let outcome = print(&mirrors, session.options, terminal);
             if is_caught_up || health == Health::Failed {
@@ -215,6 +219,6 @@ fn partition_json(status: &PartitionStatus) -> Value {
     })
 }
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time that the metadata sync is given to become healthy after the records have caught up.
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(15);
