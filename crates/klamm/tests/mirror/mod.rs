@@ -2,5 +2,6 @@
 
 mod copying;
 mod cutover;
+mod lost_state;
 mod security;
 mod site;
