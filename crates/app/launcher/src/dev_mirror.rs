@@ -45,10 +45,9 @@ impl DevMirror {
     pub(crate) fn new(options: &MirrorOptions, data_dir: &Path) -> anyhow::Result<Self> {
         let mut source_properties = None;
         if let (Some(servers), Some(file)) = (&options.mirror, &options.mirror_config) {
-            let mut bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-            // The last value of a key wins. The empty line ends a value with a trailing backslash.
-            bytes.extend(format!("\n\nbootstrap.servers={servers}\n").bytes());
-            source_properties = Some(bytes);
+            let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+            let text = replace_servers(&bytes, servers).with_context(|| format!("cannot parse {}", file.display()))?;
+            source_properties = Some(text.into_bytes());
         }
         Ok(Self {
             options: options.clone(),
@@ -141,6 +140,13 @@ impl Drop for ToolProcess {
     }
 }
 
+/// Returns the text of a client properties file with `servers` as its `bootstrap.servers`.
+fn replace_servers(file: &[u8], servers: &str) -> anyhow::Result<String> {
+    let mut properties = Properties::parse_client_file(file)?;
+    properties.set("bootstrap.servers", servers);
+    Ok(properties.to_text())
+}
+
 fn parse_servers(text: &str) -> Result<String, &'static str> {
     let is_valid = |server: &str| {
         server
@@ -157,3 +163,20 @@ const NAME: &str = "dev";
 /// The file that records that the mirror was created.
 const CREATED_MARKER: &str = ".klamm_mirror_created";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_is_replaced_in_every_encoding() {
+        let text = "\u{feff}bootstrap.servers=old:1\r\nclient.id=é";
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [text.as_bytes(), utf16.as_slice()] {
+            assert_eq!(
+                replace_servers(file, "new:2").unwrap(),
+                "bootstrap.servers=new:2\nclient.id=\\u00E9\n"
+            );
+        }
+    }
+}
