@@ -258,6 +258,6 @@ impl LocalCopy {
 }
 
 const CHUNK_BYTES: usize = 512 << 10;
-/// The minimum time between two progress records of a partition. An idle partition writes none.
+/// The minimum time between two progress records of a partition that receives records.
 const PROGRESS_INTERVAL_MS: u64 = 10_000;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);

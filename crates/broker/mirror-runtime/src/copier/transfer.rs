@@ -4,11 +4,13 @@
 //! returned a later batch for it, it precedes the start of the copy, or a gap is stored.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, OptionFuture, try_join};
+use klamm_io::time;
 use klamm_mirror::batch::FetchedBatches;
-use klamm_mirror::{Definition, FailureKind, PartitionState};
+use klamm_mirror::{Definition, FailureKind, PartitionState, Record};
 use klamm_protocol::Records;
 use klamm_types::Offset;
 
@@ -62,16 +64,35 @@ impl<'a> Transfer<'a> {
     }
 
     async fn wait_for_change(&self) -> Result<Fetched> {
+        let retention_ms = self.copy.led.leader.log()?.tombstone_retention_ms;
         let status = &self.copy.led.status;
         status.lock().confirmed_at_ms = Some(self.source.link.session().confirmed_at_ms.clone());
-        let fetched = self
-            .source
-            .wait_for_change(self.position.source_start, self.position.next)
-            .await;
+        let fetched = tokio::select! {
+            biased;
+            fetched = self.source.wait_for_change(self.position.source_start, self.position.next) => fetched,
+            never = self.store_idle_progress(retention_ms) => match never {},
+        };
         let mut status = status.lock();
         status.lag = status.current_lag();
         status.confirmed_at_ms = None;
         Ok(fetched?)
+    }
+
+    /// Stores the progress of an idle compacted partition, so that a later leader does not count the idle time as lag.
+    async fn store_idle_progress(&self, tombstone_retention_ms: Option<i64>) -> Infallible {
+        let Some(retention_ms) = tombstone_retention_ms else {
+            return std::future::pending().await;
+        };
+        let interval = Duration::from_millis(retention_ms.unsigned_abs() / 4);
+        loop {
+            time::sleep(interval.clamp(IDLE_PROGRESS_INTERVAL_MIN, IDLE_PROGRESS_INTERVAL_MAX)).await;
+            let lag = self.copy.led.status.lock().current_lag();
+            if let Some(lag) = lag {
+                self.copy
+                    .journal
+                    .queue(Record::progress(self.copy.led.key(), &lag.progress_to_store()));
+            }
+        }
     }
 
     fn catch_up(&self) -> BoxFuture<'a, Result<BudgetedFetch>> {
@@ -184,6 +205,9 @@ impl<'a> Transfer<'a> {
         if !requested.is_initial && self.copy.end < requested.next.min(batches.first_offset) {
             self.cross_gap(requested.next, batches.first_offset).await?;
         }
+        if self.has_unexpected_holes(&batches)? {
+            self.copy.store_gap(self.copy.end).await?;
+        }
         self.copy.store_epochs(&batches.epochs, batches.next_offset).await?;
         self.copy.append_source_batches(&batches.bytes).await?;
         self.copy.skip_to(batches.next_offset).await?;
@@ -229,6 +253,21 @@ impl<'a> Transfer<'a> {
         }
     }
 
+    /// Returns whether the source lacks new records of a topic that is not known to be compacted, and no gap shows this yet.
+    /// Its cleanup policy may have changed since the last sync.
+    fn has_unexpected_holes(&self, batches: &FetchedBatches) -> Result<bool> {
+        // Formats v0 and v1 have no epochs, and their compressed batches always appear to have holes.
+        if !batches.has_holes || batches.epochs.is_empty() || !self.copy.led.status.lock().gaps.is_empty() {
+            return Ok(false);
+        }
+        let log = self.copy.led.leader.log()?;
+        let was_complete = self
+            .copy
+            .lag()
+            .is_some_and(|lag| lag.progress().caught_up_at_ms.is_some());
+        Ok(was_complete && log.tombstone_retention_ms.is_none() && log.start < self.copy.end)
+    }
+
     /// Stores the gap before `source_start`, and aborts the open transactions inside it, because their markers may be lost.
     async fn cross_gap(&mut self, source_start: Offset, first_batch: Offset) -> Result<()> {
         self.copy.store_gap(source_start).await?;
@@ -247,6 +286,8 @@ impl<'a> Transfer<'a> {
 
 /// The wait of a lagging partition's fetch. It doubles with every empty response.
 const FETCH_WAIT_MS: i32 = 500;
+const IDLE_PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const IDLE_PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 const EMPTY_RESPONSES_MAX: u32 = 5;
 const COMPACTED_EMPTY_RESPONSES: u32 = 3;
 /// The assumed minimum time to delete a topic, create it again, and fill it past the end of the copy.
