@@ -50,6 +50,7 @@ fn a_mirror_is_paused_promoted_reversed_and_deleted() {
     source.await_end_offset("orders", 30);
     source.assert_read_only("orders");
     assert_eq!(source.read("orders", 30), destination.read("orders", 30));
+    destination.mirror("promote main", 0);
     source.mirror("promote back", 0);
     source.mirror("delete back", 0);
     source.append("orders", 30..40);
@@ -115,6 +116,18 @@ fn an_interrupted_failover_completes_while_the_source_is_silent() {
     }
     destination.append("payments", 6..7);
     destination.read("payments", 1).assert_contains("Offset:6\t6");
+}
+
+#[test]
+fn a_promotion_reports_the_start_time_of_its_mirror() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    destination.create_mirror(&source, "main --from 2h");
+    let promoted = destination.mirror("promote main", 0);
+    assert_eq!(promoted["proven"], false);
+    assert_finding(&promoted["notes"], "not-compared", &["--from"]);
 }
 
 /// Writes five records in a transaction that stays open.

@@ -15,7 +15,7 @@ use klamm_types::TopicPartition;
 
 use super::destination::{Destination, Observation, names_of};
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
-use super::{CutoverRequest, OperationError, Outcome, Result, cutover, topic_configs, verification};
+use super::{CutoverRequest, OperationError, Outcome, Result, cutover, reversal, topic_configs, verification};
 use crate::store::HistoryReader;
 use crate::sync::MirrorSync;
 
@@ -32,7 +32,7 @@ struct Proof {
     /// The source's high watermarks of the read-only topics.
     ends: Offsets,
     problems: Vec<Finding>,
-    /// The accepted gaps, and the topics that were failed over.
+    /// The start time, the accepted gaps, and the topics that were failed over.
     exceptions: Vec<Finding>,
     /// The notes of the metadata sync that preceded the comparison.
     notes: Vec<Finding>,
@@ -185,10 +185,16 @@ impl Promotion<'_> {
                 IsolationLevel::ReadUncommitted,
             )
             .await?;
+        let mut reversed = None;
         for topic in promoted {
-            after
-                .problems
-                .extend(topic.check_partitions(|status| check_unwritten(topic, status, &ends, history).err()));
+            let problems = topic.check_partitions(|status| check_unwritten(topic, status, &ends, history).err());
+            if !problems.is_empty() && reversed.is_none() {
+                reversed = Some(Box::pin(reversal::find_reversed_topics(self.source)).await);
+            }
+            // The later records of a reversed topic were copied from this cluster.
+            if !reversed.as_ref().is_some_and(|ids| ids.contains(&topic.entry.topic_id)) {
+                after.problems.extend(problems);
+            }
         }
         Ok(after.problems)
     }
@@ -216,6 +222,10 @@ impl Promotion<'_> {
             .iter()
             .all(|topic| topic.cutover() == Some(Cutover::Failover));
         let mut exceptions = Vec::new();
+        if status.mirror.definition.start_time_ms.is_some() {
+            let message = "the mirror was created with --from, so earlier records may be missing";
+            exceptions.push(Finding::new(FindingKind::NotCompared, message));
+        }
         for topic in &status.topics {
             let is_stopped = topic.entry.state.is_stopped();
             if let Some(finding) = check_state(topic) {
@@ -359,7 +369,7 @@ fn check_unwritten(
     }
     let message = format!(
         "the partition was promoted at offset {promoted}, but the source now ends at {end}; stop its producers, and produce \
-         the later records again"
+         the later records again, unless a reverse mirror has copied them from this cluster"
     );
     Err(Finding::new(FindingKind::SourceWritten, message))
 }

@@ -4,13 +4,13 @@
 //! promoted offset. A producer could write between that check and the change, so the topics first become read-only and
 //! paused, and start to copy only after their leaders have confirmed the ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Client, IsolationLevel, LATEST_TIMESTAMP, TopicLeaders};
+use klamm_client::{Client, ClientError, IsolationLevel, LATEST_TIMESTAMP, TopicLeaders};
 use klamm_lifecycle::Cluster;
 use klamm_mirror::status::{Finding, FindingKind, TopicStatus, is_reversing};
 use klamm_mirror::{Cutover, Entry, History, Mirror, StoredState, TopicEntry, TopicLookup, TopicState};
-use klamm_types::TopicPartition;
+use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use super::destination::{Destination, names_of};
 use super::source_topics::{Offsets, SourceTopics};
@@ -35,7 +35,7 @@ impl Reversal {
         outcome: &mut Outcome,
     ) -> Result<Self> {
         let source_store = Store::new(Cluster::for_client(source.clone()));
-        let source_state = Box::pin(source_store.read()).await.map_err(OperationError::Source)?;
+        let source_state = Box::pin(source_store.read()).await.map_err(explain_denial)?;
         let history = Box::pin(source_store.read_history())
             .await
             .map_err(OperationError::Source)?;
@@ -147,6 +147,30 @@ impl Reversal {
         let message = format!("the log ends at offset {end}, but was promoted at {promoted}; {REMEDY}");
         Err(Finding::new(FindingKind::SourceWritten, message))
     }
+}
+
+/// Returns the IDs of the local topics that `source` copies back after a reversal, or none if its state is unreadable.
+pub(super) async fn find_reversed_topics(source: &Client) -> BTreeSet<Uuid> {
+    let cluster = Cluster::for_client(source.clone());
+    let names = Box::pin(cluster.read_stored_names()).await.unwrap_or_default();
+    let state = StoredState::from_keys(names.iter().map(String::as_str));
+    let entries = state.topic_ids().filter_map(|id| state.topic(id).entry());
+    entries
+        .filter(|entry| entry.generation > 0 && entry.state.is_active() && !is_reversing(entry))
+        .filter_map(|entry| entry.source_topic_id)
+        .collect()
+}
+
+fn explain_denial(error: ClientError) -> OperationError {
+    OperationError::Source(match error.code() {
+        Some(code @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => ClientError::Code {
+            code,
+            message: Some(
+                "access is denied; for --reverse, grant Describe and DescribeConfigs on the cluster".to_owned(),
+            ),
+        },
+        _ => error,
+    })
 }
 
 /// Returns the offset at which the source promoted its `copy` of each partition of a local topic.
