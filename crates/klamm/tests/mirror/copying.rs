@@ -1,6 +1,7 @@
 //! Tests large batches, failed partitions, the rate limit, monitoring and development nodes.
 
 use klamm_builders::batches;
+use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_testkit::{PipedNode, eventually, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -47,6 +48,27 @@ fn a_batch_of_20_mb_is_copied_after_another_partition_has_failed() {
     destination.mirror("resume main --topics recreated", 0);
     destination.mirror("status main --topics recreated --wait --timeout 120", 0);
     assert_eq!(destination.end_offset("recreated"), 20);
+}
+
+#[test]
+fn a_start_time_does_not_apply_to_compact_only_topics() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    let cases = [("state", "compact", 1), ("windows", "compact,delete", 0)];
+    for (topic, policy, _) in cases {
+        source.node.run_tool(&format!(
+            "topics --create --topic {topic} --config cleanup.policy={policy}"
+        ));
+        let mut batch = BatchBuilder::new(BatchSpec::default());
+        batch.push(Timestamp(START_MS), Some("key".as_bytes()), Some("value".as_bytes()));
+        assert_eq!(source.produce(topic, batch.build()), Ok(0));
+    }
+    destination.create_mirror(&source, "main --from 1h");
+    for (topic, _, copied) in cases {
+        destination.await_end_offset(topic, 1);
+        let verification = destination.mirror(&format!("verify main --topics {topic}"), 0);
+        assert_eq!(verification["comparedRecords"], copied, "{topic}");
+    }
 }
 
 #[test]

@@ -165,7 +165,9 @@ impl Validation<'_> {
 
     /// Returns the offset of the start time. It is at most the last stable offset, so open transactions are copied entirely.
     async fn find_start(&self) -> Result<Offset> {
-        let Some(time) = self.definition.start_time_ms else {
+        // The old records of a compact-only topic, such as `_schemas`, are still part of its state.
+        let is_compact_only = self.copy.led.leader.log()?.is_compact_only;
+        let Some(time) = self.definition.start_time_ms.filter(|_| !is_compact_only) else {
             return Ok(Offset::ZERO);
         };
         // In the other order, a record that arrives between the two requests would be skipped.

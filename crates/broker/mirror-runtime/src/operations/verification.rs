@@ -157,7 +157,9 @@ impl<'a> Verifier<'a> {
         let end = source.end.min(mirror.end);
         let mut start = source.start;
         job.skip(mirror.start..start.min(end), "the source no longer has them");
-        if let Some(offsets) = &self.start_offsets {
+        let policy = self.cleanup_policies.get(job.partition.topic.as_str());
+        let is_compact_only = policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete"));
+        if let Some(offsets) = self.start_offsets.as_ref().filter(|_| !is_compact_only) {
             let first = Some(offsets.get(&job.partition, "source")?)
                 .filter(|offset| *offset >= 0)
                 .unwrap_or(end);

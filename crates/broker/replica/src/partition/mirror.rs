@@ -33,6 +33,8 @@ pub struct MirrorLog {
     pub end: Offset,
     /// The setting `delete.retention.ms` if the topic is compacted.
     pub tombstone_retention_ms: Option<i64>,
+    /// Whether the topic keeps the last record of each key regardless of its age.
+    pub is_compact_only: bool,
 }
 
 impl MirrorLeader {
@@ -44,6 +46,7 @@ impl MirrorLeader {
             high_watermark: log.high_watermark(),
             end: log.log_end_offset(),
             tombstone_retention_ms: log.config().is_compact.then_some(log.config().delete_retention_ms),
+            is_compact_only: log.config().is_compact && !log.config().is_delete,
         })
     }
 
