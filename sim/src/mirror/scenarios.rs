@@ -63,6 +63,26 @@ fn records_that_are_deleted_during_a_pause_are_reported() {
 }
 
 #[test]
+fn a_gap_is_still_reported_after_the_history_is_deleted() {
+    // During the longer time, the leader stores its progress in a new history.
+    for running_time in [Duration::ZERO, Duration::from_secs(12)] {
+        run([1, 1], async |sites, [_, destination]| {
+            let mut migration = start_mirror(sites, Topic::Trimmed, "").await?;
+            pause(&mut migration).await?;
+            migration.at_source.write_each_kind().await?;
+            migration.mirrored.trim_source(0).await?;
+            migration.at_source.write_each_kind().await?;
+            ensure!(!migration.mirrored.converge().await?, "the gap is not reported");
+            time::sleep(SEVERAL_SYNCS).await;
+            let history_id = sites[1].topic("__klamm_mirror")?.id;
+            migration.mirrored.copy.delete(history_id).await?;
+            migration.at_source.run_during(time::sleep(running_time)).await;
+            check_loss_is_reported(&mut migration, destination).await
+        });
+    }
+}
+
+#[test]
 fn a_topic_that_is_recreated_during_a_pause_is_reported() {
     run([1, 1], async |sites, [_, destination]| {
         let mut migration = start_mirror(sites, Topic::Recreated, "").await?;

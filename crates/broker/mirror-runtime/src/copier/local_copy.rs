@@ -68,6 +68,16 @@ impl LocalCopy {
         }
         let history = self.journal.sync(self.led.key()).await?;
         let mut status = self.led.status.lock();
+        // The history lacks a known gap if its topic was deleted.
+        for gap in status.gaps.values() {
+            if history
+                .gaps
+                .binary_search_by_key(&gap.start_offset, |stored| stored.start_offset)
+                .is_err()
+            {
+                self.journal.queue(Record::gap(self.led.key(), gap));
+            }
+        }
         status
             .gaps
             .extend(history.gaps.iter().map(|gap| (gap.start_offset, *gap)));
@@ -164,8 +174,19 @@ impl LocalCopy {
         if let Some(progress) = self.lag().map(|lag| lag.progress_to_store())
             && self.stored_progress.replace(progress) != Some(progress)
         {
-            self.journal.queue(Record::progress(self.led.key(), &progress));
+            self.queue_progress(&progress);
         }
+    }
+
+    /// Queues the progress together with the first gap. If `__klamm_mirror` was deleted, the progress alone would look like
+    /// the history of a complete copy.
+    pub(super) fn queue_progress(&self, progress: &Progress) {
+        let first_gap = self.led.status.lock().gaps.values().next().copied();
+        // A gap that starts at the log end can still grow, and this record must not replace the larger one.
+        if let Some(gap) = first_gap.filter(|gap| gap.start_offset < self.end.0) {
+            self.journal.queue(Record::gap(self.led.key(), &gap));
+        }
+        self.journal.queue(Record::progress(self.led.key(), progress));
     }
 
     /// Translates and appends the source's batches. Small steps limit the memory, and let the thread's other tasks run.

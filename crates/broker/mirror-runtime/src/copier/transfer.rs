@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, OptionFuture, try_join};
 use klamm_io::time;
 use klamm_mirror::batch::FetchedBatches;
-use klamm_mirror::{Definition, FailureKind, PartitionState, Record};
+use klamm_mirror::{Definition, FailureKind, PartitionState};
 use klamm_protocol::Records;
 use klamm_types::Offset;
 
@@ -88,9 +88,7 @@ impl<'a> Transfer<'a> {
             time::sleep(interval.clamp(IDLE_PROGRESS_INTERVAL_MIN, IDLE_PROGRESS_INTERVAL_MAX)).await;
             let lag = self.copy.led.status.lock().current_lag();
             if let Some(lag) = lag {
-                self.copy
-                    .journal
-                    .queue(Record::progress(self.copy.led.key(), &lag.progress_to_store()));
+                self.copy.queue_progress(&lag.progress_to_store());
             }
         }
     }
