@@ -185,8 +185,8 @@ impl<'a> TopicClient<'a> {
             ..Snapshot::default()
         };
         for (isolation_level, end) in [
-            (READ_COMMITTED, snapshot.last_stable_offset),
             (READ_UNCOMMITTED, snapshot.end),
+            (READ_COMMITTED, snapshot.last_stable_offset),
         ] {
             let mut position = start;
             while position < end {
@@ -200,6 +200,10 @@ impl<'a> TopicClient<'a> {
                 } else {
                     add_entries(&mut snapshot, &data, position)?
                 };
+                // A gap or compaction can remove the offsets directly before an open transaction.
+                if next <= position && end < snapshot.end && snapshot.entries.range(position..end).next().is_none() {
+                    break;
+                }
                 ensure!(
                     next > position,
                     "the {} returns nothing at {position} of {end}",
