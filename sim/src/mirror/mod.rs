@@ -87,12 +87,8 @@ async fn run_phases(plan: &Plan, sites: &[Site; 2], [source, destination]: &mut 
     try_join_all(existing.map(Migration::prepare)).await?;
 
     let mut commands = Commands::new(&sites[1], "owner");
-    let options = if plan.follows_log_start {
-        "--follow-log-start"
-    } else {
-        ""
-    };
-    with_fault(destination, random.one_in(4), commands.create(&sites[0], options)).await?;
+    let options = plan.create_options();
+    with_fault(destination, random.one_in(4), commands.create(&sites[0], &options)).await?;
 
     let is_healed = watch::Sender::new(false);
     let inject_faults = Box::pin(async {

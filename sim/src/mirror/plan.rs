@@ -11,6 +11,8 @@ use crate::swarm::Swarm;
 pub struct Plan {
     pub topics: Vec<Topic>,
     pub follows_log_start: bool,
+    /// Whether the mirror names its topics and groups. Compiling the default patterns takes about a tenth of a run's CPU time.
+    pub lists_names: bool,
     /// The time during which new faults start.
     pub duration: Duration,
     pub source: Swarm,
@@ -49,10 +51,20 @@ impl Plan {
         Self {
             topics: vec![Topic::Stable, choose(&random, &[Topic::Late, Topic::Compacted]), lossy],
             follows_log_start: random.one_in(3),
+            lists_names: !random.fork("names").one_in(4),
             duration: Duration::from_secs(random.between(6, 12)),
             source: draw_swarm(&random, SOURCE, source_nodes),
             destination: draw_swarm(&random, DESTINATION, choose(&random, &[1, 3])),
         }
+    }
+
+    /// Returns the options of `klamm mirror create`.
+    pub(super) fn create_options(&self) -> String {
+        let names = Vec::from_iter(self.topics.iter().map(|topic| topic.name())).join("|");
+        let mut options = String::new();
+        options.extend(self.follows_log_start.then_some("--follow-log-start "));
+        options.extend(self.lists_names.then(|| format!("--topics {names} --groups {names}")));
+        options
     }
 }
 
