@@ -193,7 +193,7 @@ impl<'a> Verifier<'a> {
         });
         let mut verification = Verification::default();
         let mut finished = comparisons.buffered(CONCURRENT_PARTITIONS_MAX);
-        while let Some(mut job) = finished.next().await {
+        while let Some(job) = finished.next().await {
             verification.compared_records += job.comparison.equal_records;
             for finding in job.findings {
                 let outcome = &mut verification.outcome;
