@@ -163,9 +163,9 @@ impl Barrier {
 }
 
 /// All nodes must agree on this value, so a later release may shorten the lease but not the writer's delay.
-const LEASE: Duration = Duration::from_millis(2);
+const LEASE: Duration = Duration::from_millis(5);
 /// The allowance for clocks that run at different rates.
-const LEASE_DRIFT_MAX: Duration = Duration::from_micros(400);
+const LEASE_DRIFT_MAX: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(4);
 const TRY_TIMEOUT: Duration = Duration::from_millis(250);
