@@ -20,7 +20,7 @@ fn bash_completes_tools_subcommands_and_options() {
         "$function" "$1" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#;
     for (line, expected) in [
         ("klamm consumer-", "consumer-groups consumer-perf-test"),
-        ("klamm dev --no", "--nodes"),
+        ("klamm dev --nod", "--nodes"),
         ("klamm check --boot", "--bootstrap-server"),
         ("klamm status --sa", "--safe-to-stop"),
         ("klamm export --dr", "--dry-run"),

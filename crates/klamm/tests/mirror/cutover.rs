@@ -36,7 +36,7 @@ fn a_mirror_is_paused_promoted_reversed_and_deleted() {
     destination.await_end_offset("orders", 20);
     assert_eq!(destination.mirror("verify main", 0)["comparedRecords"], 20);
 
-    destination.mirror("promote main --dry-run", 0);
+    destination.mirror("promote main --dry-run --timeout 120", 0);
     destination.assert_read_only("orders");
     assert_eq!(destination.mirror("promote main", 0)["proven"], true);
     destination.mirror("resume main", 1);
@@ -98,6 +98,7 @@ fn an_interrupted_failover_completes_while_the_source_is_silent() {
     open_transaction(&source, "payments");
     destination.create_mirror(&source, "main");
     destination.await_end_offset("payments", 5);
+    destination.mirror("status main --wait --timeout 120", 0);
     let rejected = destination.mirror("promote main --timeout 1", 1);
     assert_finding(&rejected["problems"], "open-transaction", &["payments"]);
 

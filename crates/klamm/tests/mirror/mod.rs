@@ -3,5 +3,6 @@
 mod copying;
 mod cutover;
 mod lost_state;
+mod schemas;
 mod security;
 mod site;

@@ -89,33 +89,6 @@ fn deleted_records_are_exported_and_restored_before_the_start_offset_is_accepted
     assert_eq!(node.api.get("/schemas/ids/1").1["schema"], schema(1));
 }
 
-#[test]
-fn a_deleted_mirror_is_copied_again_and_stays_read_only_until_its_promotion() {
-    let source = RegistryNode::start("");
-    let copy = RegistryNode::start("");
-    let wait_for_subjects = |expected: &[&str]| {
-        eventually("the mirror lists the subjects", || {
-            (copy.api.get("/subjects").1 == json!(expected)).then_some(())
-        });
-    };
-    assert_eq!(source.api.register("a", "AVRO", &schema(1)), 1);
-    copy.run(&format!("mirror create m --source 127.0.0.1:{}", source.node().port));
-    wait_for_subjects(&["a"]);
-
-    copy.run("topics --delete --topic _schemas");
-    eventually("the loss is reported", || {
-        (copy.api.get("/subjects").0 == 500).then_some(())
-    });
-    assert_eq!(source.api.register("b", "AVRO", &schema(2)), 2);
-    copy.run("mirror resume m --topics _schemas");
-    wait_for_subjects(&["a", "b"]);
-    let (_, body) = copy.api.post("/subjects/c/versions", &json!({"schema": schema(3)}));
-    assert!(body.to_string().contains("read-only mirror"), "{body}");
-
-    copy.run("mirror promote m");
-    assert_eq!(copy.api.register("c", "AVRO", &schema(3)), 3);
-}
-
 fn start_cluster(dir: &Path) -> (ProcessCluster, Vec<RegistryApi>) {
     let ports = [(); 3].map(|()| reserve_port_pair());
     let cluster = ProcessCluster::start(dir, 3, klamm, |id| {

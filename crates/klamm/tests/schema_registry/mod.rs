@@ -6,6 +6,6 @@ mod console;
 mod failover;
 mod listener;
 mod recordings;
-mod registry_node;
+pub(crate) mod registry_node;
 mod tools;
 mod validation;
