@@ -213,6 +213,8 @@ impl Destination {
             brokers.map(|broker| CurrentBroker::find(&cluster.io, cluster, broker, LeaderCheck::Lease, BROKER_TIMEOUT)),
         )
         .await;
+        // A broker serves new metadata before its partitions have applied it, but sends its report only afterwards.
+        Box::pin(self.store.reports(&metadata.brokers, BROKER_TIMEOUT)).await;
     }
 
     /// Returns the deadline of a wait that starts now.
