@@ -26,7 +26,7 @@ pub struct Definition {
     pub follows_log_start: bool,
     /// The limit on the rate at which all brokers together fetch from the source.
     pub bytes_per_second_max: Option<u64>,
-    /// The replication factor of new topics, or `None` for this cluster's default.
+    /// The replication factor of new topics, or `None` to derive it from the source's.
     pub replication_factor: Option<i16>,
     /// Whether the metadata sync is paused. Copying depends only on the state of each topic.
     pub is_paused: bool,
