@@ -79,6 +79,12 @@ pub(crate) struct Options {
     /// Only list the cases
     #[arg(long)]
     list: bool,
+    /// List only the cases that run with the values of --against and --kafka
+    #[arg(long, requires = "list")]
+    runnable: bool,
+    /// Match each filter against whole names
+    #[arg(long)]
+    exact: bool,
     /// Only install the tools that the cases need
     #[arg(long)]
     install: bool,

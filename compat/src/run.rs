@@ -17,24 +17,20 @@ use crate::{Options, hostile, layout};
 
 /// Runs the selected cases, prints a line for each, and returns the number of failures.
 pub(crate) fn run(options: &Options) -> Result<usize> {
-    let mut cases = select(&options.filters)?;
+    let mut cases = select(&options.filters, options.exact)?;
     let selected = cases.len();
     cases.retain(|case| !options.skip.iter().any(|name| name == case.name));
     if options.list {
+        cases.retain(|case| !options.runnable || case.is_runnable(options));
         cases.iter().for_each(|case| println!("{}", case.name));
         return Ok(0);
     }
-    let omitted = cases.extract_if(.., |case| !case.releases.contains(&apache_kafka::release()));
+    let omitted = cases.iter().filter(|case| !case.supports_release());
     let omitted: Vec<&str> = omitted.map(|case| case.name).collect();
     if !omitted.is_empty() {
         println!("not run with --kafka {}: {}", options.kafka, omitted.join(", "));
     }
-    let implementations = options.against.implementations();
-    cases.retain(|case| {
-        implementations
-            .iter()
-            .any(|implementation| case.runs_against(*implementation))
-    });
+    cases.retain(|case| case.is_runnable(options));
     if cases.is_empty() {
         bail!(
             "no case with `{}` in its name runs with Apache Kafka {} and this value of --against",
@@ -81,13 +77,14 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
 
 /// Returns the cases that match any filter, or all cases if there is no filter. A filter that matches no case is an
 /// error, so that a renamed case cannot drop out of a list unnoticed.
-fn select(filters: &[String]) -> Result<Vec<&'static Case>> {
+fn select(filters: &[String], is_exact: bool) -> Result<Vec<&'static Case>> {
+    let matches = |case: &Case, filter: &String| case.name == filter || !is_exact && case.name.contains(filter);
     for filter in filters {
-        if !CASES.iter().any(|case| case.name.contains(filter)) {
-            bail!("no case has `{filter}` in its name; --list shows all");
+        if !CASES.iter().any(|case| matches(case, filter)) {
+            bail!("no case matches `{filter}`; --list shows all");
         }
     }
-    let is_selected = |case: &&Case| filters.is_empty() || filters.iter().any(|filter| case.name.contains(filter));
+    let is_selected = |case: &&Case| filters.is_empty() || filters.iter().any(|filter| matches(case, filter));
     Ok(CASES.iter().filter(is_selected).collect())
 }
 
@@ -138,6 +135,15 @@ impl Case {
         let needs_kafka = implementation == Implementation::Kafka && !self.required_tools.contains(&Tool::ApacheKafka);
         let kafka = needs_kafka.then_some(Tool::ApacheKafka);
         self.required_tools.iter().copied().chain(kafka)
+    }
+
+    fn is_runnable(&self, options: &Options) -> bool {
+        let mut implementations = options.against.implementations().iter();
+        self.supports_release() && implementations.any(|implementation| self.runs_against(*implementation))
+    }
+
+    fn supports_release(&self) -> bool {
+        self.releases.contains(&apache_kafka::release())
     }
 
     fn runs_against(&self, implementation: Implementation) -> bool {
@@ -256,7 +262,7 @@ mod tests {
 
     fn names(filters: &[&str]) -> Result<Vec<&'static str>> {
         let filters: Vec<String> = filters.iter().map(|filter| (*filter).to_owned()).collect();
-        Ok(select(&filters)?.iter().map(|case| case.name).collect())
+        Ok(select(&filters, false)?.iter().map(|case| case.name).collect())
     }
 
     #[test]
@@ -266,6 +272,12 @@ mod tests {
             names(&["sasl", "kcat", "sasl-mixed"]).unwrap(),
             ["kcat", "sasl", "sasl-mixed"]
         );
+    }
+
+    #[test]
+    fn an_exact_filter_selects_one_case() {
+        assert_eq!(select(&["sasl".to_owned()], true).unwrap().len(), 1);
+        assert!(select(&["hostile".to_owned()], true).is_err());
     }
 
     #[test]

@@ -12,7 +12,9 @@ use crate::steps::Steps;
 use crate::system_test::{self, Against};
 use crate::{command, compat, dist, fuzz, kubernetes_check, package_tests, raft_sim, sim, test};
 
-const SIMULATOR_SEEDS: &str = "2000";
+const SIMULATOR_SEEDS: u64 = 2000;
+/// The seeds in one step, which is what an interrupted check repeats.
+const SEEDS_PER_STEP: u64 = 250;
 /// The maximum value of the first seed. The limit prevents an overflow when the simulators derive consecutive seeds from
 /// the first seed.
 const SEED_MAX: u64 = 1_000_000_000_000;
@@ -46,7 +48,7 @@ pub(crate) struct Options {
     /// Run only these parts, in this order [default: all]
     #[arg(long, value_delimiter = ',', value_name = "PARTS")]
     only: Vec<Part>,
-    /// Skip the parts that have passed for this commit, and repeat each failed or interrupted part with its seed
+    /// Skip the parts and steps that have passed for this commit, and repeat the others with their seeds
     #[arg(long, conflicts_with = "seed")]
     resume: bool,
     /// Only test the packages that `cargo xtask dist` has built; a pytest expression selects some of the tests
@@ -146,7 +148,11 @@ impl Part {
             eprintln!("== part {name} with seed {seed}; report: {}", path.display());
             report.record_start(&name, seed)?;
             let first_step = steps.outcomes().len();
+            // Each build of the packages uses a new profile, so earlier tests covered a different binary.
+            let journal = report.journal(&name, seed, resumes && self != Self::Packages)?;
+            steps.set_journal(Some(Box::new(journal)));
             let result = self.run(steps, seed);
+            steps.set_journal(None);
             if release_report::current_path()?.as_ref() == Some(&path) {
                 report.record(&name, seed, &steps.outcomes()[first_step..], &result)?;
             } else {
@@ -198,16 +204,22 @@ fn run_tests(steps: &mut Steps, seed: u64) -> Result<()> {
 }
 
 fn run_simulators(steps: &mut Steps, seed: u64) {
-    let first = seed.to_string();
-    steps.attempt(&format!("cluster simulator, {SIMULATOR_SEEDS} seeds"), || {
-        command::execute(sim::command().args(["--seed", &first, "--seeds", SIMULATOR_SEEDS]))
-    });
-    for run in ["registry", "mirror"] {
-        steps.attempt(&format!("{run} simulator, {SIMULATOR_SEEDS} seeds"), || {
-            command::execute(sim::command().args(["--only", run, "--seed", &first, "--seeds", SIMULATOR_SEEDS]))
-        });
+    for run in [None, Some("registry"), Some("mirror")] {
+        for step in 0..SIMULATOR_SEEDS / SEEDS_PER_STEP {
+            let first = seed + step * SEEDS_PER_STEP;
+            let name = format!(
+                "{} simulator, {SEEDS_PER_STEP} seeds from {first}",
+                run.unwrap_or("cluster")
+            );
+            let mut simulator = sim::command();
+            simulator.args(run.into_iter().flat_map(|run| ["--only", run]));
+            simulator.args(["--seed", &first.to_string(), "--seeds", &SEEDS_PER_STEP.to_string()]);
+            steps.attempt(&name, || command::execute(&mut simulator));
+        }
     }
-    steps.attempt("quorum simulator", || raft_sim::run(&["--first".to_owned(), first]));
+    steps.attempt("quorum simulator", || {
+        raft_sim::run(&["--first".to_owned(), seed.to_string()])
+    });
 }
 
 fn run_with_older_kafka(steps: &mut Steps) -> Result<()> {

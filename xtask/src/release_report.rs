@@ -1,16 +1,18 @@
 //! The report of a commit's release checks, `target/release-check/COMMIT.json`. It lists the start and the result of
-//! every run of a part in order. Only a success with the same seed resolves a failed or interrupted run.
+//! every run of a part in order, and between them the result of each independent step. Only a success with the same seed
+//! resolves a failed or interrupted run.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::steps::Outcome;
+use crate::steps::{Journal, Outcome};
 use crate::{command, target};
 
+#[derive(Clone)]
 pub(crate) struct ReleaseReport {
     path: PathBuf,
 }
@@ -39,6 +41,26 @@ impl ReleaseReport {
         }
         latest.retain(|_, has_passed| !*has_passed);
         Ok(latest.into_keys().collect())
+    }
+
+    /// Returns the journal for a run of a part. Unless it `resumes`, the run repeats every step.
+    pub(crate) fn journal(&self, part: &str, seed: u64, resumes: bool) -> Result<PartJournal> {
+        let entries = if resumes { self.read()? } else { Vec::new() };
+        let earlier = entries
+            .iter()
+            .filter(|entry| entry["part"] == part && entry["seed"] == seed)
+            .filter_map(|entry| Some((entry["step"].as_str()?.to_owned(), entry["step_passed"] == true)))
+            .collect();
+        Ok(PartJournal {
+            report: self.clone(),
+            part: part.to_owned(),
+            seed,
+            earlier,
+        })
+    }
+
+    fn record_step(&self, part: &str, seed: u64, step: &str, has_passed: bool) -> Result<()> {
+        self.append(json!({"part": part, "seed": seed, "step": step, "step_passed": has_passed}))
     }
 
     pub(crate) fn record_start(&self, part: &str, seed: u64) -> Result<()> {
@@ -73,6 +95,29 @@ impl ReleaseReport {
     }
 }
 
+/// The steps of one part with one seed.
+pub(crate) struct PartJournal {
+    report: ReleaseReport,
+    part: String,
+    seed: u64,
+    /// The latest result of each step before this run.
+    earlier: BTreeMap<String, bool>,
+}
+
+impl Journal for PartJournal {
+    fn has_passed(&self, step: &str) -> bool {
+        self.earlier.get(step) == Some(&true)
+    }
+
+    fn record(&self, step: &str, has_passed: bool) -> Result<()> {
+        ensure!(
+            current_path()?.as_ref() == Some(&self.report.path),
+            "the step `{step}` is not recorded, because the working tree has changed"
+        );
+        self.report.record_step(&self.part, self.seed, step, has_passed)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use anyhow::anyhow;
@@ -97,5 +142,29 @@ mod tests {
         assert_eq!(report.read().unwrap().len(), 6);
         fs::remove_file(&path).unwrap();
         assert_eq!(pending, [vec![], vec![2_u64, 3], vec![2], vec![9]]);
+    }
+
+    #[test]
+    fn a_resumed_part_skips_the_steps_whose_latest_run_with_its_seed_has_passed() {
+        let path = target().join(format!("tmp/release-steps-{}.json", std::process::id()));
+        let report = ReleaseReport::new(path.clone());
+        for (part, seed, step, has_passed) in [
+            ("soak", 1, "broken", true),
+            ("soak", 1, "broken", false),
+            ("soak", 1, "fixed", false),
+            ("soak", 1, "fixed", true),
+            ("soak", 2, "other seed", true),
+            ("fuzz", 1, "other part", true),
+        ] {
+            report.record_step(part, seed, step, has_passed).unwrap();
+        }
+        let resumed = report.journal("soak", 1, true).unwrap();
+        let repeated = report.journal("soak", 1, false).unwrap();
+        let pending = report.pending_seeds("soak", 9).unwrap();
+        fs::remove_file(&path).unwrap();
+        let skipped = ["broken", "fixed", "other seed", "other part"].map(|step| resumed.has_passed(step));
+        assert_eq!(skipped, [false, true, false, false]);
+        assert!(!repeated.has_passed("fixed"));
+        assert_eq!(pending, [1, 2]);
     }
 }

@@ -5,11 +5,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+/// Remembers the results of independent steps across runs.
+pub(crate) trait Journal {
+    /// Returns whether the step need not run again.
+    fn has_passed(&self, step: &str) -> bool;
+    fn record(&self, step: &str, has_passed: bool) -> Result<()>;
+}
+
 /// The outcomes of the steps that have run.
 #[derive(Default)]
 pub(crate) struct Steps {
     outcomes: Vec<Outcome>,
     skipped: Vec<String>,
+    journal: Option<Box<dyn Journal>>,
 }
 
 pub(crate) struct Outcome {
@@ -53,6 +61,11 @@ impl Steps {
         &self.outcomes
     }
 
+    /// Sets the journal for the following [attempts](Self::attempt). Required steps always run, because others use their output.
+    pub(crate) fn set_journal(&mut self, journal: Option<Box<dyn Journal>>) {
+        self.journal = journal;
+    }
+
     /// Counts a step that this run omits.
     pub(crate) fn skip(&mut self, name: &str) {
         self.skipped.push(name.to_owned());
@@ -76,7 +89,15 @@ impl Steps {
     /// Runs a step that later steps do not depend on. If the step fails, the task continues and is reported as failed at
     /// the end.
     pub(crate) fn attempt(&mut self, name: &str, step: impl FnOnce() -> Result<()>) {
-        if let Err(e) = self.require(name, step) {
+        if self.journal.as_ref().is_some_and(|journal| journal.has_passed(name)) {
+            return self.skip(&format!("{name}, which has passed for this commit"));
+        }
+        let result = self.require(name, step);
+        let recorded = self
+            .journal
+            .as_ref()
+            .map(|journal| journal.record(name, result.is_ok()));
+        for e in [result].into_iter().chain(recorded).filter_map(Result::err) {
             eprintln!("xtask: {e:#}");
         }
     }
@@ -84,6 +105,8 @@ impl Steps {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
     use anyhow::anyhow;
 
     use super::*;
@@ -98,5 +121,30 @@ mod tests {
         });
         assert!(has_continued);
         assert_eq!(result.unwrap_err().to_string(), "1 of 2 steps failed");
+    }
+
+    impl Journal for Sender<String> {
+        fn has_passed(&self, step: &str) -> bool {
+            step.starts_with("old")
+        }
+
+        fn record(&self, step: &str, has_passed: bool) -> Result<()> {
+            Ok(self.send(format!("{step}: {has_passed}"))?)
+        }
+    }
+
+    #[test]
+    fn a_journal_skips_only_the_attempts_that_have_passed() {
+        let (journal, recorded) = channel::<String>();
+        let mut steps = Steps::default();
+        steps.set_journal(Some(Box::new(journal)));
+        assert_eq!(steps.require("old build", || Ok(7)).unwrap(), 7);
+        steps.attempt("old case", || panic!("the step ran again"));
+        steps.attempt("first", || Err(anyhow!("injected")));
+        steps.attempt("second", || Ok(()));
+        assert_eq!(
+            recorded.try_iter().collect::<Vec<_>>(),
+            ["first: false", "second: true"]
+        );
     }
 }

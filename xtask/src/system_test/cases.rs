@@ -212,10 +212,7 @@ impl Selection<'_> {
                 "rolling-zookeeper-swap" | "mirror-zookeeper" => KAFKA_3,
                 _ => DEFAULT,
             });
-            for longer in catalog.lines().filter(|other| *other != name && other.contains(name)) {
-                harness.args(["--skip", longer]);
-            }
-            steps.attempt(&step, || command::execute(harness.arg(name)));
+            steps.attempt(&step, || command::execute(harness.args(["--exact", name])));
         }
         Ok(())
     }
@@ -280,17 +277,27 @@ fn run_slot(slot: &str, cases: &[Case], next: &AtomicUsize) -> Vec<&'static str>
     failed
 }
 
-/// Runs the full form of every case.
-pub(super) fn run_all(against: Against, version: &str) -> Result<()> {
+/// Runs the full form of every case, each as a step of its own.
+pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Result<()> {
     let skipped = match (against, version) {
         (Against::Klamm, NEWEST) => VERSION_INDEPENDENT,
         // The damage matrix was recorded with the newest version.
         (Against::Kafka, DEFAULT) => &[DAMAGE],
         _ => &[],
     };
-    let mut harness = compat::harness();
-    harness.args(skipped.iter().flat_map(|name| ["--skip", name]));
-    command::execute(harness.args(["--against", against.name(), "--kafka", version]))
+    let selection = ["--against", against.name(), "--kafka", version];
+    let catalog = command::capture(compat::harness().args(selection).args(["--list", "--runnable"]))?;
+    let mut names: Vec<&str> = catalog.lines().filter(|name| !skipped.contains(name)).collect();
+    ensure!(!names.is_empty(), "the harness lists no case");
+    // The Kerberos cases come last, because they replace the binary under test.
+    names.sort_by_key(|name| name.contains(KERBEROS));
+    for name in names {
+        let step = format!("compat: {name} against {}, with Apache Kafka {version}", against.name());
+        steps.attempt(&step, || {
+            command::execute(compat::harness().args(selection).args(["--exact", name]))
+        });
+    }
+    Ok(())
 }
 
 pub(super) fn kerberos(binary: &Path) -> Command {

@@ -105,11 +105,7 @@ pub(crate) fn run_all_cases(steps: &mut Steps, against: Against) -> Result<()> {
     for version in cases::VERSIONS {
         // Build the node each time, because the Kerberos cases leave a release binary with the `gssapi` feature.
         steps.require("build the node", compat::build_node)?;
-        let name = format!(
-            "compat: all cases against {}, with Apache Kafka {version}",
-            against.name()
-        );
-        steps.attempt(&name, || cases::run_all(against, version));
+        cases::run_all(steps, against, version)?;
     }
     Ok(())
 }
