@@ -19,6 +19,8 @@ pub struct TopicPolicy {
     /// The pattern for the names of new topics, with its source text.
     name_pattern: Option<(Pattern, String)>,
     exempt_pattern: Option<Pattern>,
+    /// The schema registry's topic, which is exempt because it needs one partition and compaction.
+    schemas_topic: String,
     partitions: Limits,
     replication_factor: Limits,
     min_insync_replicas: Limits,
@@ -51,6 +53,7 @@ impl TopicPolicy {
         Ok(Self {
             name_pattern: compile(config, keys::KLAMM_TOPIC_POLICY_NAME_PATTERN)?,
             exempt_pattern: compile(config, keys::KLAMM_TOPIC_POLICY_EXEMPT_PATTERN)?.map(|(pattern, _)| pattern),
+            schemas_topic: config.get(keys::KLAMM_SCHEMA_REGISTRY_TOPIC),
             partitions: limits(
                 keys::KLAMM_TOPIC_POLICY_PARTITIONS_MIN,
                 keys::KLAMM_TOPIC_POLICY_PARTITIONS_MAX,
@@ -133,8 +136,8 @@ impl TopicPolicy {
 
     fn reject_unless_exempt(&self, name: &str, reasons: Vec<String>) -> Result<(), PolicyViolation> {
         let is_exempt = |pattern: &Pattern| pattern.matches(name) == Ok(true);
-        if reasons.is_empty() || INTERNAL_TOPICS.contains(&name) || self.exempt_pattern.as_ref().is_some_and(is_exempt)
-        {
+        let is_internal = INTERNAL_TOPICS.contains(&name) || name == self.schemas_topic;
+        if reasons.is_empty() || is_internal || self.exempt_pattern.as_ref().is_some_and(is_exempt) {
             return Ok(());
         }
         Err(PolicyViolation {
@@ -244,12 +247,13 @@ fn compile(config: &NodeConfig, key: Key<Option<String>>) -> Result<Option<(Patt
 }
 
 /// The topics that nodes create for themselves. A policy that rejected them would disable the features that use them.
-const INTERNAL_TOPICS: [&str; 6] = [
+const INTERNAL_TOPICS: [&str; 7] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",
     "__remote_log_metadata",
     "__klamm_audit",
+    "__klamm_mirror",
     "__CruiseControlMetrics",
 ];
 const PARTITION_COUNT: &str = "the partition count";

@@ -88,6 +88,8 @@ fn the_whole_name_must_match_unless_the_topic_is_exempt() {
         ("__share_group_state", 50, ALLOWED),
         ("__remote_log_metadata", 50, ALLOWED),
         ("__klamm_audit", 1, ALLOWED),
+        ("__klamm_mirror", 1, ALLOWED),
+        ("_schemas", 1, ALLOWED),
         ("__CruiseControlMetrics", 1, ALLOWED),
         ("__other", 1, mismatch),
     ] {
