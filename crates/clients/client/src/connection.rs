@@ -20,6 +20,7 @@ use klamm_types::ErrorCode;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::authenticator::{AuthenticationChannel, Authenticator};
+use crate::read_buffer::{self, READ_BYTES_MAX};
 use crate::{ClientError, ConnectionConfig, connector, restrictions};
 
 /// A handle to a connection. Clones share the connection, which closes when the last clone is dropped.
@@ -504,10 +505,7 @@ struct FrameReader {
 impl FrameReader {
     /// Reads more bytes into the buffer. Returns `false` at EOF or on an error.
     async fn fill(&mut self) -> std::io::Result<bool> {
-        // Grow the buffer in proportion to the data actually received. The frame length that the peer declares is not
-        // trusted.
-        let additional = self.buffer.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-        self.buffer.reserve(additional);
+        read_buffer::reserve(&mut self.buffer, self.retained_bytes_max);
         match self.read.read_buf(&mut self.buffer).await {
             Ok(count) => {
                 self.state.received_bytes.fetch_add(count, Ordering::Relaxed);
@@ -591,6 +589,4 @@ pub(crate) const CLOSED_AT_FIRST_REQUEST: &str = "closed by the peer at the firs
     whether the listener requires SASL, which this client's security protocol does not use";
 const NO_CREDENTIALS: &str =
     "cannot authenticate because the Kerberos KDC or the identity provider did not respond in time";
-const READ_BYTES_MIN: usize = 16 << 10;
-const READ_BYTES_MAX: usize = 1 << 20;
 const FIRST_RESPONSE_BYTES_MAX: u32 = 1 << 20;

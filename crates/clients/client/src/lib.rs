@@ -34,6 +34,7 @@ mod partition_client;
 mod partitioner;
 mod producer;
 mod reachability_probe;
+mod read_buffer;
 pub mod requests;
 mod restrictions;
 mod retry;
