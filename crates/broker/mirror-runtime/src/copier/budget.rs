@@ -47,6 +47,8 @@ impl FetchBudget {
 
     /// Waits for space in the window for a fetch of up to `wanted_bytes`. Returns the fetch's size limit.
     pub(super) async fn reserve(&self, wanted_bytes: u64) -> (i32, OwnedSemaphorePermit) {
+        // Partitions that start to lag together must all be counted before the first one takes its share.
+        time::yield_now().await;
         let window = self.window();
         // A partition holds two fetches: it appends one while the next is in flight.
         let fair = window / 2 / self.catch_up_fetches.get().unsigned_abs().max(1);
@@ -99,10 +101,11 @@ impl FetchBudget {
 }
 
 const WINDOW_BYTES_MIN: u32 = 1 << 20;
-const WINDOW_BYTES_MAX: u32 = 40 << 20;
+const WINDOW_BYTES_MAX: u32 = 64 << 20;
 const FETCH_BYTES_MIN: u32 = 32 << 10;
-/// The fetch size if many partitions lag. Both sizes leave a margin below a power of two, because the read buffer doubles.
+/// The fetch size if many partitions lag.
 const SHARED_FETCH_BYTES: u32 = 3_000_000;
+/// The client allocates a response of up to 16 MiB in one step.
 const FETCH_BYTES_MAX: u64 = 15_500_000;
 /// Under a rate limit, the window holds the bytes of this time.
 const RATE_WINDOW: Duration = Duration::from_millis(250);

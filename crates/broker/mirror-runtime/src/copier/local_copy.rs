@@ -11,9 +11,11 @@ use klamm_mirror::divergence::LagTracker;
 use klamm_mirror::{Failure, FailureKind, Gap, Progress, Record, RecordKey};
 use klamm_records::Batches;
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::interruption::{Interruption, Result};
 use super::journal::Journal;
+use super::session::PARTITION_BYTES_MAX;
 use super::status::LedPartition;
 
 pub(super) struct LocalCopy {
@@ -21,6 +23,7 @@ pub(super) struct LocalCopy {
     pub(super) led: Arc<LedPartition>,
     pub(super) journal: Arc<Journal>,
     mapping: Option<ProducerIdMapping>,
+    append_turn: Arc<Semaphore>,
     /// The log end offset that the next append expects.
     pub(super) end: Offset,
     /// The stored failures that no later validation has refuted, by revision.
@@ -36,12 +39,14 @@ impl LocalCopy {
         led: Arc<LedPartition>,
         journal: Arc<Journal>,
         mapping: Option<ProducerIdMapping>,
+        append_turn: Arc<Semaphore>,
     ) -> Self {
         Self {
             io,
             led,
             journal,
             mapping,
+            append_turn,
             end: Offset::UNKNOWN,
             failures: BTreeMap::new(),
             source_epochs: BTreeMap::new(),
@@ -190,12 +195,19 @@ impl LocalCopy {
     }
 
     /// Translates and appends the source's batches. Small steps limit the memory, and let the thread's other tasks run.
+    ///
+    /// Lagging partitions append one after another, so that each frees its share of the fetch window early. Interleaved appends
+    /// would all finish together, and the thread would then be idle for a round trip. A caught-up partition does not wait.
     pub(super) async fn append_source_batches(&mut self, bytes: &[u8]) -> Result<()> {
         let translator = self.translator()?;
+        let mut turn = None;
+        if bytes.len() > PARTITION_BYTES_MAX as usize {
+            turn = self.append_turn.clone().acquire_owned().await.ok();
+        }
         let mut chunk = Vec::with_capacity(bytes.len().min(2 * CHUNK_BYTES));
         for batch in Batches::new(bytes) {
             if chunk.len() >= CHUNK_BYTES {
-                self.append(&chunk).await?;
+                self.append(&chunk, &mut turn).await?;
                 chunk.clear();
                 time::yield_now().await;
             }
@@ -203,17 +215,17 @@ impl LocalCopy {
                 .map_err(InvalidBatch::from)
                 .and_then(|batch| translator.translate(&batch, &mut chunk));
             if let Err(error) = translated {
-                self.append(&chunk).await?;
+                self.append(&chunk, &mut turn).await?;
                 return Err(error.into());
             }
         }
-        self.append(&chunk).await
+        self.append(&chunk, &mut turn).await
     }
 
     /// Moves the log end offset forward to `end` with an empty batch.
     pub(super) async fn skip_to(&mut self, end: Offset) -> Result<()> {
         if self.end < end {
-            self.append(&self.translator()?.empty_batch(end - 1)).await?;
+            self.append(&self.translator()?.empty_batch(end - 1), &mut None).await?;
         }
         Ok(())
     }
@@ -230,7 +242,7 @@ impl LocalCopy {
                 producer.last_timestamp,
             ));
         }
-        self.append(&markers).await
+        self.append(&markers, &mut None).await
     }
 
     pub(super) async fn advance_log_start(&self, source_start: Offset) -> Result<()> {
@@ -248,7 +260,8 @@ impl LocalCopy {
         Ok(committed.map_err(|_| Interruption::Retry(problem.to_owned()))??)
     }
 
-    async fn append(&mut self, batches: &[u8]) -> Result<()> {
+    /// Appends translated batches. Releases `turn` before it waits for the disk.
+    async fn append(&mut self, batches: &[u8], turn: &mut Option<OwnedSemaphorePermit>) -> Result<()> {
         if batches.is_empty() {
             return Ok(());
         }
@@ -263,6 +276,7 @@ impl LocalCopy {
         }
         let leader = &self.led.leader;
         if leader.partition.growth_may_sync(count, bytes, newest) {
+            *turn = None;
             let partition = leader.partition.clone();
             self.io
                 .disk_threads
@@ -272,6 +286,7 @@ impl LocalCopy {
         let throttle_ms = leader.append(self.end, batches)?;
         self.end = end;
         if throttle_ms > 0 {
+            *turn = None;
             time::sleep(Duration::from_millis(throttle_ms.into())).await;
         }
         Ok(())

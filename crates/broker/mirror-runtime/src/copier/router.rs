@@ -12,6 +12,7 @@ use klamm_io::{Io, Monotonic, time};
 use klamm_mirror::{Definition, FailureKind, TopicEntry};
 use klamm_types::{ErrorCode, LeaderEpoch, TopicPartition, Uuid};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use super::budget::FetchBudget;
 use super::interruption::{Interruption, Result};
@@ -24,6 +25,8 @@ pub(super) struct Router {
     pub(super) definition: Definition,
     sources_dir: String,
     budget: Arc<FetchBudget>,
+    /// Lets one of the thread's partitions at a time append a large response.
+    pub(super) append_turn: Arc<Semaphore>,
     /// The topics of the next Metadata request.
     wanted_topics: Mutex<BTreeSet<String>>,
     lookup: tokio::sync::Mutex<Lookup>,
@@ -60,6 +63,7 @@ impl Router {
             definition: definition.clone(),
             sources_dir,
             budget: budget.clone(),
+            append_turn: Arc::new(Semaphore::new(1)),
             wanted_topics: Mutex::default(),
             lookup: tokio::sync::Mutex::default(),
             links: Mutex::default(),

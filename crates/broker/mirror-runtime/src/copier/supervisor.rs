@@ -233,7 +233,13 @@ impl<'a> Supervisor<'a> {
         });
         let mapping = ProducerIdMapping::new(&router.definition.source_cluster_id, &self.parts.cluster_id);
         let task = PartitionTask {
-            copy: LocalCopy::new(self.io.clone(), led.clone(), self.journal.clone(), mapping),
+            copy: LocalCopy::new(
+                self.io.clone(),
+                led.clone(),
+                self.journal.clone(),
+                mapping,
+                router.append_turn.clone(),
+            ),
             router: router.clone(),
             warnings: mirror.warnings.clone(),
         };
