@@ -181,7 +181,7 @@ impl SourceLeader {
         wait_ms: i32,
     ) -> Result<BudgetedFetch, ClientError> {
         let budget = &self.link.connections.budget;
-        let _counted = budget.catch_up_fetches.increment_scoped();
+        let _counted = budget.count_fetch();
         let (max_bytes, share) = budget.reserve(wanted_bytes).await;
         let connection =
             FIRST_CATCH_UP + self.link.catch_up_count.fetch_add(1, Ordering::Relaxed) % CATCH_UP_CONNECTIONS;

@@ -2,6 +2,8 @@
 //!
 //! The supervisor follows the metadata that the replicas have applied, and wakes only if mirrored partitions or cluster-wide
 //! configs change. The threads, the metrics and the metadata sync exist only while a mirror does.
+//!
+//! As with replica fetchers, log directories share no threads, because an append may never return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,12 +11,12 @@ use std::time::Duration;
 
 use klamm_config::keys;
 use klamm_io::{Io, LogRateLimiter, NetworkThreads, TaskKind, Tasks, time};
-use klamm_metadata::MetadataImage;
+use klamm_metadata::{MetadataImage, PartitionRegistration};
 use klamm_mirror::batch::ProducerIdMapping;
 use klamm_mirror::{Mirror, MirrorId, PartitionKey, PartitionState, StoredState, TopicEntry, TopicState};
 use klamm_quorum::MetadataCache;
-use klamm_replica::{MirrorLeader, ReplicaManager};
-use klamm_types::NodeId;
+use klamm_replica::{MirrorLeader, Partition, ReplicaManager};
+use klamm_types::{NodeId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::OwnedTask;
@@ -50,11 +52,20 @@ struct Supervisor<'a> {
     tasks: Tasks,
     /// The last thread runs the journal and the metadata sync. The others copy.
     threads: NetworkThreads,
+    layout: ThreadLayout,
+}
+
+/// Divides the copying threads among the log directories. A thread's index modulo `disks` is its directory's index.
+#[derive(Clone, Copy)]
+struct ThreadLayout {
+    disks: usize,
+    threads_per_disk: usize,
 }
 
 /// The state that the partitions of one mirror share.
 struct MirrorResources {
     name: Arc<str>,
+    /// The budget of any log directory, through which the shared rate limit is set.
     budget: Arc<FetchBudget>,
     /// One router per copying thread.
     routers: Vec<Arc<Router>>,
@@ -106,7 +117,8 @@ impl<'a> Supervisor<'a> {
     fn start(parts: &'a MirroringParts) -> std::io::Result<Self> {
         let io = &parts.io;
         let tasks = io.tasks.child("mirrors");
-        let copiers = io.cpu_count.div_ceil(CORES_PER_THREAD).min(THREADS_MAX);
+        let layout = ThreadLayout::new(io.cpu_count, parts.replicas.directories().len());
+        let copiers = layout.thread_count();
         let threads = io.network_threads("klamm-mirror", copiers + 1, tasks.clone())?;
         let journal = Arc::new(Journal::new(io));
         let writer = journal.clone();
@@ -135,6 +147,7 @@ impl<'a> Supervisor<'a> {
             _metrics: metrics,
             tasks,
             threads,
+            layout,
         })
     }
 
@@ -158,13 +171,14 @@ impl<'a> Supervisor<'a> {
                     if registration.leader == replicas.node_id()
                         && let Some(partition) = replicas.partition_by_id(topic.id, *id)
                     {
+                        let disk = self.find_disk(&partition, registration);
                         let leader = MirrorLeader {
                             partition,
                             epoch: registration.leader_epoch,
                             state: entry.state,
                         };
                         let key = entry.partition_key(id.0);
-                        let running = self.ensure_task(&resources, entry, leader, previous.remove(&key));
+                        let running = self.ensure_task(&resources, entry, leader, disk, previous.remove(&key));
                         self.running.insert(key, running);
                     }
                 }
@@ -178,14 +192,30 @@ impl<'a> Supervisor<'a> {
         *self.parts.reports.partitions.lock() = self.running.values().map(|running| running.led.clone()).collect();
     }
 
+    /// Returns the index of a partition's log directory. The registration comes first, because the supervisor wakes when it
+    /// changes, which precedes the end of a move between directories.
+    fn find_disk(&self, partition: &Partition, registration: &PartitionRegistration) -> usize {
+        if self.layout.disks == 1 {
+            return 0;
+        }
+        let directories = self.parts.replicas.directories();
+        let find = |id: Uuid| directories.iter().position(|directory| directory.id() == id);
+        let registered = registration.directory(registration.leader).and_then(find);
+        registered.or_else(|| find(partition.directory_id())).unwrap_or(0)
+    }
+
     fn create_resources(&self, mirror: &Mirror) -> MirrorResources {
-        let budget = Arc::new(FetchBudget::new(&self.io, &mirror.name));
+        let budgets = FetchBudget::per_disk(&self.io, &mirror.name, self.layout.disks);
+        let budget = budgets[0].clone();
         budget.set_rate(mirror.definition.bytes_per_second_max);
         let directory = self.parts.replicas.config().get(keys::KLAMM_MIRROR_SOURCES_DIR);
-        let router = |_| Arc::new(Router::new(&self.io, &mirror.definition, directory.clone(), &budget));
+        let router = |thread: usize| {
+            let budget = &budgets[thread % budgets.len()];
+            Arc::new(Router::new(&self.io, &mirror.definition, directory.clone(), budget))
+        };
         MirrorResources {
             name: mirror.name.as_str().into(),
-            routers: (1..self.threads.len()).map(router).collect(),
+            routers: (0..self.layout.thread_count()).map(router).collect(),
             budget,
             warnings: Arc::default(),
         }
@@ -197,11 +227,12 @@ impl<'a> Supervisor<'a> {
         mirror: &MirrorResources,
         entry: &TopicEntry,
         leader: MirrorLeader,
+        disk: usize,
         previous: Option<Running>,
     ) -> Running {
-        // A partition always gets the same thread, so a task never runs in parallel with its predecessor.
-        let first_thread: usize = entry.name.bytes().map(usize::from).sum();
-        let thread = (first_thread + leader.partition.name().partition.0 as usize) % mirror.routers.len();
+        // A task can overlap with the last step of its predecessor only after a move between log directories. Every append
+        // checks the log end offset, so only one of them succeeds.
+        let thread = self.layout.choose_thread(leader.partition.name(), disk);
         let router = mirror.routers[thread].clone();
         let state = match entry.state {
             TopicState::Mirroring => PartitionState::Validating,
@@ -252,6 +283,27 @@ impl<'a> Supervisor<'a> {
     }
 }
 
+impl ThreadLayout {
+    fn new(cpu_count: usize, disks: usize) -> Self {
+        let disks = disks.max(1);
+        Self {
+            disks,
+            threads_per_disk: cpu_count.div_ceil(CORES_PER_THREAD).min(THREADS_MAX).div_ceil(disks),
+        }
+    }
+
+    fn thread_count(self) -> usize {
+        self.disks * self.threads_per_disk
+    }
+
+    fn choose_thread(self, name: &TopicPartition, disk: usize) -> usize {
+        let first: usize = name.topic.bytes().map(usize::from).sum();
+        // A topic's partitions alternate between the directories, so those of one directory have equal remainders.
+        let slot = first + name.partition.0 as usize / self.disks;
+        slot % self.threads_per_disk * self.disks + disk
+    }
+}
+
 impl Drop for Supervisor<'_> {
     fn drop(&mut self) {
         self.tasks.cancel();
@@ -260,8 +312,27 @@ impl Drop for Supervisor<'_> {
 }
 
 const CORES_PER_THREAD: usize = 4;
-/// Each thread has its own connections to every source broker.
+/// Each thread has its own connections to every source broker. The number is rounded up to a multiple of the log directories.
 const THREADS_MAX: usize = 8;
 /// Limits the scans of all mirrored partitions during a burst of metadata changes.
 const RECONCILE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const START_BACKOFF: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_directories_share_no_thread_and_all_threads_are_used() {
+        for (cpu_count, disks, threads) in [(2, 1, 1), (2, 3, 3), (16, 2, 4), (64, 1, 8), (64, 12, 12)] {
+            let layout = ThreadLayout::new(cpu_count, disks);
+            let mut owners = BTreeMap::new();
+            for (partition, disk) in (0..100).zip((0..disks).cycle()) {
+                let thread = layout.choose_thread(&TopicPartition::new("orders", partition), disk);
+                assert_eq!(*owners.entry(thread).or_insert(disk), disk);
+            }
+            assert_eq!(layout.thread_count(), threads);
+            assert!(owners.into_keys().eq(0..threads));
+        }
+    }
+}

@@ -103,8 +103,9 @@ impl PartitionTask {
     /// Leaders repeat this after the cutover, because an unclean election can lose the markers.
     async fn stop(&mut self) -> Result<()> {
         let led = self.copy.led.clone();
-        let open = led.mirrored_transactions()?;
+        // In this order, the append fails if a predecessor on another thread has written the markers in the meantime.
         self.copy.end = led.leader.log()?.end;
+        let open = led.mirrored_transactions()?;
         self.copy.abort_transactions(&open).await?;
         if !led.entry.state.is_stopped() {
             self.copy.wait_for_commit(self.copy.end).await?;
