@@ -76,7 +76,9 @@ impl Evidence<'_> {
         let stored = self.epoch?;
         match source.filter(|batch| batch.leader_epoch() > LeaderEpoch::NONE) {
             Some(batch) => Some(batch.leader_epoch() == stored),
-            None => self.epoch_end.map(|(epoch, end)| epoch == stored && end >= self.end),
+            None => self
+                .epoch_end
+                .map(|epoch_end| epoch_reaches(epoch_end, stored, self.end)),
         }
     }
 
@@ -151,6 +153,11 @@ impl LagTracker {
             .saturating_sub(self.latest.caught_up_at_ms.unwrap_or(self.first.seen_at_ms))
             .max(0)
     }
+}
+
+/// Returns whether the source's OffsetForLeaderEpoch result for `epoch` shows that this epoch lasted at least until `end`.
+pub fn epoch_reaches((found, found_end): (LeaderEpoch, Offset), epoch: LeaderEpoch, end: Offset) -> bool {
+    found == epoch && found_end >= end
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! Tests large batches, failed partitions, the rate limit, monitoring and development nodes.
+//! Tests large batches, failed partitions, gaps, start times, the rate limit, monitoring and development nodes.
 
-use klamm_builders::batches;
+use klamm_builders::{batches, requests};
 use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_testkit::{PipedNode, eventually, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
-use super::site::{START_MS, Site, assert_finding};
+use super::site::{START_MS, Site, TIMEOUT_MS, assert_finding, batch};
 use crate::assertions::AssertText;
 use crate::console::http_request;
 use crate::process::{klamm, reserve_port_pair, start_dev, words};
@@ -51,7 +51,7 @@ fn a_batch_of_20_mb_is_copied_after_another_partition_has_failed() {
 }
 
 #[test]
-fn a_start_time_does_not_apply_to_compact_only_topics() {
+fn a_start_time_does_not_apply_to_compact_only_topics_or_records_without_timestamps() {
     let source = Site::start_source("");
     let destination = Site::start_destination("");
     let cases = [("state", "compact", 1), ("windows", "compact,delete", 0)];
@@ -63,7 +63,14 @@ fn a_start_time_does_not_apply_to_compact_only_topics() {
         batch.push(Timestamp(START_MS), Some("key".as_bytes()), Some("value".as_bytes()));
         assert_eq!(source.produce(topic, batch.build()), Ok(0));
     }
+    source.create_topics(&["undated"]);
+    assert_eq!(
+        source.produce("undated", batches::keyless(Timestamp::NONE, b"value")),
+        Ok(0)
+    );
     destination.create_mirror(&source, "main --from 1h");
+    destination.await_end_offset("undated", 1);
+    destination.read("undated", 1).assert_contains("Offset:0\tvalue");
     for (topic, _, copied) in cases {
         destination.await_end_offset(topic, 1);
         let verification = destination.mirror(&format!("verify main --topics {topic}"), 0);
@@ -89,6 +96,53 @@ fn status_waits_for_the_records_after_a_gap() {
     let status = destination.mirror("status main --wait --timeout 120", 1);
     assert_finding(&status["mirrors"][0]["problems"], "gap", &["orders"]);
     assert_eq!(destination.end_offset("orders"), 40);
+}
+
+#[test]
+fn transactions_keep_their_outcome_after_a_gap_and_a_chained_mirror_reports_the_gap() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    let chained = Site::unformatted().start("7b3VnC1aQ0KzXy5pLm8dRg", "");
+    source.create_topics(&["orders"]);
+    source.call(4, &requests::find_coordinator(1, "aborted"));
+    let producers = ["aborted", "committed"].map(|id| {
+        let producer = eventually("the producer has an ID", || {
+            Some(source.call(4, &requests::init_transactions(id, 900_000))).filter(|response| response.error_code == 0)
+        });
+        (id, producer.producer_id, producer.producer_epoch)
+    });
+    let write = |sequence: i32, first: i64| {
+        for (number, (id, producer_id, epoch)) in (first..).zip(producers) {
+            let spec = batches::transactional(producer_id, epoch, sequence);
+            let mut request = requests::produce("orders", 0, batch(spec, number..number + 1), -1, TIMEOUT_MS);
+            request.transactional_id = Some(id.to_owned());
+            wait_until(|| source.call(12, &request).responses[0].partition_responses[0].error_code == 0);
+        }
+    };
+    write(0, 0);
+    for (site, upstream) in [(&destination, &source), (&chained, &destination)] {
+        site.create_mirror(upstream, "main --topics orders");
+        site.await_end_offset("orders", 2);
+    }
+    destination.mirror("pause main", 0);
+    source.append("orders", 2..10);
+    write(1, 10);
+    for (id, producer_id, epoch) in producers {
+        wait_until(|| {
+            source
+                .call(5, &requests::end_txn(id, producer_id, epoch, id == "committed"))
+                .error_code
+                == 0
+        });
+    }
+    assert_eq!(source.delete_records("orders", 10), ErrorCode::NONE);
+    destination.mirror("resume main", 0);
+    for site in [&destination, &chained] {
+        site.await_end_offset("orders", 14);
+        site.read("orders", 1).assert_contains("Offset:11\t11");
+        let status = site.mirror("status main --wait --timeout 120", 1);
+        assert_finding(&status["mirrors"][0]["problems"], "gap", &["orders"]);
+    }
 }
 
 #[test]

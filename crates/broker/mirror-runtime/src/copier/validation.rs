@@ -4,7 +4,7 @@ use futures_util::future::try_join;
 use klamm_client::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use klamm_client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, fetched_bytes};
 use klamm_mirror::batch::InvalidBatch;
-use klamm_mirror::divergence::{Evidence, Verdict};
+use klamm_mirror::divergence::{Evidence, Verdict, epoch_reaches};
 use klamm_mirror::{Definition, FailureKind};
 use klamm_records::{Batch, BatchHeader};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
@@ -46,6 +46,9 @@ impl Validation<'_> {
             self.compare_last_batch().await?;
         } else {
             self.check_earlier_failure()?;
+            if source_start == end {
+                self.check_expired_epoch().await?;
+            }
         }
         if end > Offset::ZERO {
             self.recover_initial_state(source_start).await?;
@@ -124,6 +127,21 @@ impl Validation<'_> {
         self.copy.io.disk_threads.read_cold(judge).await
     }
 
+    /// Stores an empty gap if the source has deleted the last copied offset, but its leader epochs show that it had replaced
+    /// that offset. After a known gap, the last batch may be the mirror's own, to which the stored epoch does not apply.
+    async fn check_expired_epoch(&mut self) -> Result<()> {
+        let end = self.copy.end;
+        let has_gap = !self.copy.led.status.lock().gaps.is_empty();
+        let Some(epoch) = self.copy.last_source_epoch().filter(|_| !has_gap) else {
+            return Ok(());
+        };
+        let epoch_end = self.source.find_epoch_end(epoch).await?;
+        if epoch_end.is_some_and(|epoch_end| !epoch_reaches(epoch_end, epoch, end)) {
+            self.copy.store_gap(end).await?;
+        }
+        Ok(())
+    }
+
     /// Rejects a leader that is older than the copied records, because its log proves nothing.
     fn check_leader_epoch(&self) -> Result<()> {
         let current = self.source.epoch;
@@ -164,6 +182,7 @@ impl Validation<'_> {
     }
 
     /// Returns the offset of the start time. It is at most the last stable offset, so open transactions are copied entirely.
+    /// It is 0 if the records before it have no timestamps, because they may be newer than the start time.
     async fn find_start(&self) -> Result<Offset> {
         // The old records of a compact-only topic, such as `_schemas`, are still part of its state.
         let is_compact_only = self.copy.led.leader.log()?.is_compact_only;
@@ -172,12 +191,41 @@ impl Validation<'_> {
         };
         // In the other order, a record that arrives between the two requests would be skipped.
         let stable = self.source.list_offset(LATEST_TIMESTAMP, ReadCommitted).await?;
-        let found = self.source.list_offset(time, ReadUncommitted).await?;
-        Ok(if found < Offset::ZERO {
-            stable
-        } else {
-            found.min(stable)
-        })
+        let start = match self.source.list_offset(time, ReadUncommitted).await {
+            Ok(found) if found < Offset::ZERO => Some(stable),
+            Ok(found) => Some(found.min(stable)),
+            Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT) => None,
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(start) = start
+            && !self.lacks_timestamp_before(start).await?
+        {
+            return Ok(start);
+        }
+        tracing::info!(
+            mirror = %self.copy.led.mirror_name, partition = %self.source.name,
+            "the source's records have no timestamps; ignoring the start time and copying from the log start"
+        );
+        Ok(Offset::ZERO)
+    }
+
+    /// Returns whether the source's batch before `start` has records without a timestamp, which a lookup by time skips.
+    async fn lacks_timestamp_before(&self, start: Offset) -> Result<bool> {
+        if start == Offset::ZERO {
+            return Ok(false);
+        }
+        let fetched = match self.source.fetch_batch(start - 1, START_READ_WAIT_MS).await {
+            Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => return Ok(false),
+            fetched => fetched?,
+        };
+        match BatchHeader::parse(fetched_bytes(&fetched.data)).map_err(InvalidBatch::from)? {
+            Some(header) => Ok(header.records_count() != 0 && header.max_timestamp().0 < 0),
+            // Compaction has removed the evidence, and copying more records is safe.
+            None if self.copy.led.leader.log()?.tombstone_retention_ms.is_some() => Ok(true),
+            None => Err(Interruption::Retry(format!(
+                "the source returns no records before offset {start}; check its remote storage"
+            ))),
+        }
     }
 
     /// Derives from the log the state that an interrupted first append, a reversal or a lost history leaves unset.
@@ -227,3 +275,5 @@ impl Validation<'_> {
 
 const CAUSES: &str = "the source was truncated or re-created, or an Apache Kafka leader accepted writes to the copy";
 const REMOTE_READ_WAIT_MS: i32 = 2000;
+/// Longer than the other wait, because a slower remote read would keep the copy from starting.
+const START_READ_WAIT_MS: i32 = 10_000;
