@@ -27,6 +27,10 @@ impl StateTopic {
         })
     }
 
+    pub fn is_compacted(self) -> bool {
+        self.is_compacted
+    }
+
     /// Rejects a new value that would expire the state, and a deletion that would leave it to a broker default.
     pub fn validate(self, requested: &Overrides, existing: &Overrides) -> Result<(), ConfigError> {
         for (key, safe_value) in self.protective_overrides(requested) {

@@ -1,6 +1,6 @@
 //! Derives log and partition settings from a topic's configuration.
 
-use klamm_config::{NodeConfig, SchemaValidation, TopicConfig, keys};
+use klamm_config::{NodeConfig, SchemaValidation, StateTopic, TopicConfig, keys};
 use klamm_log::{LogConfig, TieringConfig};
 use klamm_mirror::{StoredState, TopicLookup, TopicState};
 use klamm_records::validate::AppendRules;
@@ -49,10 +49,10 @@ struct CleanupPolicy {
 impl CleanupPolicy {
     /// Retention never applies to the topics that hold the cluster's state, whatever they have stored or inherit.
     fn of(name: &str, topic: &TopicConfig) -> Self {
-        if STATE_TOPICS.contains(&name) {
+        if let Some(state_topic) = StateTopic::find(name) {
             Self {
                 is_delete: false,
-                is_compact: COMPACTED_STATE_TOPICS.contains(&name),
+                is_compact: state_topic.is_compacted(),
             }
         } else {
             Self {
@@ -66,7 +66,7 @@ impl CleanupPolicy {
 /// Returns `None` only if the topic itself does not enable tiered storage, because such a log drops its remote part. A
 /// broker that has tiered storage disabled, or whose default makes the topic compacted, only stops the uploads.
 fn tiering_config(name: &str, topic: &TopicConfig, node: &NodeConfig) -> Option<TieringConfig> {
-    if !topic.get(keys::topic::REMOTE_STORAGE_ENABLE) || STATE_TOPICS.contains(&name) {
+    if !topic.get(keys::topic::REMOTE_STORAGE_ENABLE) || StateTopic::find(name).is_some() {
         return None;
     }
     let local_retention_ms = topic.local_retention_ms();
@@ -146,13 +146,3 @@ fn compression(topic: &TopicConfig) -> Option<Compression> {
 fn size(bytes: i32) -> u32 {
     u32::try_from(bytes).unwrap_or(0)
 }
-
-/// The topics that brokers read from their own disks at startup or on an election.
-const STATE_TOPICS: [&str; 4] = [
-    "__consumer_offsets",
-    "__transaction_state",
-    "__share_group_state",
-    "__remote_log_metadata",
-];
-/// The share coordinator needs several records with the same key, and the records about remote segments have no key.
-const COMPACTED_STATE_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];

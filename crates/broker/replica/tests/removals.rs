@@ -98,6 +98,7 @@ fn retention_spares_the_topics_that_hold_cluster_state() {
         "__transaction_state",
         "__share_group_state",
         "__remote_log_metadata",
+        "__klamm_mirror",
     ] {
         sim::run(1, |simulation| async move {
             let broker = broker_after_retention(&simulation, topic).await;
