@@ -20,7 +20,7 @@ pub use disk::{DiskOp, Fault, FaultKind, SimDisk};
 pub use frames::serve_frames;
 pub use host::{SimHost, Simulation, run};
 pub(crate) use net::SimListener;
-pub use net::{NetBehavior, SimNet, SimReadHalf, SimStream, SimWriteHalf};
+pub use net::{Interceptor, NetBehavior, SimNet, SimReadHalf, SimStream, SimWriteHalf};
 pub(crate) use pause::Pause;
 pub use random::SimRandom;
 pub use trace::Trace;

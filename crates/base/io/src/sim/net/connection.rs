@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::io::ReadBuf;
 use tokio::time::Instant;
 
-use super::{NetBehavior, random_duration};
+use super::{Interceptor, NetBehavior, random_duration};
 use crate::Random;
 use crate::sim::trace::hash_bytes;
 use crate::sim::{SimRandom, Trace};
@@ -42,6 +43,7 @@ pub(super) struct Connection {
     start: Instant,
     /// The client's [`crate::ConnectOptions::dead_peer_timeout`].
     dead_peer_timeout: Option<Duration>,
+    pub(super) interceptor: Option<Arc<dyn Interceptor>>,
     /// The client-to-server pipe and the server-to-client pipe.
     pipes: Mutex<[Pipe; 2]>,
 }
@@ -97,6 +99,7 @@ impl Connection {
             trace,
             start,
             dead_peer_timeout,
+            interceptor: None,
             pipes: Mutex::default(),
         }
     }
@@ -172,7 +175,7 @@ impl Connection {
             pipe.writer = Some(waker.clone());
             return Ok(None);
         }
-        let mut remaining = Bytes::copy_from_slice(&bytes[..len]);
+        let mut remaining = self.intercept(side, bytes, len);
         while !remaining.is_empty() {
             let segment_len = match self.random.below(8) {
                 0 => self.random.between(1, remaining.len() as u64) as usize,
@@ -191,6 +194,19 @@ impl Connection {
         let numbers = [self.id, side as u64, hash_bytes(&bytes[..len]), self.elapsed(now)];
         self.trace.record("write", &numbers);
         Ok(Some(len))
+    }
+
+    /// Returns the first `len` bytes of a write as the peer receives them.
+    fn intercept(&self, side: Side, bytes: &[u8], len: usize) -> Bytes {
+        let Some(interceptor) = &self.interceptor else {
+            return Bytes::copy_from_slice(&bytes[..len]);
+        };
+        let mut edited = bytes.to_vec();
+        match side {
+            Side::Client => interceptor.inspect_request(bytes),
+            Side::Server => interceptor.edit_response(&mut edited),
+        }
+        Bytes::copy_from_slice(&edited[..len])
     }
 
     /// Closes the sending direction of `side`.

@@ -45,6 +45,12 @@ impl Default for NetBehavior {
     }
 }
 
+/// Inspects and edits the traffic of a server. If the window limits a write, the next call receives the rest again.
+pub trait Interceptor: std::fmt::Debug + Send + Sync {
+    fn inspect_request(&self, bytes: &[u8]);
+    fn edit_response(&self, bytes: &mut [u8]);
+}
+
 /// The network that all hosts of a simulation share. Clones refer to the same network.
 #[derive(Clone, Debug)]
 pub struct SimNet(Arc<Fabric>);
@@ -74,6 +80,7 @@ struct State {
     refused: BTreeSet<(IpAddr, IpAddr)>,
     /// The `(client, server)` pairs of hosts whose connections lose large packets.
     mtu_mismatches: BTreeSet<(IpAddr, IpAddr)>,
+    interceptors: BTreeMap<IpAddr, Arc<dyn Interceptor>>,
     /// Hosts without power, which neither accept nor refuse connections.
     powered_off: BTreeSet<IpAddr>,
     connections: BTreeMap<u64, Weak<Connection>>,
@@ -261,6 +268,19 @@ impl SimNet {
             .count()
     }
 
+    /// Sets or removes the interceptor of a server, and resets the connections that the server has accepted.
+    pub fn set_interceptor(&self, server: IpAddr, interceptor: Option<Arc<dyn Interceptor>>) {
+        match interceptor {
+            Some(interceptor) => self.0.state.lock().interceptors.insert(server, interceptor),
+            None => self.0.state.lock().interceptors.remove(&server),
+        };
+        self.for_each(|connection| {
+            if connection.address(Side::Server).ip() == server {
+                connection.reset();
+            }
+        });
+    }
+
     pub(crate) fn bind(&self, host: IpAddr, address: SocketAddr, options: &ListenOptions) -> io::Result<SimListener> {
         let mut state = self.0.state.lock();
         if !address.ip().is_unspecified() && !address.ip().is_loopback() && address.ip() != host {
@@ -354,7 +374,7 @@ impl SimNet {
         let id = state.next_connection;
         state.next_connection += 1;
         let local = SocketAddr::new(host, state.free_port(host));
-        let connection = Arc::new(Connection::new(
+        let mut connection = Connection::new(
             id,
             [local, address],
             state.behavior.clone(),
@@ -362,7 +382,9 @@ impl SimNet {
             self.0.trace.clone(),
             self.0.start,
             dead_peer_timeout,
-        ));
+        );
+        connection.interceptor = state.interceptors.get(&address.ip()).cloned();
+        let connection = Arc::new(connection);
         connection.set_large_packet_loss(state.mtu_mismatches.contains(&(host, address.ip())));
         state.connections.retain(|_, weak| weak.strong_count() > 0);
         state.connections.insert(id, Arc::downgrade(&connection));
