@@ -4,6 +4,8 @@
 //! Version 3 adds config types and documentation. A node describes only its own configs, and an empty broker name selects
 //! the cluster-wide defaults. Errors are reported per resource, but an unknown resource type fails the whole request.
 
+use std::cell::RefCell;
+
 use klamm_config::{
     BrokerConfigs, ConfigEntry, ConfigErrors, ConfigSource, Overrides, describe_broker, describe_client_metrics,
     describe_default_broker, describe_group, describe_topic,
@@ -28,6 +30,8 @@ struct Sources<'a> {
     metadata: Metadata,
     layers: &'a BrokerConfigs,
     log_levels: &'a dyn LogLevels,
+    /// The overrides and entries of the request's previous topic. Most topics of a large request have equal overrides.
+    previous_topic: RefCell<Option<(Overrides, Vec<ConfigEntry>)>>,
 }
 
 pub(crate) fn handle(session: &Session<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
@@ -37,6 +41,7 @@ pub(crate) fn handle(session: &Session<'_>, request: DescribeConfigsRequest) -> 
         metadata: session.metadata(),
         layers: &broker.configs.layers(),
         log_levels: &*broker.log_levels,
+        previous_topic: RefCell::default(),
     };
     describe_all(&sources, request)
 }
@@ -51,6 +56,7 @@ pub(crate) fn on_controller(
         metadata: node.metadata.visible_to(call.access()),
         layers: &node.configs.layers(),
         log_levels: &*node.log_levels,
+        previous_topic: RefCell::default(),
     };
     describe_all(&sources, request)
 }
@@ -109,7 +115,7 @@ impl Sources<'_> {
         let config_resource = ConfigResource::new(kind, name);
         let overrides = self.metadata.overrides(&config_resource, Operation::DescribeConfigs)?;
         match kind {
-            ResourceType::Topic => self.describe_topic(name, &overrides),
+            ResourceType::Topic => self.describe_topic(resource, &overrides),
             ResourceType::Broker if name.is_empty() => Ok(describe_default_broker(self.layers)),
             ResourceType::Broker => match broker_id(name)? {
                 id if id == self.node_id => Ok(describe_broker(self.layers)),
@@ -135,11 +141,23 @@ impl Sources<'_> {
         }
     }
 
-    fn describe_topic(&self, name: &str, overrides: &Overrides) -> Result<Vec<ConfigEntry>, Failure> {
+    fn describe_topic(
+        &self,
+        resource: &DescribeConfigsResource,
+        overrides: &Overrides,
+    ) -> Result<Vec<ConfigEntry>, Failure> {
+        let name = resource.resource_name.as_str();
         validate_topic_name(name)
             .map_err(|error| Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, error.to_string()))?;
         self.metadata.topic(name, Operation::DescribeConfigs)?;
-        Ok(describe_topic(self.layers, overrides))
+        let mut previous = self.previous_topic.borrow_mut();
+        previous.take_if(|(described, _)| *described != *overrides);
+        let (_, entries) = previous.get_or_insert_with(|| (overrides.clone(), describe_topic(self.layers, overrides)));
+        Ok(entries
+            .iter()
+            .filter(|entry| is_requested(resource, entry))
+            .cloned()
+            .collect())
     }
 }
 
@@ -148,9 +166,8 @@ fn to_results(
     entries: Vec<ConfigEntry>,
     request: &DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
-    let is_requested = |entry: &ConfigEntry| keys.is_empty() || keys.contains(&entry.name);
-    let results = entries.into_iter().filter(is_requested).map(|entry| {
+    let requested = entries.into_iter().filter(|entry| is_requested(resource, entry));
+    let results = requested.map(|entry| {
         let config_type = entry.config_type_code();
         let synonyms = entry.synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
             name: synonym.name,
@@ -172,6 +189,11 @@ fn to_results(
         }
     });
     results.collect()
+}
+
+fn is_requested(resource: &DescribeConfigsResource, entry: &ConfigEntry) -> bool {
+    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
+    keys.is_empty() || keys.contains(&entry.name)
 }
 
 fn level_entry((logger, level): (String, String)) -> ConfigEntry {
