@@ -1,9 +1,11 @@
 //! The registry run of a seed: clients register and delete schemas on all brokers, while nodes fail, `_schemas` is compacted
-//! and another registry comes and goes. No fault of this run excuses a lost schema or a reused ID.
+//! and another registry comes and goes. In half of the runs with another registry, nodes also swap between Klamm and Apache
+//! Kafka. No fault of this run excuses a lost schema or a reused ID.
 
 mod api;
 mod clients;
 mod foreign;
+mod kafka_nodes;
 mod model;
 #[cfg(test)]
 mod scenarios;
@@ -17,6 +19,7 @@ use klamm_io::{Random, time};
 use self::api::Api;
 use self::clients::{Client, TICK_MS};
 use self::foreign::ForeignRegistry;
+use self::kafka_nodes::KafkaNodes;
 use self::model::Model;
 use crate::cluster::Cluster;
 use crate::durability::StopKind;
@@ -62,11 +65,17 @@ pub fn run(seed: u64, verbose: bool) -> anyhow::Result<Report> {
         world.verdict.trace(|| format!("{:#?}", world.swarm));
         let mut cluster = Cluster::new(&simulation, &world)?;
         let foreign = has_foreign_registry(seed).then(|| ForeignRegistry::new(&simulation, &world));
+        let kafka = seed.is_multiple_of(6).then(KafkaNodes::default);
         tokio::select! {
             biased;
             () = world.verdict.violated() => {}
             () = time::sleep(RUN_LIMIT) => world.verdict.report("liveness", "the registry does not recover"),
-            () = Box::pin(run_phases(&simulation, &world, &mut cluster, foreign)) => {}
+            () = Box::pin(run_phases(&simulation, &world, &mut cluster, foreign, kafka.as_ref())) => {}
+        }
+        if kafka.as_ref().is_some_and(KafkaNodes::has_received_change) {
+            world
+                .verdict
+                .report("schema IDs", "a change was sent to an Apache Kafka leader");
         }
         Ok(Report::new(seed, &simulation, &world))
     })
@@ -77,6 +86,7 @@ async fn run_phases(
     world: &World,
     cluster: &mut Cluster,
     mut foreign: Option<ForeignRegistry>,
+    kafka: Option<&KafkaNodes>,
 ) {
     let all = Vec::from_iter(0..cluster.nodes.len());
     node_faults::start(world, cluster, &all).await;
@@ -85,7 +95,7 @@ async fn run_phases(
     let client = |name: &str| Client::new(world, &api, &model, name);
     simulation.net.set_behavior(world.swarm.net.behaviour());
     let inject_faults = async {
-        run_faults(world, cluster, &simulation.net).await;
+        run_faults(world, cluster, &simulation.net, kafka).await;
         world.verdict.trace(|| "the faults stop".to_owned());
         world.phase.start_liveness();
         simulation.net.set_behavior(NetBehavior::default());
@@ -115,7 +125,7 @@ async fn run_phases(
     }
 }
 
-async fn run_faults(world: &World, cluster: &mut Cluster, net: &SimNet) {
+async fn run_faults(world: &World, cluster: &mut Cluster, net: &SimNet, kafka: Option<&KafkaNodes>) {
     let random = world.random.fork("registry faults");
     let deadline = world.verdict.now_ms() + world.swarm.duration.as_millis() as u64;
     while world.verdict.now_ms() < deadline {
@@ -123,7 +133,19 @@ async fn run_faults(world: &World, cluster: &mut Cluster, net: &SimNet) {
         let until_tick = random.between(1, 4) * TICK_MS - world.verdict.now_ms() % TICK_MS;
         let write_ms = 20 * world.swarm.net.latency.end().as_millis() as u64;
         node_faults::run_for(world, cluster, until_tick + random.below(write_ms)).await;
+        if let Some(kafka) = kafka {
+            for node in &cluster.nodes {
+                if random.one_in(2) {
+                    kafka.swap(net, node.host.ip, !random.one_in(3));
+                }
+            }
+        }
         node_faults::inject(world, cluster, net, &random).await;
+    }
+    if let Some(kafka) = kafka {
+        for node in &cluster.nodes {
+            kafka.swap(net, node.host.ip, false);
+        }
     }
 }
 

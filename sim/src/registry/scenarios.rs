@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::api::{Api, schema};
 use super::foreign::{ForeignRegistry, NOOP, schema_record};
+use super::kafka_nodes::KafkaNodes;
 use super::model::Version;
 use super::{RUN_LIMIT, TOPIC, swarm_of};
 use crate::cluster::Cluster;
@@ -109,7 +110,8 @@ fn a_delayed_batch_never_replaces_the_schema_of_another_registry() {
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
         );
 
-        // The node has fenced each foreign record with a claim. This batch stands for one that reached Apache Kafka earlier.
+        // The node has fenced each foreign record with a claim. This batch stands for one that an exclusive registry sent
+        // to Apache Kafka earlier.
         assert_eq!(fixture.produce_as_peer(&change, end + 2, end).await, ErrorCode::NONE);
         assert_eq!(
             Version::from_json(&fixture.get("/subjects/second/versions/1").await.1),
@@ -123,6 +125,41 @@ fn a_delayed_batch_never_replaces_the_schema_of_another_registry() {
             winner
         );
         assert_eq!(fixture.register("third").await.1["id"], 3);
+    });
+}
+
+#[test]
+fn a_kafka_leader_serves_reads_but_receives_no_change() {
+    run(1, async |fixture| {
+        let kafka = KafkaNodes::default();
+        fixture.swap(&kafka, true).await;
+        check_error(fixture.register("second").await, "klamm.schema.registry.exclusive=true");
+        assert_eq!(fixture.register("first").await.1["id"], 1);
+
+        fixture.foreign.join().await;
+        let (key, value) = schema_record(&second_version("foreign"));
+        fixture.foreign.append(&key, Some(&value)).await;
+        assert_eq!(fixture.get("/schemas/ids/2").await.1["schema"], schema("foreign"));
+        // The deletion requires a repair, which reserves the ID.
+        fixture.foreign.append(&key, None).await;
+        fixture.foreign.leave().await;
+        time::sleep(Duration::from_secs(5)).await;
+
+        fixture.swap(&kafka, false).await;
+        assert_eq!(fixture.register("third").await.1["id"], 3);
+        assert!(!kafka.has_received_change());
+    });
+}
+
+#[test]
+fn an_exclusive_registry_writes_under_a_kafka_leader() {
+    run_with(1, &[("klamm.schema.registry.exclusive", "true")], async |fixture| {
+        let kafka = KafkaNodes::default();
+        fixture.swap(&kafka, true).await;
+        assert_eq!(fixture.register("second").await.1["id"], 2);
+        assert!(kafka.has_received_change());
+        fixture.foreign.join().await;
+        check_error(fixture.register("third").await, "schema-registry has members");
     });
 }
 
@@ -194,10 +231,17 @@ struct Fixture {
 }
 
 fn run(nodes: usize, scenario: impl AsyncFnOnce(&mut Fixture)) {
+    run_with(nodes, &[], scenario);
+}
+
+fn run_with(nodes: usize, properties: &[(&'static str, &str)], scenario: impl AsyncFnOnce(&mut Fixture)) {
     let has_size = |swarm: &Swarm| swarm.members.len() == nodes;
     let mut swarm = (1..).map(swarm_of).find(has_size).unwrap();
     swarm.set("log.roll.ms", "2000");
     swarm.set("producer.id.expiration.ms", "86400000");
+    for &(key, value) in properties {
+        swarm.set(key, value);
+    }
     sim::run(1, |simulation| async move {
         let world = World::new(&simulation, swarm, false);
         let mut fixture = Fixture {
@@ -241,6 +285,11 @@ impl Fixture {
     async fn administer(&mut self, request: impl Request) {
         self.foreign.link.call(Route::Any, &request, NEWEST).await.unwrap();
         time::sleep(Duration::from_secs(1)).await;
+    }
+
+    async fn swap(&self, kafka: &KafkaNodes, is_kafka: bool) {
+        kafka.swap(&self.net, self.cluster.nodes[0].host.ip, is_kafka);
+        time::sleep(Duration::from_secs(5)).await;
     }
 
     async fn restart(&mut self) {

@@ -13,6 +13,7 @@ mod remote_storage;
 mod report;
 mod rollback;
 mod rollback_settings;
+mod schema_registry;
 mod schema_validation;
 mod security;
 mod storage;
@@ -111,6 +112,7 @@ async fn check_node(io: &Io, options: &CheckOptions, report: &mut Report) {
     let effective = metadata::check_dynamic_configs(config, &settings, report);
     upgrade_notes::check(&effective, &settings, report);
     mirrors::check(&settings.image, options.rollback_to, report);
+    schema_registry::check(&effective, report);
     schema_validation::check(&effective, &settings, options.rollback_to, report);
     if let Some(release) = options.rollback_to {
         rollback_settings::check(&effective, &settings, release, report);

@@ -154,6 +154,7 @@ impl SharedServer {
             brokers: self.broker_channels("klamm-schema-registry"),
             topic: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_TOPIC),
             group: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_GROUP_ID),
+            is_exclusive: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_EXCLUSIVE),
             accepted_start_offset: self.config.get(keys::KLAMM_SCHEMA_REGISTRY_ACCEPTED_START_OFFSET),
         })
     }

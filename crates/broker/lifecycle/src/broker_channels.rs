@@ -86,6 +86,11 @@ impl BrokerChannels {
         self.0.connection(to, lane).await?.send(request).await
     }
 
+    /// Returns the current connection to a broker, for requests that must all reach the same process.
+    pub async fn connection(&self, to: NodeId) -> Result<Connection, ClientError> {
+        self.0.connection(to, 0).await
+    }
+
     /// Queries `brokers` concurrently, and returns the health reports that arrive within `timeout`.
     pub async fn query_health(&self, brokers: &BTreeSet<NodeId>, timeout: Duration) -> Vec<HealthReport> {
         let request = HealthReport::request();

@@ -144,6 +144,7 @@ fn registry(io: &Io, metadata: &MetadataCache) -> Registry {
         brokers: BrokerChannels::new(io, metadata.clone(), "PLAINTEXT", ConnectionConfig::default()),
         topic: "_schemas".to_owned(),
         group: "schema-registry".to_owned(),
+        is_exclusive: false,
         accepted_start_offset: 0,
     })
 }

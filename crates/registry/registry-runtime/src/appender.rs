@@ -13,6 +13,7 @@ use klamm_types::{ErrorCode, Sequence};
 
 use crate::batch::{self, Stamp};
 use crate::cluster::{Cluster, Leader};
+use crate::leader_connection::LeaderConnection;
 use crate::replay::Tail;
 use crate::store::Store;
 use crate::{RegistryParts, StoreError, topic};
@@ -20,6 +21,7 @@ use crate::{RegistryParts, StoreError, topic};
 pub(crate) struct Appender {
     store: Arc<Store>,
     cluster: Cluster,
+    is_exclusive: bool,
     batch_count: u64,
 }
 
@@ -28,6 +30,7 @@ impl Appender {
         Self {
             store,
             cluster: Cluster::new(parts, "appender"),
+            is_exclusive: parts.is_exclusive,
             batch_count: 0,
         }
     }
@@ -120,8 +123,13 @@ impl Appender {
         stamp: Stamp,
         sequence: Sequence,
     ) -> Result<bool, StoreError> {
+        let connection = LeaderConnection(self.cluster.brokers.connection(leader.id).await?);
+        // A claim is harmless at any offset.
+        if !records.is_empty() && !self.is_exclusive && !connection.rejects_overtaken_changes().await? {
+            return Err(StoreError::UnsupportedLeader(leader.id.0));
+        }
         let client = PartitionClient {
-            brokers: &self.cluster.brokers,
+            brokers: &connection,
             leader: leader.id.0,
             topic: &self.cluster.topic,
             topic_id: leader.topic_id,

@@ -23,6 +23,12 @@ pub enum StoreError {
         "another schema registry is running, because the group {0} has members; send writes to it, or stop all its instances"
     )]
     ForeignRegistry(String),
+    #[error(
+        "broker {0} leads the schemas topic and runs Apache Kafka or Klamm before 0.3, where a delayed write could \
+         overwrite a schema of another registry; move the leadership to a current Klamm broker, or set \
+         klamm.schema.registry.exclusive=true if no other registry will start"
+    )]
+    UnsupportedLeader(i32),
     #[error("cannot check the group {group} for another schema registry: {reason}")]
     UnknownGroup { group: String, reason: String },
     #[error("the schemas topic can lose schemas, because its cleanup.policy is {0}; set cleanup.policy=compact on it")]

@@ -10,6 +10,7 @@ mod barrier;
 mod batch;
 mod cluster;
 mod error;
+mod leader_connection;
 mod metrics;
 mod reader;
 mod recovery;

@@ -30,6 +30,8 @@ pub struct RegistryParts {
     pub topic: String,
     /// The group of another registry. Writes are rejected while it has members.
     pub group: String,
+    /// Whether the operator has declared that no other registry will start, which allows changes under any leader.
+    pub is_exclusive: bool,
     /// The offset before which the operator accepts that records of the topic were deleted.
     pub accepted_start_offset: i64,
 }
