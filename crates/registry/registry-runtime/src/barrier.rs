@@ -23,10 +23,12 @@ pub(crate) struct Barrier {
     cluster: Cluster,
     requested: Notify,
     started_rounds: AtomicU64,
+    /// The monotonic time at which the lease of the last started round expires, if that round succeeds.
+    pending_lease_end: AtomicU64,
     completed: watch::Sender<Round>,
     /// The monotonic time at which the lease expires.
     lease_end: AtomicU64,
-    /// The monotonic time until which [`Self::try_pass`] assumes that an outage continues.
+    /// The monotonic time until which [`Self::try_renew_lease`] assumes that an outage continues.
     outage_end: AtomicU64,
 }
 
@@ -45,6 +47,7 @@ impl Barrier {
             cluster: Cluster::new(parts, "barrier"),
             requested: Notify::new(),
             started_rounds: AtomicU64::new(0),
+            pending_lease_end: AtomicU64::new(0),
             completed: watch::Sender::new(Round {
                 number: 0,
                 started_at: Monotonic::default(),
@@ -61,6 +64,7 @@ impl Barrier {
             self.requested.notified().await;
             let number = self.started_rounds.fetch_add(1, Ordering::SeqCst) + 1;
             let started_at = self.now();
+            self.pending_lease_end.store(started_at.plus(LEASE).0, Ordering::SeqCst);
             let result = time::timeout(ROUND_TIMEOUT, self.query_high_watermark()).await;
             let result = result.unwrap_or_else(|_| Err(ErrorCode::REQUEST_TIMED_OUT.into()));
             self.store.metrics.barriers.add(1);
@@ -90,12 +94,13 @@ impl Barrier {
         result.unwrap_or_else(|_| Err(last_error.unwrap_or_else(lagging)))
     }
 
-    /// Like [`Self::pass`], for a caller that can continue without it. Returns `false` promptly during an outage.
-    pub(crate) async fn try_pass(&self) -> bool {
+    /// Waits until the state has all writes that Klamm nodes have acknowledged. Returns `false` promptly during an outage.
+    pub(crate) async fn try_renew_lease(&self) -> bool {
         if self.now().0 < self.outage_end.load(Ordering::Relaxed) {
             return false;
         }
-        let has_passed = matches!(time::timeout(TRY_TIMEOUT, self.pass()).await, Ok(Ok(_)));
+        let renewing = async { self.join_recent_round().await || self.pass().await.is_ok() };
+        let has_passed = matches!(time::timeout(TRY_TIMEOUT, renewing).await, Ok(true));
         if !has_passed {
             self.outage_end
                 .store(self.now().plus(OUTAGE_RECHECK).0, Ordering::Relaxed);
@@ -117,15 +122,30 @@ impl Barrier {
         }
     }
 
+    /// Passes a round that has already started, if its lease covers this call. Otherwise, the readers that find the lease
+    /// expired just after the first one would request a second round.
+    async fn join_recent_round(&self) -> bool {
+        // The number is read last, so it belongs to the round with this lease or to a later one.
+        self.now().0 < self.pending_lease_end.load(Ordering::SeqCst)
+            && self
+                .pass_round(self.started_rounds.load(Ordering::SeqCst))
+                .await
+                .is_ok()
+    }
+
     async fn pass_next_round(&self) -> Result<Option<Leader>, StoreError> {
         self.store.tail()?;
         let started = self.started_rounds.load(Ordering::SeqCst);
         self.requested.notify_one();
+        self.pass_round(started + 1).await
+    }
+
+    async fn pass_round(&self, number: u64) -> Result<Option<Leader>, StoreError> {
         // The channel cannot close, because `self` owns the sender.
         let _ = self
             .completed
             .subscribe()
-            .wait_for(|round| round.number > started)
+            .wait_for(|round| round.number >= number)
             .await;
         let round = self.completed.borrow().clone();
         let target = round.result?;

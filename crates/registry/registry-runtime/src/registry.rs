@@ -171,15 +171,12 @@ impl Service {
         if call.request.may_write() || !(has_lease || call.request.is_lookup_by_id()) {
             return None;
         }
-        let has_passed = !has_lease && self.barrier.try_pass().await;
+        let is_proven = has_lease || Box::pin(self.barrier.try_renew_lease()).await;
         let response = self.store.decide(call).await.response;
-        if response.status != 200 && !has_passed {
+        if response.status != 200 {
             return None;
         }
-        self.store
-            .metrics
-            .unproven_reads
-            .add((!has_lease && !has_passed).into());
+        self.store.metrics.unproven_reads.add((!is_proven).into());
         Some(response)
     }
 }

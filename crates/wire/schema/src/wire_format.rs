@@ -171,11 +171,12 @@ impl fmt::Display for SchemaId {
 
 impl fmt::Display for Guid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (position, byte) in self.0.iter().enumerate() {
-            let hyphen = if matches!(position, 4 | 6 | 8 | 10) { "-" } else { "" };
-            write!(f, "{hyphen}{byte:02x}")?;
+        let mut text = *b"00000000-0000-0000-0000-000000000000";
+        let nibbles = self.0.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+        for (digit, nibble) in text.iter_mut().filter(|digit| **digit != b'-').zip(nibbles) {
+            *digit = b"0123456789abcdef"[usize::from(nibble)];
         }
-        Ok(())
+        f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 

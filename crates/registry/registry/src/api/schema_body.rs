@@ -7,7 +7,7 @@ use klamm_schema::SchemaType;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{Call, Reply, reply};
+use super::{Call, Reply};
 use crate::content::{Content, Metadata, Reference};
 use crate::error::ApiResult;
 use crate::request::View;
@@ -78,7 +78,12 @@ impl<'a> SchemaBody<'a> {
             self.schema = Cow::Owned(text);
         }
         match view {
-            View::Object => reply(self),
+            View::Object => {
+                // Escaping enlarges a typical schema by a quarter. A growing buffer would be copied several times.
+                let mut bytes = Vec::with_capacity(self.schema.len() * 4 / 3 + OTHER_FIELDS_BYTES);
+                serde_json::to_writer(&mut bytes, &self).expect("all maps of the registry have string keys");
+                Ok(bytes)
+            }
             View::Text => Ok(self.schema.into_owned().into_bytes()),
         }
     }
@@ -102,3 +107,6 @@ impl<'a> SchemaBody<'a> {
             .formatted_text(format)?)
     }
 }
+
+/// The typical size of a response without its schema text.
+const OTHER_FIELDS_BYTES: usize = 256;
