@@ -148,7 +148,7 @@ impl Drop for Kerberos {
 }
 
 /// The timeout for a full release build on a small machine.
-const BUILD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
+const BUILD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3 * 3600);
 const SASL_MODULE: &str = "libsasl2-modules-gssapi-mit";
 const PROFILE: &str = "kdc.conf";
 const PROFILE_VARIABLE: &str = "KRB5_KDC_PROFILE";
