@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use self::Group::{Applications, Builds, Safety, Security, Storage, Suite};
 use crate::background::Background;
@@ -112,6 +112,8 @@ const KERBEROS: &str = "kerberos";
 
 const KAFKA_SUITE: &str = "kafka-suite";
 const DAMAGE: &str = "damage";
+/// The harness lists the cases that share one node first, and this case is the last of them.
+const LAST_ON_SHARED_NODE: &str = "share-confluent-kafka";
 
 /// Long cases whose result against Klamm does not depend on the selected version of Apache Kafka. The Kafka suite chooses its
 /// own versions, and the others start no JVM.
@@ -277,7 +279,7 @@ fn run_slot(slot: &str, cases: &[Case], next: &AtomicUsize) -> Vec<&'static str>
     failed
 }
 
-/// Runs the full form of every case, each as a step of its own.
+/// Runs the full form of every case.
 pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Result<()> {
     let skipped = match (against, version) {
         (Against::Klamm, NEWEST) => VERSION_INDEPENDENT,
@@ -287,17 +289,33 @@ pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Res
     };
     let selection = ["--against", against.name(), "--kafka", version];
     let catalog = command::capture(compat::harness().args(selection).args(["--list", "--runnable"]))?;
-    let mut names: Vec<&str> = catalog.lines().filter(|name| !skipped.contains(name)).collect();
-    ensure!(!names.is_empty(), "the harness lists no case");
-    // The Kerberos cases come last, because they replace the binary under test.
-    names.sort_by_key(|name| name.contains(KERBEROS));
-    for name in names {
-        let step = format!("compat: {name} against {}, with Apache Kafka {version}", against.name());
+    for names in divide_into_steps(catalog.lines().filter(|name| !skipped.contains(name)).collect())? {
+        let title = if let [name] = names[..] {
+            name
+        } else {
+            "the cases that share a node"
+        };
+        let step = format!(
+            "compat: {title} against {}, with Apache Kafka {version}",
+            against.name()
+        );
         steps.attempt(&step, || {
-            command::execute(compat::harness().args(selection).args(["--exact", name]))
+            command::execute(compat::harness().args(selection).arg("--exact").args(&names))
         });
     }
     Ok(())
+}
+
+/// Gives each case its own step, except for those that share a node, whose time limits assume a warm JVM.
+fn divide_into_steps(mut names: Vec<&str>) -> Result<Vec<Vec<&str>>> {
+    let last = names.iter().position(|name| *name == LAST_ON_SHARED_NODE);
+    let last = last.with_context(|| format!("the harness does not list {LAST_ON_SHARED_NODE}"))?;
+    let mut standalone = names.split_off(last + 1);
+    // These cases come last, because they replace the binary under test with one that has the `gssapi` feature.
+    standalone.sort_by_key(|name| name.contains(KERBEROS) || *name == KAFKA_SUITE);
+    let mut steps = vec![names];
+    steps.extend(standalone.into_iter().map(|name| vec![name]));
+    Ok(steps)
 }
 
 pub(super) fn kerberos(binary: &Path) -> Command {
@@ -336,6 +354,14 @@ mod tests {
             };
             assert_eq!(runs.count(), expected, "{case:?}");
         }
+    }
+
+    #[test]
+    fn the_shared_node_is_one_step_and_the_gssapi_binary_comes_last() {
+        let steps = divide_into_steps(vec!["kcat", LAST_ON_SHARED_NODE, KERBEROS, KAFKA_SUITE, "tls"]).unwrap();
+        assert_eq!(steps[0], ["kcat", LAST_ON_SHARED_NODE]);
+        assert_eq!(steps[1..], [["tls"], [KERBEROS], [KAFKA_SUITE]]);
+        assert!(divide_into_steps(Vec::new()).is_err());
     }
 
     #[test]
