@@ -44,6 +44,12 @@ pub(crate) fn install_conda_packages(name: &str, packages: &[&str]) -> Result<Pa
     Ok(home)
 }
 
+/// Returns whether Rust's standard library for the target is installed.
+pub(crate) fn has_rust_target(rust_target: &str) -> Result<bool> {
+    let libraries = command::output("rustc", &["--print", "target-libdir", "--target", rust_target])?;
+    Ok(Path::new(libraries.trim()).is_dir())
+}
+
 /// Runs `install` unless `home` already holds exactly these packages.
 pub(crate) fn install_once(home: &Path, packages: &[&str], install: impl FnOnce() -> Result<()>) -> Result<()> {
     let stamp = home.join("installed");

@@ -10,11 +10,8 @@ use clap::ValueEnum;
 use crate::release_report::{self, ReleaseReport};
 use crate::steps::Steps;
 use crate::system_test::{self, Against};
-use crate::{command, compat, dist, fuzz, kubernetes_check, package_tests, raft_sim, sim, test};
+use crate::{command, compat, dist, fuzz, kubernetes_check, package_tests, portability, release_seeds, test};
 
-const SIMULATOR_SEEDS: u64 = 2000;
-/// The seeds in one step, which is what an interrupted check repeats.
-const SEEDS_PER_STEP: u64 = 250;
 /// The maximum value of the first seed. The limit prevents an overflow when the simulators derive consecutive seeds from
 /// the first seed.
 const SEED_MAX: u64 = 1_000_000_000_000;
@@ -98,17 +95,21 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     };
     print_seed();
     Steps::run(|steps| {
-        let mut omitted = Part::value_variants().to_vec();
-        let result = parts.iter().try_for_each(|part| {
-            omitted.retain(|other| other != part);
-            part.run_and_record(steps, seed, options.resume)
-        });
-        for part in omitted {
+        let mut failed = Vec::new();
+        // The parts are independent, so one run finds the failures of all of them.
+        for part in parts {
+            if let Err(e) = part.run_and_record(steps, seed, options.resume) {
+                eprintln!("xtask: {e:#}");
+                failed.push(part.name());
+            }
+        }
+        for part in Part::value_variants().iter().filter(|part| !parts.contains(part)) {
             steps.skip(&part.name());
         }
         // Print the seed again, because hours of output have passed since it was first printed.
         print_seed();
-        result
+        ensure!(failed.is_empty(), "these parts stopped early: {}", failed.join(", "));
+        Ok(())
     })
 }
 
@@ -130,7 +131,7 @@ impl Part {
             };
             ensure!(!resumes, "cannot resume while {reason}");
             eprintln!("== part {name} is not recorded, because {reason}");
-            return self.run(steps, seed);
+            return self.run(steps, seed, false);
         };
         // The other parts ignore the seed, so any later success resolves their failures.
         let is_seeded = matches!(self, Self::Tests | Self::Simulators | Self::Soak);
@@ -148,10 +149,10 @@ impl Part {
             eprintln!("== part {name} with seed {seed}; report: {}", path.display());
             report.record_start(&name, seed)?;
             let first_step = steps.outcomes().len();
-            // Each build of the packages uses a new profile, so earlier tests covered a different binary.
+            // The packages are assembled again, so earlier tests may have covered different files.
             let journal = report.journal(&name, seed, resumes && self != Self::Packages)?;
             steps.set_journal(Some(Box::new(journal)));
-            let result = self.run(steps, seed);
+            let result = self.run(steps, seed, resumes);
             steps.set_journal(None);
             if release_report::current_path()?.as_ref() == Some(&path) {
                 report.record(&name, seed, &steps.outcomes()[first_step..], &result)?;
@@ -163,13 +164,10 @@ impl Part {
         Ok(())
     }
 
-    fn run(self, steps: &mut Steps, seed: u64) -> Result<()> {
+    fn run(self, steps: &mut Steps, seed: u64, resumes: bool) -> Result<()> {
         match self {
             Self::Tests => run_tests(steps, seed),
-            Self::Simulators => {
-                run_simulators(steps, seed);
-                Ok(())
-            }
+            Self::Simulators => release_seeds::run_steps(steps, seed),
             Self::System => system_test::run_for_release(steps),
             Self::Compat => system_test::run_all_cases(steps, Against::Klamm),
             Self::Reference => system_test::run_all_cases(steps, Against::Kafka),
@@ -177,10 +175,10 @@ impl Part {
             Self::Upgrade => run_rolling_upgrade(steps),
             Self::Threads => run_with_many_threads(steps),
             Self::Soak => run_soak_cases(steps, seed),
-            Self::Packages => build_and_test_packages(steps),
+            Self::Packages => build_and_test_packages(steps, resumes),
             Self::Fuzz => fuzz::run_steps(steps, &[], fuzz::DEFAULT_SECONDS),
             Self::Portable => {
-                check_portability(steps);
+                portability::run_steps(steps);
                 Ok(())
             }
         }
@@ -201,25 +199,6 @@ fn run_tests(steps: &mut Steps, seed: u64) -> Result<()> {
         command::execute(cargo.args(LATENCY_TESTS).env("KLAMM_STRICT_LATENCY", "1"))
     });
     Ok(())
-}
-
-fn run_simulators(steps: &mut Steps, seed: u64) {
-    for run in [None, Some("registry"), Some("mirror")] {
-        for step in 0..SIMULATOR_SEEDS / SEEDS_PER_STEP {
-            let first = seed + step * SEEDS_PER_STEP;
-            let name = format!(
-                "{} simulator, {SEEDS_PER_STEP} seeds from {first}",
-                run.unwrap_or("cluster")
-            );
-            let mut simulator = sim::command();
-            simulator.args(run.into_iter().flat_map(|run| ["--only", run]));
-            simulator.args(["--seed", &first.to_string(), "--seeds", &SEEDS_PER_STEP.to_string()]);
-            steps.attempt(&name, || command::execute(&mut simulator));
-        }
-    }
-    steps.attempt("quorum simulator", || {
-        raft_sim::run(&["--first".to_owned(), seed.to_string()])
-    });
 }
 
 fn run_with_older_kafka(steps: &mut Steps) -> Result<()> {
@@ -261,27 +240,13 @@ fn run_soak_cases(steps: &mut Steps, seed: u64) -> Result<()> {
     Ok(())
 }
 
-fn check_portability(steps: &mut Steps) {
-    steps.attempt("tests with the portable platform variant", || {
-        command::run("cargo", &["test", "--workspace", "--features", "klamm-io/portable"])
-    });
-    steps.attempt("type check for macOS", || {
-        let check = ["check", "--package", "klamm", "--target", "aarch64-apple-darwin"];
-        command::execute(
-            command::cargo()
-                .args(check)
-                .args(["--config", "xtask/macos-check.toml"]),
-        )
-    });
-}
-
 fn build_for_cases(steps: &mut Steps) -> Result<()> {
     steps.require("build the node", compat::build_node)?;
     steps.require("build the compat harness", compat::build_harness)
 }
 
-fn build_and_test_packages(steps: &mut Steps) -> Result<()> {
-    dist::run_steps(steps, &dist::Options::default())?;
+fn build_and_test_packages(steps: &mut Steps, resumes: bool) -> Result<()> {
+    dist::run_steps(steps, &dist::Options::for_release_check(resumes))?;
     steps.attempt(
         "Helm chart and Strimzi layer on Kubernetes",
         kubernetes_check::run_with_packages,

@@ -47,6 +47,18 @@ pub(crate) struct Options {
     /// Omit profile-guided optimization, which compiles the binary for this machine's architecture twice
     #[arg(long, conflicts_with = "binary")]
     no_pgo: bool,
+    /// Whether to use the profile of an earlier build of this commit, with which cargo reuses the compiled code.
+    #[arg(skip)]
+    reuses_profile: bool,
+}
+
+impl Options {
+    pub(crate) fn for_release_check(resumes: bool) -> Self {
+        Self {
+            reuses_profile: resumes,
+            ..Self::default()
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -125,11 +137,17 @@ fn obtain_binaries(steps: &mut Steps, options: &Options, release: &Release) -> R
     if !binaries.is_empty() {
         return Ok(binaries);
     }
-    for architecture in toolchain::select_architectures(&options.arch)? {
-        binaries.push(steps.require(&format!("binary for {}", architecture.name()), || {
+    let selected = toolchain::select_architectures(&options.arch)?;
+    for architecture in Architecture::ALL {
+        let step = format!("binary for {}", architecture.name());
+        if !selected.contains(&architecture) {
+            steps.skip(&step);
+            continue;
+        }
+        binaries.push(steps.require(&step, || {
             let toolchain = Toolchain::install(architecture)?;
             let path = if architecture.is_native() && !options.no_pgo {
-                training::build(&toolchain, &release.commit, &release.staging)?
+                training::build(&toolchain, release, options.reuses_profile)?
             } else {
                 toolchain.build(&release.commit, &[])?
             };

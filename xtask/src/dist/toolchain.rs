@@ -3,7 +3,7 @@
 //! A binary needs the glibc that it was linked with, so the build machine's own C compiler cannot be used.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -16,7 +16,7 @@ use crate::{command, programs, target};
 pub(super) const GLIBC_MINOR: u32 = 28;
 const GCC_VERSION: &str = "14.3.0";
 /// A separate target directory, so that these builds and those with the machine's compiler keep their caches.
-const BUILD_DIRECTORY: &str = "dist-build";
+pub(super) const BUILD_DIRECTORY: &str = "dist-build";
 
 pub(crate) struct Toolchain {
     architecture: Architecture,
@@ -28,8 +28,7 @@ pub(super) fn select_architectures(requested: &[Architecture]) -> Result<Vec<Arc
     let mut selected = Vec::new();
     for architecture in Architecture::ALL {
         let rust_target = architecture.rust_target();
-        let libraries = command::output("rustc", &["--print", "target-libdir", "--target", &rust_target])?;
-        let is_installed = Path::new(libraries.trim()).is_dir();
+        let is_installed = programs::has_rust_target(&rust_target)?;
         let remedy = format!("run `rustup target add {rust_target}`");
         if requested.contains(&architecture) {
             ensure!(
