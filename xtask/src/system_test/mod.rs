@@ -51,7 +51,7 @@ fn count_commits() -> Result<usize> {
 fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, simulates: bool) -> Result<()> {
     let selection = Selection { groups, commits };
     steps.require("build the node", optimized::build)?;
-    let simulator = simulates.then(|| test::start_simulator(test::FIXED_SEED)).transpose()?;
+    let simulator = simulates.then(test::start_simulator).transpose()?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || selection.install())?;
     run_common_checks(steps, &optimized::path(optimized::NODE));

@@ -16,8 +16,12 @@ use sources::Source;
 pub(crate) fn run() -> Result<()> {
     let sources = Source::all()?;
     let mut findings = levels::check()?;
-    findings.extend(sizes::check(&sources));
-    findings.extend(impl_spread::check(&sources));
+    // Both checks parse every file, which takes most of the time.
+    std::thread::scope(|scope| {
+        let spread = scope.spawn(|| impl_spread::check(&sources));
+        findings.extend(sizes::check(&sources));
+        findings.extend(spread.join().expect("the check does not panic"));
+    });
     findings.extend(vocabulary::check()?);
     findings.extend(words::check(&sources));
     findings.extend(test_files::check(&sources)?);
