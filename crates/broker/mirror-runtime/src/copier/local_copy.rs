@@ -86,6 +86,10 @@ impl LocalCopy {
         status
             .gaps
             .extend(history.gaps.iter().map(|gap| (gap.start_offset, *gap)));
+        if status.has_holes && !history.has_holes {
+            self.journal.queue(Record::holes(self.led.key()));
+        }
+        status.has_holes |= history.has_holes;
         status.lag = status.lag.or(history.progress.map(LagTracker::new));
         self.failures = history.failures;
         self.source_epochs = history.source_epochs;
@@ -146,6 +150,15 @@ impl LocalCopy {
         self.load_history().await
     }
 
+    /// Stores that the copy may lack compacted records, so that a promotion compares it with the source.
+    pub(super) async fn store_holes(&mut self) -> Result<()> {
+        if !self.led.status.lock().has_holes {
+            self.journal.queue(Record::holes(self.led.key()));
+            self.has_history = false;
+        }
+        self.load_history().await
+    }
+
     pub(super) fn clear_failures(&mut self) {
         for revision in std::mem::take(&mut self.failures).into_keys() {
             self.journal
@@ -183,13 +196,16 @@ impl LocalCopy {
         }
     }
 
-    /// Queues the progress together with the first gap. If `__klamm_mirror` was deleted, the progress alone would look like
-    /// the history of a complete copy.
+    /// Queues the progress together with the first gap and the holes. If `__klamm_mirror` was deleted, the progress alone
+    /// would look like the history of a complete copy.
     pub(super) fn queue_progress(&self, progress: &Progress) {
         let first_gap = self.led.status.lock().gaps.values().next().copied();
         // A gap that starts at the log end can still grow, and this record must not replace the larger one.
         if let Some(gap) = first_gap.filter(|gap| gap.start_offset < self.end.0) {
             self.journal.queue(Record::gap(self.led.key(), &gap));
+        }
+        if self.led.status.lock().has_holes {
+            self.journal.queue(Record::holes(self.led.key()));
         }
         self.journal.queue(Record::progress(self.led.key(), progress));
     }

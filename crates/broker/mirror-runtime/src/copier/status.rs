@@ -40,6 +40,8 @@ pub(super) struct Status {
     pub(super) problem: Option<String>,
     /// The gaps by their first offset.
     pub(super) gaps: BTreeMap<i64, Gap>,
+    /// Whether compaction may have removed records at the source before they were copied.
+    pub(super) has_holes: bool,
     pub(super) lag: Option<LagTracker>,
     /// The confirmation time of the fetch session in which the partition waits. All its partitions share it, so that idle
     /// ones need no update.
@@ -143,6 +145,7 @@ impl Status {
             failure: self.failure.clone(),
             problem: self.problem.clone(),
             gaps: self.gaps.values().copied().collect(),
+            has_holes: self.has_holes,
             ..PartitionReport::default()
         }
     }

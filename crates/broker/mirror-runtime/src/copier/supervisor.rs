@@ -254,6 +254,7 @@ impl<'a> Supervisor<'a> {
             let old = old.status.lock();
             status.lag = old.current_lag();
             status.gaps = old.gaps.clone();
+            status.has_holes = old.has_holes;
         }
         let led = Arc::new(LedPartition {
             mirror_name: mirror.name.clone(),

@@ -206,6 +206,9 @@ impl<'a> Transfer<'a> {
         if self.has_unexpected_holes(&batches)? {
             self.copy.store_gap(self.copy.end).await?;
         }
+        if batches.has_holes {
+            self.copy.store_holes().await?;
+        }
         self.copy.store_epochs(&batches.epochs, batches.next_offset).await?;
         self.copy.append_source_batches(&batches.bytes).await?;
         self.copy.skip_to(batches.next_offset).await?;

@@ -241,6 +241,9 @@ impl Validation<'_> {
             {
                 self.copy.store_gap(end).await?;
             }
+            if self.copy.led.entry.generation == 0 {
+                self.copy.store_holes().await?;
+            }
             let written_at_ms = last.map_or(0, |header| header.max_timestamp().0);
             self.copy
                 .observe_source(end, written_at_ms.min(self.copy.io.clock.wall().0));
