@@ -13,8 +13,9 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use crate::mock::{self, HOST, PORT, ReceivedRequest, Responder, TOPIC};
 
-const VERSIONS: [(ApiKey, i16); 13] = [
+const VERSIONS: [(ApiKey, i16); 14] = [
     (ApiKey::ApiVersions, 2),
+    (ApiKey::DeleteTopics, 3),
     (ApiKey::DescribeAcls, 1),
     (ApiKey::DescribeConfigs, 2),
     (ApiKey::Fetch, 10),
@@ -79,6 +80,10 @@ impl Responder for OldBroker {
                     topics,
                     ..Default::default()
                 })
+            }
+            ApiKey::DeleteTopics => {
+                assert_eq!(request.body::<DeleteTopicsRequest>().topic_names, [TOPIC]);
+                request.respond(&DeleteTopicsResponse::default())
             }
             ApiKey::DescribeAcls => request.respond(&DescribeAclsResponse::default()),
             ApiKey::DescribeConfigs => request.respond(&DescribeConfigsResponse::default()),
@@ -146,5 +151,19 @@ fn a_restricted_client_reads_from_kafka_2_1_but_neither_writes_nor_uses_another_
         }
         let error = Client::new(host.io(), config("new")).nodes().await.unwrap_err();
         assert_eq!(error.code(), Some(ErrorCode::INCONSISTENT_CLUSTER_ID));
+    });
+}
+
+#[test]
+fn topics_are_deleted_by_name_in_kafka_2_1() {
+    sim::run(1, |simulation| async move {
+        let broker = simulation.host(HOST);
+        let host = simulation.host("client");
+        let server = mock::serve(broker.io(), Arc::new(Mutex::new(OldBroker)));
+        broker.io().tasks.spawn(TaskKind::Workload, server);
+        let mut config = config("old");
+        config.connection.is_read_only = false;
+        let admin = Admin::new(Client::new(host.io(), config));
+        admin.delete_topics(&[TOPIC.to_owned()]).await.unwrap();
     });
 }

@@ -98,7 +98,11 @@ impl<T: AdminTransport> Admin<T> {
             name: Some(name.clone()),
             ..Default::default()
         };
-        self.send_topic_deletions(names.iter().map(topic).collect()).await
+        match self.send_topic_deletions(names.iter().map(topic).collect(), &[]).await {
+            // Kafka before 2.8 has only a list of names (KIP-516).
+            Err(ClientError::Encode { .. }) => self.send_topic_deletions(Vec::new(), names).await,
+            result => result,
+        }
     }
 
     /// Deletes a topic by ID, so that a recreated topic of the same name is not deleted by mistake.
@@ -107,13 +111,18 @@ impl<T: AdminTransport> Admin<T> {
             topic_id,
             ..Default::default()
         };
-        let results = self.send_topic_deletions(vec![topic]).await?;
+        let results = self.send_topic_deletions(vec![topic], &[]).await?;
         results.into_iter().try_for_each(|(_, outcome)| outcome)
     }
 
-    async fn send_topic_deletions(&self, topics: Vec<DeleteTopicState>) -> Result<DeletionResults, ClientError> {
+    async fn send_topic_deletions(
+        &self,
+        topics: Vec<DeleteTopicState>,
+        names: &[String],
+    ) -> Result<DeletionResults, ClientError> {
         let request = DeleteTopicsRequest {
             topics,
+            topic_names: names.to_vec(),
             timeout_ms: self.timeout_ms,
             ..Default::default()
         };
