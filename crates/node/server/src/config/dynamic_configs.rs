@@ -42,7 +42,9 @@ impl DynamicConfigs {
         if delta.base().features.has_kafka_3_level() != image.features.has_kafka_3_level() {
             return Some(self.load(image));
         }
-        if !changed.any(|resource| *resource == this_broker || *resource == default) {
+        let has_new_defaults = || settings(delta.base(), &default).ne(settings(image, &default));
+        // Setting a broker's own config to the same value reloads its key store.
+        if !changed.any(|resource| *resource == this_broker || (*resource == default && has_new_defaults())) {
             return None;
         }
         let previous = self.node();
@@ -123,8 +125,14 @@ const THROTTLE_RATES: [&str; 3] = [
 /// Returns the dynamic configs of one broker, or the cluster-wide defaults.
 fn overrides(image: &MetadataImage, resource: &ConfigResource) -> Overrides {
     debug_assert_eq!(resource.kind, ResourceType::Broker);
-    let values = image.configs.for_resource(resource);
+    let values = settings(image, resource);
     values.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+/// Returns the dynamic configs without the state of mirrors, which has one name per topic and configures nothing.
+fn settings<'a>(image: &'a MetadataImage, resource: &'a ConfigResource) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let values = image.configs.for_resource(resource);
+    values.filter(|(key, _)| !key.starts_with(keys::MIRROR_STATE_PREFIX))
 }
 
 #[cfg(test)]
@@ -159,6 +167,7 @@ mod tests {
         check(set("2", "log.retention.ms", Some("8000")), None);
         check(set("1", "leader.replication.throttled.rate", Some("1000")), None);
         check(set("", "klamm.balancer.state.leaving.4", Some("true")), None);
+        check(set("", "klamm.mirror.state.closed.1", Some("true")), None);
         check(set("1", "log.retention.ms", None), Some(6000));
         check(set("", "log.retention.ms", None), Some(5000));
         assert_eq!(configs.node().get(keys::NODE_ID), 1);

@@ -309,8 +309,10 @@ fn check_broker(
         }
     }
     let layers = broker.configs.layers();
+    let mut settings = updated.clone();
+    settings.retain(|key, _| !key.starts_with(klamm_config::keys::MIRROR_STATE_PREFIX));
     layers
-        .validate(updated, is_per_broker)
+        .validate(&settings, is_per_broker)
         .map_err(|error| invalid(error.message().to_owned()))?;
     // A key store that has since become invalid must not block changes to other configs.
     let keys = stored.keys().chain(updated.keys());

@@ -6,9 +6,10 @@
 
 use std::cell::RefCell;
 
+use klamm_config::keys::{BALANCER_STATE_PREFIX, MIRROR_STATE_PREFIX};
 use klamm_config::{
-    BrokerConfigs, ConfigEntry, ConfigErrors, ConfigSource, Overrides, describe_broker, describe_client_metrics,
-    describe_default_broker, describe_group, describe_topic,
+    BrokerConfigs, ConfigEntry, ConfigErrors, ConfigSource, ConfigSynonym, Overrides, describe_broker,
+    describe_client_metrics, describe_default_broker, describe_group, describe_topic,
 };
 use klamm_metadata::{ConfigResource, ResourceType};
 use klamm_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -116,7 +117,7 @@ impl Sources<'_> {
         let overrides = self.metadata.overrides(&config_resource, Operation::DescribeConfigs)?;
         match kind {
             ResourceType::Topic => self.describe_topic(resource, &overrides),
-            ResourceType::Broker if name.is_empty() => Ok(describe_default_broker(self.layers)),
+            ResourceType::Broker if name.is_empty() => Ok(describe_defaults(self.layers, &overrides)),
             ResourceType::Broker => match broker_id(name)? {
                 id if id == self.node_id => Ok(describe_broker(self.layers)),
                 _ => Err(invalid(format!(
@@ -159,6 +160,30 @@ impl Sources<'_> {
             .cloned()
             .collect())
     }
+}
+
+/// Describes the cluster-wide defaults. The state of mirrors and of the balancer comes from the metadata, which its readers
+/// prove current, because `layers` follows the metadata with a delay.
+fn describe_defaults(layers: &BrokerConfigs, stored: &Overrides) -> Vec<ConfigEntry> {
+    let is_state = |name: &str| name.starts_with(MIRROR_STATE_PREFIX) || name.starts_with(BALANCER_STATE_PREFIX);
+    let source = ConfigSource::DynamicDefaultBroker;
+    let mut entries = describe_default_broker(layers);
+    entries.retain(|entry| !is_state(&entry.name));
+    entries.extend(stored.keys().filter(|name| is_state(name)).map(|name| ConfigEntry {
+        name: name.clone(),
+        value: None,
+        source,
+        is_sensitive: true,
+        is_read_only: true,
+        config_type: None,
+        documentation: None,
+        synonyms: vec![ConfigSynonym {
+            name: name.clone(),
+            value: None,
+            source,
+        }],
+    }));
+    entries
 }
 
 fn to_results(
@@ -230,3 +255,25 @@ const UNBOUNDED_RESOURCES_MAX: usize = 10_000;
 /// Kafka's default message for INVALID_REQUEST.
 const UNKNOWN_TYPE: &str = "This most likely occurs because of a request being malformed by the client library or the \
                             message was sent to an incompatible broker. See the broker logs for more details.";
+
+#[cfg(test)]
+mod tests {
+    use klamm_config::{NodeConfig, Properties};
+
+    use super::*;
+
+    #[test]
+    fn stored_state_is_current_while_the_configuration_lags() {
+        let text = "process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
+                    controller.listener.names=CONTROLLER\n";
+        let properties = Properties::parse(text.as_bytes()).unwrap();
+        let mut layers = BrokerConfigs::new(NodeConfig::from_properties(&properties, &[]).unwrap());
+        for prefix in [MIRROR_STATE_PREFIX, BALANCER_STATE_PREFIX] {
+            let state = |name: &str| Overrides::from([(format!("{prefix}{name}"), "true".to_owned())]);
+            layers.set_all_overrides(&state("old"), &Overrides::new());
+            let described = describe_defaults(&layers, &state("new"));
+            layers.set_all_overrides(&state("new"), &Overrides::new());
+            assert_eq!(described, describe_default_broker(&layers));
+        }
+    }
+}
