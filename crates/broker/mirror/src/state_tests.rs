@@ -216,6 +216,7 @@ fn records_have_a_stable_encoding() {
         end_offset: 8,
         source_end_offset: Some(9),
         at_ms: 1,
+        is_uncompared: false,
     };
     let partition = r#"{"mirror":1,"topic_id":"AAAAAAAAAAAAAAAAAAAABw","generation":0,"partition":2}"#;
     let mut history = History::default();
@@ -253,6 +254,7 @@ fn records_have_a_stable_encoding() {
         failures: [(4, failure)].into(),
         gaps: vec![gap],
         cutover: Some(point),
+        has_holes: false,
     };
     assert_eq!(history.partition(key), Ok(expected));
     assert_eq!(history.synced(MIRROR, SyncedKind::Group, "g"), Ok(Some(6)));

@@ -4,6 +4,7 @@
 //! entries that can never apply again, so an interrupted, repeated or delayed write is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use klamm_types::Uuid;
 
@@ -13,8 +14,8 @@ use crate::topic_entry::TopicEntry;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredState {
-    /// The stored names of each subject, with `None` for an unreadable name.
-    names: BTreeMap<Subject, BTreeMap<String, Option<Entry>>>,
+    /// The stored names of each subject, with `None` for an unreadable name. Clones share the unchanged subjects.
+    names: BTreeMap<Subject, Arc<BTreeMap<String, Option<Entry>>>>,
     /// The mirrors that exist, with `None` for one that is unreadable. This map is derived from `names`.
     mirrors: BTreeMap<MirrorId, Option<Mirror>>,
 }
@@ -55,10 +56,7 @@ impl StoredState {
 
     pub fn insert_key(&mut self, key: &str) {
         if let Some((subject, _)) = Subject::of(key) {
-            self.names
-                .entry(subject)
-                .or_default()
-                .insert(key.to_owned(), Entry::parse(key));
+            Arc::make_mut(self.names.entry(subject).or_default()).insert(key.to_owned(), Entry::parse(key));
             self.resolve_mirror(subject);
         }
     }
@@ -67,7 +65,7 @@ impl StoredState {
         if let Some((subject, _)) = Subject::of(key)
             && let Some(names) = self.names.get_mut(&subject)
         {
-            names.remove(key);
+            Arc::make_mut(names).remove(key);
             if names.is_empty() {
                 self.names.remove(&subject);
             }
@@ -81,12 +79,12 @@ impl StoredState {
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.names.values().flat_map(BTreeMap::keys).map(String::as_str)
+        self.names.values().flat_map(|names| names.keys()).map(String::as_str)
     }
 
     /// Returns the names that this version cannot read, and those of mirrors without a readable definition.
     pub fn unreadable_keys(&self) -> impl Iterator<Item = &str> {
-        let names = self.names.values().flatten();
+        let names = self.names.values().flat_map(|names| names.iter());
         let unreadable = names.filter(|(_, entry)| match entry {
             Some(Entry::Mirror { mirror, .. }) => self.mirror(*mirror).is_none(),
             _ => entry.is_none(),
@@ -210,7 +208,7 @@ impl StoredState {
         let names = deleted_topics
             .iter()
             .filter_map(|id| self.names.get(&Subject::Topic(*id)));
-        StateChange::removal(names.flat_map(BTreeMap::keys).map(String::as_str))
+        StateChange::removal(names.flat_map(|names| names.keys()).map(String::as_str))
     }
 
     /// Returns the readable names that are superseded or belong to a deleted mirror.
@@ -279,7 +277,7 @@ impl StoredState {
     }
 
     fn entries(&self, subject: Subject) -> impl Iterator<Item = (&str, &Entry)> {
-        let names = self.names.get(&subject).into_iter().flatten();
+        let names = self.names.get(&subject).into_iter().flat_map(|names| names.iter());
         names.filter_map(|(key, entry)| Some((key.as_str(), entry.as_ref()?)))
     }
 

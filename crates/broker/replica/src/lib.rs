@@ -32,6 +32,7 @@ mod log_directories;
 mod log_settings;
 mod maintenance;
 mod metadata_state;
+mod mirror_state;
 mod move_table;
 mod moves;
 mod opening;
@@ -61,6 +62,7 @@ pub use isr::{FetchDecision, IsrTracker};
 pub use loading::LoadingStatus;
 pub use maintenance::StrayUsage;
 pub use metadata_state::DirectoryAssignment;
+pub use mirror_state::MirrorStateReader;
 pub use moves::{DirectoryMoves, MoveError, MovingReplica};
 pub use partition::{
     Append, AppendResult, AppendResults, Commit, FetchClock, FetchEffect, FetchPosition, FetchResult, Follower,

@@ -9,6 +9,7 @@ use klamm_types::{NodeId, PartitionId, TopicPartition, Uuid};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use crate::mirror_state::MirrorStateReader;
 use crate::partition::Partition;
 
 /// The log directory of a replica, reported to the controller when it differs from the metadata (KIP-858).
@@ -118,6 +119,7 @@ impl MetadataState {
 pub(crate) struct MetadataProgress {
     /// The newest metadata image, which determines the leader or follower role of every partition.
     pub(crate) image: MetadataImage,
+    pub(crate) mirrors: MirrorStateReader,
     /// The partitions with disk work in progress. There is at most one entry for each partition in the metadata or in the
     /// topic table.
     pub(crate) busy: BTreeMap<TopicPartition, DiskJob>,

@@ -2,7 +2,6 @@
 
 mod history_reader;
 mod history_topic;
-mod state_reader;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use klamm_mirror::{
 use klamm_types::{ErrorCode, NodeId};
 
 pub use history_reader::HistoryReader;
-pub use state_reader::StateReader;
+pub use klamm_replica::MirrorStateReader as StateReader;
 
 /// A handle to the state in the destination cluster. Clones share their connections.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use std::time::Duration;
 use klamm_config::NodeConfig;
 use klamm_io::{TaskKind, Tasks, time, watch};
 use klamm_log::PartitionLog;
-use klamm_metadata::{ConfigResource, MetadataDelta, MetadataImage, PartitionRegistration, ResourceType};
+use klamm_metadata::{MetadataDelta, MetadataImage, PartitionRegistration, ResourceType};
 use klamm_mirror::StoredState;
 use klamm_types::{TopicPartition, Uuid};
 
@@ -461,7 +461,7 @@ impl ReplicaManager {
             .changed_configs()
             .filter(|resource| resource.kind == ResourceType::Topic);
         let topics = topics.map(|resource| image.topics.get_by_name(&resource.name));
-        let mirrored = self.update_mirrors(delta, image);
+        let mirrored = self.update_mirrors(delta, progress);
         for topic in topics.chain(mirrored.into_iter().map(|id| image.topics.get(id))) {
             progress.settings_version += 1;
             let Some(topic) = topic else { continue };
@@ -485,20 +485,17 @@ impl ReplicaManager {
     }
 
     /// Reads the mirror state if it may have changed, and returns the IDs of the topics whose state differs.
-    fn update_mirrors(&self, delta: &MetadataDelta, image: &MetadataImage) -> BTreeSet<Uuid> {
+    fn update_mirrors(&self, delta: &MetadataDelta, progress: &mut MetadataProgress) -> BTreeSet<Uuid> {
         self.notify_mirrors(delta.changed_partitions().map(|change| change.topic.id));
         self.notify_mirrors(delta.deleted_topics().map(|topic| topic.id));
-        let cluster = ConfigResource::default_broker();
-        if !delta.changed_configs().any(|resource| *resource == cluster) {
+        if !progress.mirrors.update(&progress.image) {
             return BTreeSet::new();
         }
-        let next = Arc::new(StoredState::from_keys(
-            image.configs.for_resource(&cluster).map(|(key, _)| key),
-        ));
+        let next = progress.mirrors.state();
         let previous = self.context.mirrors.send_replace(next.clone());
         let topics = previous.topic_ids().chain(next.topic_ids());
         topics
-            .filter(|id| mirror_state(&previous, *id) != mirror_state(&next, *id))
+            .filter(|id| mirror_state(&previous, *id) != mirror_state(next, *id))
             .collect()
     }
 

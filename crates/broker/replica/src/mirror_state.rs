@@ -1,4 +1,4 @@
-//! Follows the stored state in a node's metadata images, and parses only the names that have changed.
+//! Follows the state of mirrors in a node's metadata images, and parses only the names that have changed.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use klamm_metadata::{ConfigResource, MetadataImage};
 use klamm_mirror::StoredState;
 
 #[derive(Clone, Debug, Default)]
-pub struct StateReader {
+pub struct MirrorStateReader {
     /// The cluster-wide dynamic configs of the last image. Later images share this map until it changes.
     configs: OrdMap<String, String>,
     state: Arc<StoredState>,
 }
 
-impl StateReader {
+impl MirrorStateReader {
     /// Applies an image, and returns whether the state changed. Images may be skipped.
     pub fn update(&mut self, image: &MetadataImage) -> bool {
         let next = image.configs.resources.get(&ConfigResource::default_broker());
@@ -57,7 +57,7 @@ mod tests {
     fn the_state_follows_the_image_and_ignores_other_configs() {
         let first = "klamm.mirror.state.closed.1";
         let second = "klamm.mirror.state.closed.2";
-        let mut reader = StateReader::default();
+        let mut reader = MirrorStateReader::default();
         for (keys, is_changed) in [
             (&["log.retention.ms"][..], false),
             (&[first], true),
