@@ -92,7 +92,12 @@ impl BrokerContext {
     pub(crate) fn settings(&self, topic: &str, image: &MetadataImage) -> TopicSettings {
         let resource = ConfigResource::topic(topic);
         let values = image.configs.for_resource(&resource);
-        let overrides: Overrides = values.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let mut overrides: Overrides = values.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let mirrors = self.mirrors.borrow().clone();
+        let topic_id = image.topics.id(topic);
+        if let Some(entry) = topic_id.and_then(|id| mirrors.topic(id).entry()) {
+            log_settings::lift_barrier(entry, &mut overrides);
+        }
         let node = self.config.load();
         let (resolved, ignored) = TopicConfig::resolve_lenient(&overrides, &node);
         for error in ignored {
@@ -100,10 +105,7 @@ impl BrokerContext {
             // this broker rejects.
             tracing::warn!(topic, %error, "ignoring a topic configuration value that is invalid on this broker");
         }
-        let mirror_state = image
-            .topics
-            .id(topic)
-            .and_then(|id| log_settings::mirror_state(&self.mirrors.borrow(), id));
+        let mirror_state = topic_id.and_then(|id| log_settings::mirror_state(&mirrors, id));
         (
             Arc::new(log_settings::log_config(topic, &resolved, &node)),
             log_settings::partition_config(topic, &resolved, &node, mirror_state),

@@ -1,8 +1,9 @@
 //! Derives log and partition settings from a topic's configuration.
 
-use klamm_config::{NodeConfig, SchemaValidation, StateTopic, TopicConfig, keys};
+use klamm_config::{NodeConfig, Overrides, SchemaValidation, StateTopic, TopicConfig, keys};
 use klamm_log::{LogConfig, TieringConfig};
-use klamm_mirror::{StoredState, TopicLookup, TopicState};
+use klamm_mirror::sync::barrier_change;
+use klamm_mirror::{StoredState, TopicEntry, TopicLookup, TopicState};
 use klamm_records::validate::AppendRules;
 use klamm_records::{Compression, DecompressionLimits, TimestampType};
 use klamm_types::Uuid;
@@ -104,6 +105,18 @@ pub(crate) fn mirror_state(mirrors: &StoredState, topic_id: Uuid) -> Option<Topi
         TopicLookup::NotMirrored => None,
         TopicLookup::Mirrored(_, entry) => Some(entry.state),
         TopicLookup::Unreadable => Some(TopicState::Paused),
+    }
+}
+
+/// Replaces the write barrier of a stopped topic with the saved limit, so that the state alone makes the topic writable. The
+/// stored barrier is removed later, and a delayed request can restore it.
+pub(crate) fn lift_barrier(entry: &TopicEntry, overrides: &mut Overrides) {
+    let current = overrides.get(keys::topic::MAX_MESSAGE_BYTES.name());
+    if entry.state.is_stopped()
+        && let Some((key, saved)) = barrier_change(entry, current.map(String::as_str))
+    {
+        overrides.remove(key);
+        overrides.extend(saved.map(|limit| (key.to_owned(), limit)));
     }
 }
 

@@ -76,6 +76,21 @@ fn a_copy_needs_the_minimum_isr_and_is_readable_before_it_is_committed() {
     });
 }
 
+#[test]
+fn a_stopped_topic_ignores_the_barrier_but_no_other_limit() {
+    sim::run(1, |simulation| async move {
+        let mut broker = TestBroker::with_topic(&simulation, 1, 1).await;
+        broker.set_config("max.message.bytes", "0").await;
+        assert!(broker.append("orders", 0, &["a"]).is_err());
+        set_state(&mut broker, TopicState::Stopped(Cutover::Failover)).await;
+        broker.append("orders", 0, &["a"]).unwrap();
+        for (limit, is_accepted) in [("1", false), ("0", true)] {
+            broker.set_config("max.message.bytes", limit).await;
+            assert_eq!(broker.append("orders", 0, &["a"]).is_ok(), is_accepted);
+        }
+    });
+}
+
 async fn set_state(broker: &mut TestBroker, state: TopicState) -> MirrorLeader {
     let partition = broker.partition("orders", 0);
     let mirror = Mirror::new(

@@ -2,6 +2,10 @@
 //!
 //! A failover contacts neither the source nor `__klamm_mirror`. Each topic becomes writable as soon as its own leaders have
 //! stopped, so an offline partition or unreadable state delays no other topic.
+//!
+//! A topic counts as writable only when all of its leaders report the stopped state, which they read under the partition lock.
+
+use std::collections::BTreeSet;
 
 use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
 use klamm_mirror::{Cutover, Entry, StoredState, TopicState};
@@ -39,16 +43,13 @@ pub(super) async fn fail_over(destination: &Destination, request: &CutoverReques
     // An error here must not keep the other topics read-only.
     let adoption = Box::pin(adopt_unrecorded_topics(destination, &state, &request.selection)).await;
     let deadline = destination.start_wait();
+    let mut released = Vec::new();
     loop {
         // An error must not discard the notes, because a later run no longer sees the aborted transactions.
-        if let Err(error) = Box::pin(advance(destination, request, &mut outcome)).await {
+        if let Err(error) = Box::pin(advance(destination, request, &mut released, &mut outcome)).await {
             outcome.problems = vec![error.into()];
         }
-        let can_progress = outcome
-            .problems
-            .iter()
-            .any(|problem| problem.kind == FindingKind::Unknown);
-        if !can_progress || !destination.sleep_before(deadline).await {
+        if !can_progress(&outcome.problems) || !destination.sleep_before(deadline).await {
             outcome.add_findings(adoption.unwrap_or_else(|error| Outcome::rejected(vec![error.into()])));
             outcome.problems.extend(unreadable);
             return Ok(outcome);
@@ -80,9 +81,15 @@ async fn adopt_unrecorded_topics(
     Ok(outcome)
 }
 
-/// Makes the topics writable whose leaders have stopped, and reports the others as problems.
-async fn advance(destination: &Destination, request: &CutoverRequest, outcome: &mut Outcome) -> Result<()> {
-    let observation = destination.observe(&request.selection).await?;
+/// Makes the topics writable whose leaders have stopped, and reports the others as problems. `released` holds the topics
+/// whose barriers an earlier call has removed.
+async fn advance(
+    destination: &Destination,
+    request: &CutoverRequest,
+    released: &mut Vec<String>,
+    outcome: &mut Outcome,
+) -> Result<()> {
+    let mut observation = destination.observe(&request.selection).await?;
     let is_ready = |topic: &&TopicStatus| topic.entry.state.is_stopped() || check_stopped(topic).is_empty();
     let (ready, waiting): (Vec<_>, Vec<_>) = observation.status.topics.iter().partition(is_ready);
     // The metadata sync may have added a topic before it saw that the mirror is closed.
@@ -92,11 +99,12 @@ async fn advance(destination: &Destination, request: &CutoverRequest, outcome: &
             .await?;
     }
     let names = names_of(ready.iter().copied());
-    if names != outcome.topics {
+    if names != *released {
         make_writable(destination, &observation.state, &ready, Cutover::Failover).await?;
-        outcome.topics = names;
+        *released = names;
+        observation = destination.observe(&request.selection).await?;
     }
-    outcome.problems = waiting.into_iter().flat_map(check_stopped).collect();
+    (outcome.topics, outcome.problems) = find_writable(&observation.status.topics);
     Ok(())
 }
 
@@ -125,6 +133,54 @@ pub(super) async fn make_writable(
     topic_configs::remove_barriers(destination.store.cluster(), stopped).await?;
     destination.wait_for_brokers().await;
     Ok(())
+}
+
+/// Waits until the topics of `outcome` accept writes, and replaces those that are not known to with problems.
+pub(super) async fn wait_until_writable(destination: &Destination, selection: &Selection, outcome: &mut Outcome) {
+    let names: BTreeSet<String> = outcome.topics.drain(..).collect();
+    let deadline = destination.start_wait();
+    loop {
+        let (writable, problems) = match destination.observe(selection).await {
+            Ok(observation) => {
+                let mut topics = observation.status.topics;
+                topics.retain(|topic| names.contains(topic.entry.name.as_str()));
+                find_writable(&topics)
+            }
+            Err(error) => (Vec::new(), vec![error.into()]),
+        };
+        if !can_progress(&problems) || !destination.sleep_before(deadline).await {
+            outcome.topics = writable;
+            outcome.problems.extend(problems);
+            return;
+        }
+    }
+}
+
+/// Returns the names of the writable topics, and at least one problem for each other topic.
+fn find_writable(topics: &[TopicStatus]) -> (Vec<String>, Vec<Finding>) {
+    let mut writable = Vec::new();
+    let mut problems = Vec::new();
+    for topic in topics {
+        let is_stopped = topic.entry.state.is_stopped();
+        let findings = if is_stopped {
+            check_reported(topic)
+        } else {
+            check_stopped(topic)
+        };
+        if !findings.is_empty() {
+            problems.extend(findings);
+        } else if is_stopped {
+            writable.push(topic.entry.name.to_string());
+        } else {
+            let finding = Finding::new(FindingKind::Unknown, "the topic is still read-only; repeat the command");
+            problems.push(finding.for_topic(&topic.entry.name));
+        }
+    }
+    (writable, problems)
+}
+
+fn can_progress(problems: &[Finding]) -> bool {
+    problems.iter().any(|problem| problem.kind == FindingKind::Unknown)
 }
 
 pub(super) fn check_stopped(topic: &TopicStatus) -> Vec<Finding> {
@@ -176,3 +232,46 @@ fn describe_losses(status: &MirrorStatus) -> Vec<Finding> {
 }
 
 const FAILING_OVER: TopicState = TopicState::Stopping(Cutover::Failover);
+
+#[cfg(test)]
+mod tests {
+    use klamm_mirror::status::{Leader, LocalTopic};
+    use klamm_mirror::{
+        BrokerReport, Definition, Mirror, MirrorId, PartitionReport, PartitionState, SourceLocation, TopicEntry,
+        TopicReport,
+    };
+    use klamm_types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_topic_is_writable_only_once_its_leader_reports_the_stopped_state() {
+        let definition = Definition::new(SourceLocation::File("m".to_owned()), "source");
+        let mirror = Mirror::new(MirrorId(1), "m", definition);
+        let first = TopicEntry::new(mirror.id, "orders", Uuid::from_u64_pair(7, 7), None, None);
+        let stopping = first.with_state(FAILING_OVER).unwrap();
+        let stopped = stopping.with_state(TopicState::Stopped(Cutover::Failover)).unwrap();
+        for (stored, applied, is_writable) in [
+            (&stopping, &stopping, false),
+            (&stopped, &stopping, false),
+            (&stopped, &stopped, true),
+        ] {
+            let partition = PartitionReport {
+                state: PartitionState::Stopped,
+                ..Default::default()
+            };
+            let report = BrokerReport {
+                topics: vec![TopicReport::new(applied, vec![partition])],
+                ..Default::default()
+            };
+            let topic = LocalTopic {
+                entry: stored.clone(),
+                leaders: vec![Some(Leader { broker: 1, epoch: 0 })],
+            };
+            let status = MirrorStatus::assess(&mirror, vec![topic], &[(1, Ok(Some(report)))].into());
+            let (writable, problems) = find_writable(&status.topics);
+            assert_eq!(writable.len(), usize::from(is_writable));
+            assert_eq!(can_progress(&problems), !is_writable);
+        }
+    }
+}

@@ -201,8 +201,8 @@ impl Destination {
         self.write(state, &entries).await
     }
 
-    /// Waits briefly until the brokers have applied all changes, so that the operator's next step finds them in effect. A
-    /// broker that is too slow is no error, because the changes are committed.
+    /// Waits briefly until the brokers serve the current metadata, so that the operator's next command shows the changes. A
+    /// slow broker is no error. Only a leader's report proves that a partition has applied a change.
     pub(super) async fn wait_for_brokers(&self) {
         let Ok(metadata) = self.describe(Vec::new()).await else {
             return;
@@ -213,8 +213,6 @@ impl Destination {
             brokers.map(|broker| CurrentBroker::find(&cluster.io, cluster, broker, LeaderCheck::Lease, BROKER_TIMEOUT)),
         )
         .await;
-        // A broker serves new metadata before its partitions have applied it, but sends its report only afterwards.
-        Box::pin(self.store.reports(&metadata.brokers, BROKER_TIMEOUT)).await;
     }
 
     /// Returns the deadline of a wait that starts now.

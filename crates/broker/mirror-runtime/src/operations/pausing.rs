@@ -39,6 +39,7 @@ pub(super) async fn set_paused(destination: &Destination, selection: &Selection,
     let changed: Vec<&TopicStatus> = topics.iter().filter(|topic| needs_change(topic, is_paused)).collect();
     let state = destination.set_state(&observation.state, &changed, target).await?;
     destination.wait_for_brokers().await;
+    (_, outcome.problems) = Box::pin(destination.wait_for(selection, check_paused)).await?;
     let mut skipped = Vec::new();
     for entry in topics
         .iter()
@@ -87,4 +88,13 @@ async fn copy_again(destination: &Destination, observation: &Observation) -> Res
         Box::pin(destination.store.apply(&observation.state.plan_topic_removal(&ids))).await?;
     }
     Ok(names)
+}
+
+/// Reports the leaders that may still copy a paused topic. Neither a Kafka leader nor a future leader copies it.
+fn check_paused(topic: &TopicStatus) -> Vec<Finding> {
+    topic.check_partitions(|partition| {
+        let finding = partition.report.as_ref().err()?;
+        let may_copy = partition.leader.is_some() && finding.kind == FindingKind::Unknown;
+        (topic.entry.state == TopicState::Paused && may_copy).then(|| finding.clone())
+    })
 }

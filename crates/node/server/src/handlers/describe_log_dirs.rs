@@ -125,11 +125,7 @@ fn requested_mirror_query(
         let report = broker.mirrors.select(&shows_topic, &shows_group);
         let clock = broker.io.clock.clone();
         let respond = move || report(clock.wall().0).to_response();
-        return Some(Box::pin(async move {
-            // A cutover ends with this request, and producers do not retry the error of an outdated write barrier.
-            broker.resources.wait_for_applied_metadata().await;
-            broker.io.disk_threads.compute(respond).await
-        }));
+        return Some(Box::pin(async move { broker.io.disk_threads.compute(respond).await }));
     }
     let location = SourceProbe::requested(request)?;
     // The request chooses the address, so it needs the permission with which it could also create the mirror.

@@ -20,13 +20,6 @@ impl Resources {
         self.replicas.readiness().is_behind(self.metadata.last_offset())
     }
 
-    /// Waits briefly until the partitions reflect the current metadata, including its topic configs.
-    pub(crate) async fn wait_for_applied_metadata(&self) {
-        let readiness = self.replicas.readiness();
-        let offset = self.metadata.last_offset();
-        let _ = time::timeout(APPLY_WAIT_MAX, readiness.wait_until(|| !readiness.is_behind(offset))).await;
-    }
-
     /// Returns the named partitions whose leader in the metadata is this broker.
     pub(crate) fn led_partitions(&self, requested: &[RequestedPartition]) -> Vec<Leadership> {
         let newest = self.metadata.newest();
@@ -77,9 +70,6 @@ fn find_registration<'a>(
 /// The maximum time to wait for an unknown partition to appear in the metadata. It covers the metadata lag between brokers
 /// on a busy machine. A request for a deleted topic also waits this long.
 const LAG_MAX: Duration = Duration::from_millis(250);
-
-/// Shorter than the time for which a tool waits for a report.
-const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum time to wait for leadership. It is longer than a log takes to open, unless very many logs are opened together.
 const WAIT_MAX: Duration = Duration::from_secs(5);
