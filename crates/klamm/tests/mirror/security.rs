@@ -54,6 +54,7 @@ fn read_permissions_are_enough_and_the_destination_stores_no_credentials() {
         ["payments", "Read"],
         ["orders", "DescribeConfigs"],
         ["ACL", "Describe"],
+        ["opposite mirror", "DescribeConfigs"],
     ] {
         assert_finding(&rejected["problems"], "permission", &words);
     }

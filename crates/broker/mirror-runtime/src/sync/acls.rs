@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use klamm_authorizer::{Acl, AclFilter, ResourceType};
 use klamm_client::acl_requests::{self, ACLS_PER_REQUEST_MAX};
-use klamm_client::{Client, ClientError, Target};
+use klamm_client::{
+    Client, ClientError, Target, read_software_version, requests, resource_type, software_version_request,
+};
 use klamm_lifecycle::no_error;
+use klamm_mirror::StoredState;
 use klamm_mirror::sync::{AclScope, SyncFindingKind, acl_record, created_acls};
 use klamm_types::ErrorCode;
 
@@ -39,9 +42,59 @@ pub(super) async fn sync(round: &mut Round<'_>, source: &Client, history: &mut H
         round.outcome.notes.push(SyncFindingKind::Permission.finding(message));
     }
     delete(round, &plan.deleted_allows).await?;
+    if !plan.created_denies.is_empty() || !plan.created_allows.is_empty() {
+        Box::pin(check_direction(round, source)).await?;
+    }
     create(round, &plan.created_denies, &created).await?;
     create(round, &plan.created_allows, &created).await?;
     delete(round, &plan.deleted_denies).await
+}
+
+/// Fails if the source copies ACLs from this cluster. An ACL does not show its origin, so the source's copy of an ACL that is
+/// deleted here would look like a new one.
+pub(super) async fn check_direction(round: &Round<'_>, source: &Client) -> SyncResult {
+    let state = read_source_mirrors(source).await;
+    let state = state
+        .map_err(|error| source_error("check for an opposite mirror", "DescribeConfigs on the cluster", &error))?;
+    if let Some(key) = state.unreadable_keys().next() {
+        return Err(invalid(format!(
+            "cannot copy ACLs, because the source's config {key} may define an opposite mirror; upgrade this cluster"
+        )));
+    }
+    for mirror in state.mirrors() {
+        let is_finished = mirror.is_closed && state.topics_of(mirror.id).all(|entry| entry.state.is_stopped());
+        if mirror.definition.syncs_acls && mirror.definition.source_cluster_id == round.local.cluster_id && !is_finished
+        {
+            return Err(invalid(format!(
+                "cannot copy ACLs, because the source's mirror {} copies them from this cluster, so deleted ACLs would \
+                 return; omit --acls, or first promote or fail over that whole mirror",
+                mirror.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Reads the source's own mirrors. Only Klamm has any, so other sources may reject the request.
+async fn read_source_mirrors(source: &Client) -> Result<StoredState, ClientError> {
+    let request = requests::describe_configs(resource_type::BROKER, &[""], None);
+    let mut response = Box::pin(source.send(Target::Any, &request, |_| ErrorCode::NONE)).await?;
+    let result = response.results.pop().ok_or_else(omitted);
+    let error = match result.and_then(|result| ClientError::check(result.error_code, None).map(|()| result.configs)) {
+        Ok(configs) => {
+            return Ok(StoredState::from_keys(
+                configs.iter().map(|config| config.name.as_str()),
+            ));
+        }
+        Err(error) => error,
+    };
+    let request = software_version_request();
+    match Box::pin(source.send(Target::Any, &request, |response| ErrorCode(response.error_code))).await {
+        Ok(response) if read_software_version(&response).is_some() => Err(error),
+        // Kafka has tagged fields only from version 2.4 on.
+        Ok(_) | Err(ClientError::Encode { .. }) => Ok(StoredState::default()),
+        Err(error) => Err(error),
+    }
 }
 
 pub(super) async fn read_source(round: &mut Round<'_>, source: &Client) -> SyncResult<BTreeSet<Acl>> {

@@ -165,6 +165,7 @@ async fn check(round: &mut Round<'_>, source: &Client) -> SyncResult {
     ];
     if round.mirror.definition.syncs_acls {
         results.push(acls::read_source(round, source).await.map(drop));
+        results.push(Box::pin(acls::check_direction(round, source)).await);
         results.push(acls::read_local(round).await.map(drop));
     }
     round

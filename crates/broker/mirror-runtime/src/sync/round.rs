@@ -37,6 +37,7 @@ pub(super) enum Role<'a> {
 
 #[derive(Default)]
 pub(super) struct Listing {
+    pub(super) cluster_id: String,
     pub(super) brokers: Vec<i32>,
     pub(super) topics: BTreeMap<String, ListedTopic>,
 }
@@ -172,6 +173,7 @@ impl From<MetadataResponse> for Listing {
             ))
         });
         Self {
+            cluster_id: response.cluster_id.unwrap_or_default(),
             brokers: response.brokers.iter().map(|broker| broker.node_id).collect(),
             topics: topics.collect(),
         }
