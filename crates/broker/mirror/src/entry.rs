@@ -83,6 +83,11 @@ impl Entry {
         format!("{MIRROR_STATE_PREFIX}{name}")
     }
 
+    /// Returns the start of the names of all entries with the mirror and the topic of `entry`.
+    pub fn topic_prefix(entry: &TopicEntry) -> String {
+        format!("{MIRROR_STATE_PREFIX}topic.{}.{}.", entry.mirror, entry.topic_id)
+    }
+
     pub fn parse(key: &str) -> Option<Self> {
         let mut fields = Fields(key.strip_prefix(MIRROR_STATE_PREFIX)?);
         let kind = fields.take();

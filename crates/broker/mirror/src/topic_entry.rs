@@ -96,9 +96,13 @@ impl TopicEntry {
         }
     }
 
+    /// Returns the generation and the state of its cutover, if one has started. The stage of a topic never decreases.
+    pub fn cutover_stage(&self) -> (u32, Option<TopicState>) {
+        (self.generation, (!self.state.is_active()).then_some(self.state))
+    }
+
     pub(crate) fn precedence(&self) -> impl Ord + use<> {
-        let cutover = (!self.state.is_active()).then_some(self.state);
-        (self.generation, cutover, self.revision, self.state, self.sync_revision)
+        (self.cutover_stage(), self.revision, self.state, self.sync_revision)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::group::share::{self, ShareGroups};
 use crate::group::streams::StreamsGroups;
 use crate::group::{Group, delete_groups, list_groups};
 use crate::offsets::{OffsetExpiration, commit_offsets, commit_transactional_offsets, delete_offsets, fetch_offsets};
-use crate::rejection::reject_if_invalid;
+use crate::rejection::{error_response, reject_if_invalid};
 use crate::store::{GroupChange, GroupStore};
 use crate::timers::{ExpiredTimer, TimerKey, Timers};
 use crate::workload::Workload;
@@ -365,6 +365,11 @@ impl Machine for GroupCoordinator {
     fn decide(&mut self, now: Timestamp, request: GroupRequest) -> OutcomeOf<Self> {
         if let Some(response) = reject_if_invalid(request.context.api_version, &request.call, &self.config) {
             return Outcome::reply(response);
+        }
+        if let Some(precondition) = &request.context.precondition
+            && let Err(error) = precondition.check()
+        {
+            return Outcome::reply(error_response(&request.call, error));
         }
         let mut effects = Effects::default();
         let response = self.decide_call(now, &request.context, request.call, &mut effects);

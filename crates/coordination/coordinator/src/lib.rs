@@ -35,6 +35,6 @@ pub use group::{
 pub use record::GroupRecord;
 pub use rejection::{error_response, reject_if_invalid};
 pub use request::{
-    Completion, DescribableTopics, GroupCall, GroupRequest, GroupResponse, GroupSend, MetadataChange, RequestContext,
-    Token,
+    Completion, DescribableTopics, GroupCall, GroupRequest, GroupResponse, GroupSend, MetadataChange, Precondition,
+    RequestContext, Token,
 };

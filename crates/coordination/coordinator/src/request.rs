@@ -46,6 +46,13 @@ pub struct RequestContext {
     pub random: [u8; 16],
     /// Restricts regex subscriptions to the topics that the client may describe.
     pub describable: DescribableTopics,
+    pub precondition: Option<Arc<dyn Precondition>>,
+}
+
+/// A condition that is evaluated when the coordinator decides a request, however long the request was queued.
+pub trait Precondition: std::fmt::Debug + Send + Sync {
+    /// Returns the error with which to reject the request, if any.
+    fn check(&self) -> Result<(), ErrorCode>;
 }
 
 /// A predicate for the topics that a client is authorized to describe; the default allows all. It may be evaluated

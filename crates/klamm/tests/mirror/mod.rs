@@ -3,6 +3,8 @@
 mod copying;
 mod cutover;
 mod lost_state;
+mod promotion;
 mod schemas;
 mod security;
 mod site;
+mod syncing;

@@ -13,7 +13,8 @@ use klamm_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use klamm_protocol::messages::{DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, OffsetFetchRequest};
 use klamm_types::{ErrorCode, TopicPartition};
 
-use super::round::{Round, SyncResult, local_error, omitted};
+use super::lease::prove_broker_current;
+use super::round::{Role, Round, SyncResult, local_error, omitted};
 
 pub(super) type FetchedOffsets = BTreeMap<GroupKey, Result<GroupOffsets, ClientError>>;
 
@@ -29,6 +30,13 @@ pub(super) async fn read_local(round: &mut Round<'_>, groups: &[GroupKey]) -> Sy
     let mut located = Vec::new();
     for (coordinator, groups) in find_coordinators(round, groups).await? {
         let failure = |error| local_error(format!("read the groups of broker {coordinator}"), &error);
+        if matches!(round.role, Role::Command(_)) {
+            // A coordinator fences delayed commits only once its metadata shows the cutover.
+            let proof = prove_broker_current(cluster, coordinator).await;
+            if round.report(proof.map_err(failure)).is_none() {
+                continue;
+            }
+        }
         let listed = list_coordinator_groups(cluster, coordinator).await;
         let Some(listed) = round.report(listed.map_err(failure)) else {
             continue;

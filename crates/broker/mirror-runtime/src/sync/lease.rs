@@ -44,17 +44,23 @@ impl LeaseView {
     /// a cutover and the loss of its lease.
     pub(super) async fn prove_current(&self, cluster: &Cluster) -> Result<(), ClientError> {
         if cluster.prove_current(LeaderCheck::Lease).await?.id != self.node_id.0 {
-            Box::pin(CurrentBroker::find(
-                &cluster.io,
-                cluster,
-                &[self.node_id.0],
-                LeaderCheck::Lease,
-                PROOF_TIMEOUT,
-            ))
-            .await?;
+            prove_broker_current(cluster, self.node_id.0).await?;
         }
         Ok(())
     }
+}
+
+/// Proves that `broker` has all metadata that was committed before this call.
+pub(super) async fn prove_broker_current(cluster: &Cluster, broker: i32) -> Result<(), ClientError> {
+    Box::pin(CurrentBroker::find(
+        &cluster.io,
+        cluster,
+        &[broker],
+        LeaderCheck::Lease,
+        PROOF_TIMEOUT,
+    ))
+    .await?;
+    Ok(())
 }
 
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@
 
 mod acls;
 mod command;
+mod commit;
 mod configs;
 mod groups;
 mod leaders;
@@ -19,4 +20,5 @@ mod topics;
 mod upkeep;
 
 pub use command::MirrorSync;
+pub use commit::CommitFence;
 pub use service::{SyncParts, SyncReports, run_service};

@@ -1,17 +1,16 @@
 //! Commits the source's group offsets in this cluster, except for groups that have moved here.
 //!
 //! A commit is recorded in the ledger first, follows a last read of its group, and is never retried. The coordinator rejects
-//! it if a member has joined since.
+//! it if a member has joined since, or if a cutover has advanced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{
-    Admin, Client, ClientError, IsolationLevel, LATEST_TIMESTAMP, list_at_leader, list_coordinator_groups,
-};
+use klamm_client::{Client, ClientError, IsolationLevel, LATEST_TIMESTAMP, list_at_leader, list_coordinator_groups};
 use klamm_mirror::History;
 use klamm_mirror::sync::{GroupKey, GroupOffsets, OffsetLedger, SyncFindingKind};
 use klamm_types::{ErrorCode, TopicPartition};
 
+use super::commit::{self, FENCED, OFFSETS_PER_REQUEST_MAX};
 use super::groups::{self, GROUPS_PER_REQUEST_MAX, LocatedGroup};
 use super::round::{Role, Round, SyncResult, invalid, local_error, omitted};
 use super::source_groups::{self, SourceGroups};
@@ -237,7 +236,7 @@ async fn commit_all(round: &mut Round<'_>, updates: &[GroupUpdate]) -> SyncResul
     for batch in batches {
         round.reload_state().await?;
         for update in batch {
-            if let Err(error) = Box::pin(commit(round, update)).await {
+            if let Err(error) = Box::pin(commit_group(round, update)).await {
                 let id = &update.group.key.id;
                 round
                     .outcome
@@ -254,7 +253,7 @@ async fn commit_all(round: &mut Round<'_>, updates: &[GroupUpdate]) -> SyncResul
 }
 
 /// Commits one group's offsets, unless the group or the state of their topics has changed since the update was planned.
-async fn commit(round: &mut Round<'_>, GroupUpdate { group, commits }: &GroupUpdate) -> Result<(), ClientError> {
+async fn commit_group(round: &mut Round<'_>, GroupUpdate { group, commits }: &GroupUpdate) -> Result<(), ClientError> {
     let cluster = round.store.cluster();
     let mut fetched =
         groups::fetch_offsets(cluster, group.coordinator, std::slice::from_ref(&group.key), false).await?;
@@ -262,7 +261,6 @@ async fn commit(round: &mut Round<'_>, GroupUpdate { group, commits }: &GroupUpd
         round.has_changes = true;
         return Ok(());
     }
-    let admin = Admin::for_broker(cluster, group.coordinator, 0);
     for commits in Vec::from_iter(commits).chunks(OFFSETS_PER_REQUEST_MAX) {
         let mut commits = commits.to_vec();
         if let Role::LeaseHolder(lease) = round.role {
@@ -275,24 +273,22 @@ async fn commit(round: &mut Round<'_>, GroupUpdate { group, commits }: &GroupUpd
                     .entry(&partition.topic)
                     .is_some_and(|entry| entry.state.is_active())
         });
-        let result = if commits.is_empty() {
-            Ok(())
-        } else if group.key.is_share {
-            let offsets = commits
-                .iter()
-                .map(|&(partition, start)| (partition.clone(), start.offset))
-                .collect();
-            admin.alter_share_group_offsets(&group.key.id, &offsets).await
-        } else {
-            let offsets = commits
-                .iter()
-                .map(|&(partition, commit)| (partition, commit.offset, commit.metadata.clone()))
-                .collect();
-            admin.commit_offsets(&group.key.id, offsets, None).await
-        };
+        if commits.is_empty() {
+            continue;
+        }
+        let result = commit::send(round, group, &commits).await;
         match result.as_ref().err().and_then(ClientError::code) {
             // A member has joined, so the next round finds that the group has moved.
             Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::NON_EMPTY_GROUP) => break,
+            Some(FENCED) => {
+                let id = &group.key.id;
+                let message = format!("cannot commit the offsets of group {id} while the state of its topics changes");
+                round
+                    .outcome
+                    .problems
+                    .push(SyncFindingKind::Broker.finding(message).with_group(id));
+                break;
+            }
             _ => result?,
         }
     }
@@ -334,6 +330,3 @@ fn add_note(round: &mut Round<'_>, group: &str, predicate: &str) {
             .with_group(group),
     );
 }
-
-/// The offsets of one request form one batch of at most 1 MB, and each can have 4 KiB of metadata.
-const OFFSETS_PER_REQUEST_MAX: usize = 200;

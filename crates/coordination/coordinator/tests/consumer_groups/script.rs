@@ -168,6 +168,7 @@ impl Script {
             token: Token(self.requests),
             random: u128::from(self.requests).to_be_bytes(),
             describable: DescribableTopics::new(|topic| !topic.starts_with("hidden")),
+            precondition: None,
         };
         let outcome = self.coordinator.decide(self.now, GroupRequest { context, call });
         for record in &outcome.records {

@@ -4,22 +4,24 @@
 //! broker, is loading, or cannot write. Requests for another broker's groups are not forwarded.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use klamm_coordinator::{
-    DescribableTopics, GroupCall, GroupCoordinator, GroupFilter, GroupRequest, GroupResponse, RequestContext,
-    error_response, reject_if_invalid,
+    DescribableTopics, GroupCall, GroupCoordinator, GroupFilter, GroupRequest, GroupResponse, Precondition,
+    RequestContext, error_response, reject_if_invalid,
 };
 use klamm_coordinator_runtime::shard::{PendingCall, ShardError, TransactionWriter};
 use klamm_coordinator_runtime::{GROUP_METADATA_TOPIC, GroupTask, TransactionClaim, coordinator_partition};
 use klamm_log::VerificationGuard;
 use klamm_metadata::{GROUP_VERSION, STREAMS_VERSION};
+use klamm_mirror_runtime::sync::CommitFence;
 use klamm_protocol::Message;
 use klamm_protocol::messages::{ListGroupsRequest, TxnOffsetCommitRequest};
 use klamm_transactions::Producer;
 use klamm_types::{ErrorCode, PartitionId, Sequence, TopicPartition};
 
 use super::Session;
-use super::metadata::NodeAddress;
+use super::metadata::{MetadataView, NodeAddress};
 use super::resources::Resources;
 use super::transactional_id::TransactionalId;
 use crate::authorization::{Access, Operation, Resource};
@@ -46,6 +48,13 @@ pub(crate) struct PendingListing {
     pending: Vec<PendingGroupCall>,
     filter: GroupFilter,
     access: Access,
+}
+
+/// Checks a mirror's commit against the broker's newest metadata, because the coordinator's own image can be older.
+#[derive(Debug)]
+struct MirrorPrecondition {
+    fence: CommitFence,
+    metadata: MetadataView,
 }
 
 impl<'a> Session<'a> {
@@ -156,9 +165,20 @@ impl Group<'_> {
             client_host: incoming.client.host.clone(),
             random,
             describable,
+            precondition: self.precondition(&call),
             ..RequestContext::default()
         };
         GroupRequest { context, call }
+    }
+
+    fn precondition(&self, call: &GroupCall) -> Option<Arc<dyn Precondition>> {
+        let fence = match call {
+            GroupCall::OffsetCommit(request) => CommitFence::of(&request.unknown_tagged_fields)?,
+            GroupCall::AlterShareGroupOffsets(request) => CommitFence::of(&request.unknown_tagged_fields)?,
+            _ => return None,
+        };
+        let metadata = self.session.resources().metadata.clone();
+        Some(Arc::new(MirrorPrecondition { fence, metadata }))
     }
 
     /// Verifies the transaction with the transaction coordinator, then commits offsets that take effect when the
@@ -295,6 +315,12 @@ impl Resources {
             });
         }
         Ok(verification)
+    }
+}
+
+impl Precondition for MirrorPrecondition {
+    fn check(&self) -> Result<(), ErrorCode> {
+        self.fence.check(&self.metadata.newest().image)
     }
 }
 
