@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_io::Monotonic;
-use klamm_mirror::BrokerReport;
 use klamm_mirror::sync::SyncFindingKind;
+use klamm_mirror::{BrokerReport, TopicEntry};
 
 use super::round::Round;
 
@@ -60,16 +60,45 @@ pub(super) fn is_within_lag(round: &Round<'_>, reports: &[BrokerReport], topic: 
     let (Some(entry), Some(listed)) = (round.entry(topic), round.local.topics.get(topic)) else {
         return false;
     };
-    let current: BTreeSet<i32> = reports
+    let current = find_within_lag(reports, entry, limit_ms);
+    listed.leaders.keys().all(|partition| current.contains(partition))
+}
+
+fn find_within_lag(reports: &[BrokerReport], entry: &TopicEntry, limit_ms: u64) -> BTreeSet<i32> {
+    reports
         .iter()
         .flat_map(|report| &report.topics)
         .filter(|report| report.is_current(entry))
         .flat_map(|report| &report.partitions)
         .filter(|report| report.lag_ms.is_some_and(|lag_ms| lag_ms <= limit_ms))
         .map(|report| report.partition)
-        .collect();
-    listed.leaders.keys().all(|partition| current.contains(partition))
+        .collect()
 }
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use klamm_mirror::{MirrorId, PartitionReport, TopicReport, TopicState};
+    use klamm_types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_or_outdated_lag_is_not_within_the_tombstone_retention() {
+        let entry = TopicEntry::new(MirrorId(1), "orders", Uuid::from_u64_pair(7, 7), None, None);
+        let partitions = [(0, Some(100)), (1, Some(101)), (2, None)].map(|(partition, lag_ms)| PartitionReport {
+            partition,
+            lag_ms,
+            ..Default::default()
+        });
+        let reports = [BrokerReport {
+            topics: vec![TopicReport::new(&entry, partitions.to_vec())],
+            ..Default::default()
+        }];
+        assert_eq!(find_within_lag(&reports, &entry, 100), BTreeSet::from([0]));
+        let resumed = entry.with_state(TopicState::Mirroring).unwrap();
+        assert!(find_within_lag(&reports, &resumed, 100).is_empty());
+    }
+}
