@@ -328,6 +328,6 @@ impl MirrorLoop {
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const BARRIER_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const QUIET_RETRIES_MAX: u32 = 3;
-const CONFIGS_PER_ROUND_MAX: usize = 1_000;
+const CONFIGS_PER_ROUND_MAX: usize = 400;
 const RENEWALS_PER_RETENTION: u32 = 8;
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(3600);
