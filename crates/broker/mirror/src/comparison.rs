@@ -4,10 +4,8 @@
 //! compared too, so equal logs have equal transaction outcomes. Batch boundaries, compression and leader epochs are
 //! ignored, and so are the control records that a mirror does not copy.
 //!
-//! In a compacted topic, a record may be on only one side if it is a tombstone, is aborted, or has a later record with its key.
+//! After compaction, a record may be on only one side if every key has the same committed value on both.
 
-use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 
 use klamm_records::control::ControlRecord;
@@ -16,31 +14,31 @@ use klamm_types::{ProducerEpoch, ProducerId, Timestamp};
 use thiserror::Error;
 
 use crate::batch::ProducerIdMapping;
+use crate::key_states::{KeyStates, KeyedRecord, Log};
 
 /// The progress of comparing a range of offsets.
 #[derive(Clone, Debug)]
 pub struct Comparison {
-    /// The offsets that are not compared yet.
-    pub remaining: Range<i64>,
+    /// The offsets that this pass has not compared yet.
+    remaining: Range<i64>,
     /// The number of equal records, without transaction markers.
     pub equal_records: u64,
     /// The number of records and markers that only one side of a compacted topic has.
     pub unmatched_records: u64,
-    pub is_compacted: bool,
-    /// Whether a record was left out of `unexplained` because of its size limit.
-    pub has_untracked_records: bool,
-    /// The latest record of each key, by the key's hash, if only one side has it.
-    unexplained: BTreeMap<u64, UnmatchedRecord>,
-    /// The key hashes of the unexplained records in open transactions, by the source's producer ID and the offset.
-    undecided: BTreeMap<(i64, i64), u64>,
+    pub compaction: Compaction,
+    /// The offset at which each pass starts.
+    start_offset: i64,
+    keys: KeyStates,
     mapping: ProducerIdMapping,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct UnmatchedRecord {
-    offset: i64,
-    producer_id: i64,
-    is_on_source: bool,
+/// The reason why a record may be on only one side.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compaction {
+    Never,
+    /// The topic is not compacted now, but the source had holes when it was copied.
+    Earlier,
+    Enabled,
 }
 
 /// The reason why a comparison stops early.
@@ -79,17 +77,38 @@ struct Entry {
 }
 
 impl Comparison {
-    pub fn new(offsets: Range<i64>, mapping: ProducerIdMapping, is_compacted: bool) -> Self {
+    pub fn new(mapping: ProducerIdMapping, compaction: Compaction) -> Self {
         Self {
-            remaining: offsets,
+            remaining: 0..0,
             equal_records: 0,
             unmatched_records: 0,
-            is_compacted,
-            has_untracked_records: false,
-            unexplained: BTreeMap::new(),
-            undecided: BTreeMap::new(),
+            compaction,
+            start_offset: 0,
+            keys: KeyStates::new(TRACKED_KEYS_MAX),
             mapping,
         }
+    }
+
+    /// Sets the offsets to compare. Earlier records no longer count as the values of their keys.
+    pub fn select(&mut self, offsets: Range<i64>) {
+        self.start_offset = offsets.start;
+        self.remaining = offsets;
+        self.keys.restart_pass();
+    }
+
+    pub fn remaining(&self) -> Range<i64> {
+        self.remaining.clone()
+    }
+
+    /// Starts again if the finished pass has found no difference, but could not check every key. Returns whether it did.
+    pub fn start_next_pass(&mut self) -> bool {
+        let is_needed = self.keys.find_difference().is_none() && self.keys.start_next_pass();
+        if is_needed {
+            self.remaining.start = self.start_offset;
+            self.equal_records = 0;
+            self.unmatched_records = 0;
+        }
+        is_needed
     }
 
     /// Returns whether `batches` end before the remaining offsets, so that the caller must fetch again.
@@ -109,17 +128,20 @@ impl Comparison {
             let copy_offset = copy.as_ref().map_or(end, |entry| entry.offset);
             match (&original, &copy) {
                 (None, None) => break,
-                (Some(original), Some(copy)) if original_offset == copy_offset => self.compare(original, copy)?,
-                _ if self.is_compacted => self.unmatched_records += 1,
-                _ if original_offset < copy_offset => return Err(ComparisonError::OnlyOnSource(original_offset)),
-                _ => return Err(ComparisonError::OnlyInMirror(copy_offset)),
+                (Some(original), Some(copy)) if original_offset == copy_offset => {
+                    self.compare(original, copy)?;
+                    self.track_key(
+                        original,
+                        &[(Log::Source, original.producer_id.0), (Log::Mirror, copy.producer_id.0)],
+                    );
+                }
+                (Some(original), Some(_)) if original_offset < copy_offset => {
+                    self.add_unmatched(original, Log::Source)?
+                }
+                (Some(original), None) => self.add_unmatched(original, Log::Source)?,
+                (_, Some(copy)) => self.add_unmatched(copy, Log::Mirror)?,
             }
-            let is_on_source = original_offset <= copy_offset;
-            let first = if is_on_source { &original } else { &copy };
-            if let Some(entry) = first {
-                self.track_key(entry, is_on_source, original_offset == copy_offset);
-            }
-            if is_on_source {
+            if original_offset <= copy_offset {
                 original = source.read()?;
             }
             if copy_offset <= original_offset {
@@ -130,64 +152,40 @@ impl Comparison {
         Ok(())
     }
 
-    /// Returns the first unmatched record that compaction does not explain. It proves a difference only if both logs were
+    /// Returns the first record that gives its key a value on only one side. It proves a difference only if both logs were
     /// compared up to their ends, because a later record may have replaced it.
     pub fn find_unexplained(&self) -> Option<ComparisonError> {
-        let first = self.unexplained.values().min_by_key(|record| record.offset)?;
-        Some(if first.is_on_source {
-            ComparisonError::OnlyOnSource(first.offset)
-        } else {
-            ComparisonError::OnlyInMirror(first.offset)
-        })
+        self.keys.find_difference().map(|(offset, log)| only_in(log, offset))
     }
 
-    /// Removes the unexplained records that `entry` replaces or aborts, and adds `entry` if it is unmatched.
-    fn track_key(&mut self, entry: &Entry, is_on_source: bool, is_matched: bool) {
-        if is_matched && self.unexplained.is_empty() {
-            return;
-        }
-        let producer_id = if is_on_source {
-            entry.producer_id.0
-        } else {
-            self.mapping.map(entry.producer_id).0
+    fn add_unmatched(&mut self, entry: &Entry, log: Log) -> Result<(), ComparisonError> {
+        let is_removable = match self.compaction {
+            Compaction::Never => false,
+            Compaction::Earlier => log == Log::Mirror || entry.key.is_some(),
+            Compaction::Enabled => true,
         };
-        let offset = entry.offset;
+        if !is_removable {
+            return Err(only_in(log, entry.offset));
+        }
+        self.unmatched_records += 1;
+        self.track_key(entry, &[(log, entry.producer_id.0)]);
+        Ok(())
+    }
+
+    /// Applies `entry` to the logs that have it. Compaction removes every record without a key, so those are ignored.
+    fn track_key(&mut self, entry: &Entry, holders: &[(Log, i64)]) {
         if let Some(is_commit) = entry.is_commit {
-            while let Some((&position, &hash)) = self
-                .undecided
-                .range((producer_id, i64::MIN)..=(producer_id, offset))
-                .next()
-            {
-                self.undecided.remove(&position);
-                if !is_commit {
-                    self.unexplained.remove(&hash);
-                }
+            for &(log, producer_id) in holders {
+                self.keys.end_transaction(log, producer_id, is_commit);
             }
-            return;
-        }
-        // Compaction removes every record without a key.
-        let Some(key) = &entry.key else { return };
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        if let Some(replaced) = self.unexplained.remove(&hash) {
-            self.undecided.remove(&(replaced.producer_id, replaced.offset));
-        }
-        if is_matched || entry.value.is_none() {
-            return;
-        }
-        if self.unexplained.len() == UNEXPLAINED_KEYS_MAX {
-            self.has_untracked_records = true;
-            return;
-        }
-        self.unexplained.insert(
-            hash,
-            UnmatchedRecord {
-                offset,
-                producer_id,
-                is_on_source,
-            },
-        );
-        if entry.is_transactional {
-            self.undecided.insert((producer_id, offset), hash);
+        } else if let Some(key) = &entry.key {
+            let record = KeyedRecord {
+                offset: entry.offset,
+                is_tombstone: entry.value.is_none(),
+                is_transactional: entry.is_transactional,
+                is_matched: holders.len() > 1,
+            };
+            self.keys.add_record(key, record, holders);
         }
     }
 
@@ -286,7 +284,14 @@ fn end_offset(batches: &[u8]) -> i64 {
     end.unwrap_or(i64::MAX)
 }
 
-const UNEXPLAINED_KEYS_MAX: usize = 1_000_000;
+fn only_in(log: Log, offset: i64) -> ComparisonError {
+    match log {
+        Log::Source => ComparisonError::OnlyOnSource(offset),
+        Log::Mirror => ComparisonError::OnlyInMirror(offset),
+    }
+}
+
+const TRACKED_KEYS_MAX: usize = 1_000_000;
 
 #[cfg(test)]
 mod tests {
@@ -297,7 +302,7 @@ mod tests {
     use super::*;
 
     /// Builds a log with one character per offset: `C` commits, `A` aborts, `.` is a gap, `-` deletes the key `k`, `k` is a
-    /// record with that key, and any other is a value without a key.
+    /// record with that key, `d` and `t` do the same in a transaction, and any other is a value without a key.
     fn build_log(text: &str, producer_id: ProducerId) -> Vec<u8> {
         let mut log = Vec::new();
         for (offset, byte) in (0..).zip(text.bytes()).filter(|(_, byte)| *byte != b'.') {
@@ -305,7 +310,7 @@ mod tests {
                 base_offset: Offset(offset),
                 producer_id,
                 producer_epoch: ProducerEpoch(0),
-                is_transactional: true,
+                is_transactional: !b"k-".contains(&byte),
                 is_control: byte.is_ascii_uppercase(),
                 ..BatchSpec::default()
             });
@@ -318,8 +323,8 @@ mod tests {
                     .push_control(Timestamp(1), &ControlRecord::EndTransaction(marker))
                     .unwrap();
             } else {
-                let key = b"k-".contains(&byte).then_some(&b"k"[..]);
-                builder.push(Timestamp(1), key, (byte != b'-').then_some(&[byte][..]));
+                let key = b"k-td".contains(&byte).then_some(&b"k"[..]);
+                builder.push(Timestamp(1), key, (!b"-d".contains(&byte)).then_some(&[byte][..]));
             }
             log.extend(builder.build());
         }
@@ -332,16 +337,34 @@ mod tests {
             (".kx", "kkx", None),
             ("..x", "k-x", None),
             ("k-x", "..x", None),
-            ("..x", "kAx", None),
-            ("kAx", ".Ax", None),
+            ("..x", "tAx", None),
+            ("tAx", ".Ax", None),
             ("..x", "k.x", Some(ComparisonError::OnlyInMirror(0))),
-            ("...x", "kCAx", Some(ComparisonError::OnlyInMirror(0))),
+            ("...x", "tCAx", Some(ComparisonError::OnlyInMirror(0))),
             (".kx", "k.x", Some(ComparisonError::OnlyOnSource(1))),
+            (".tC", "ktC", None),
+            ("...x", "kdCx", None),
+            ("...k", "kdCk", None),
+            (".tkC", "ktkC", None),
+            // Neither an aborted nor an undecided record replaces a value.
+            ("..tA", "k.tA", Some(ComparisonError::OnlyInMirror(0))),
+            ("..t", "k.t", Some(ComparisonError::OnlyInMirror(0))),
+            // The mirror has missed an abort marker.
+            ("..x", "t.x", Some(ComparisonError::OnlyInMirror(0))),
+            ("..xC", "t.xC", Some(ComparisonError::OnlyInMirror(0))),
+            ("k..xC", "kd.xC", Some(ComparisonError::OnlyOnSource(0))),
+            ("k..xC", ".d.xC", Some(ComparisonError::OnlyOnSource(0))),
         ] {
             let mapping = ProducerIdMapping::new("source", "destination").unwrap();
-            let mut comparison = Comparison::new(0..5, mapping, true);
+            let mut comparison = Comparison::new(mapping, Compaction::Enabled);
+            comparison.select(0..5);
             let copy = build_log(mirror, mapping.map(ProducerId(7)));
-            comparison.advance(&build_log(source, ProducerId(7)), &copy).unwrap();
+            loop {
+                comparison.advance(&build_log(source, ProducerId(7)), &copy).unwrap();
+                if !comparison.start_next_pass() {
+                    break;
+                }
+            }
             assert_eq!(comparison.find_unexplained(), expected, "{source} {mirror}");
         }
     }
@@ -349,9 +372,10 @@ mod tests {
     #[test]
     fn logs_are_compared_within_the_offsets_that_both_cover() {
         let check =
-            |source: &str, mirror: &str, is_compacted: bool, expected: Result<(i64, u64, u64), ComparisonError>| {
+            |source: &str, mirror: &str, compaction: Compaction, expected: Result<(i64, u64, u64), ComparisonError>| {
                 let mapping = ProducerIdMapping::new("source", "destination").unwrap();
-                let mut comparison = Comparison::new(1..5, mapping, is_compacted);
+                let mut comparison = Comparison::new(mapping, compaction);
+                comparison.select(1..5);
                 let result = comparison.advance(
                     &build_log(source, ProducerId(7)),
                     &build_log(mirror, mapping.map(ProducerId(7))),
@@ -364,13 +388,35 @@ mod tests {
                 assert_eq!(result.map(|()| counts), expected, "{source} {mirror}");
             };
         let different = |offset, field| Err(ComparisonError::Different { offset, field });
-        check("xabcCx", "yabcCy", false, Ok((5, 3, 0)));
-        check("xabcC", "xab", false, Ok((3, 2, 0)));
-        check("xabcC", "", false, Ok((1, 0, 0)));
-        check("xabcC", "xabcA", true, different(4, "transaction outcome"));
-        check("xabcC", "xaxcC", true, different(2, "value"));
-        check("xabcC", "xa.cC", false, Err(ComparisonError::OnlyOnSource(2)));
-        check("x.bcC", "xabcC", false, Err(ComparisonError::OnlyInMirror(1)));
-        check("x.bcC", "xa.cC", true, Ok((5, 1, 2)));
+        check("xabcCx", "yabcCy", Compaction::Never, Ok((5, 3, 0)));
+        check("xabcC", "xab", Compaction::Never, Ok((3, 2, 0)));
+        check("xabcC", "", Compaction::Never, Ok((1, 0, 0)));
+        check(
+            "xabcC",
+            "xabcA",
+            Compaction::Enabled,
+            different(4, "transaction outcome"),
+        );
+        check("xabcC", "xaxcC", Compaction::Enabled, different(2, "value"));
+        check(
+            "xabcC",
+            "xa.cC",
+            Compaction::Never,
+            Err(ComparisonError::OnlyOnSource(2)),
+        );
+        check(
+            "x.bcC",
+            "xabcC",
+            Compaction::Never,
+            Err(ComparisonError::OnlyInMirror(1)),
+        );
+        check("x.bcC", "xa.cC", Compaction::Enabled, Ok((5, 1, 2)));
+        check("x.bcC", "xabcC", Compaction::Earlier, Ok((5, 2, 1)));
+        check(
+            "xabcC",
+            "xa.cC",
+            Compaction::Earlier,
+            Err(ComparisonError::OnlyOnSource(2)),
+        );
     }
 }

@@ -24,6 +24,8 @@ pub struct PartitionHistory {
     /// The failures by the revision of the topic's entry in which they occurred.
     pub failures: BTreeMap<u32, Failure>,
     pub gaps: Vec<Gap>,
+    /// Whether the source may have compacted offsets before they were copied.
+    pub has_holes: bool,
     pub cutover: Option<CutoverPoint>,
 }
 
@@ -56,6 +58,7 @@ impl History {
     pub fn partition(&self, key: PartitionKey) -> Result<PartitionHistory, String> {
         let mut history = PartitionHistory {
             progress: self.get(&RecordKey::Progress(key))?,
+            has_holes: self.values.contains_key(&RecordKey::Holes(key)),
             cutover: self.get(&RecordKey::Cutover(key))?,
             ..Default::default()
         };

@@ -5,7 +5,7 @@
 //! | state | place | type |
 //! |---|---|---|
 //! | definitions, the state of each topic, the lease | names of cluster-wide dynamic configs | [`StoredState`] |
-//! | source epochs, progress, failures, gaps, cutover offsets | the compacted topic `__klamm_mirror` | [`History`] |
+//! | source epochs, progress, failures, gaps, holes, cutover offsets | the compacted topic `__klamm_mirror` | [`History`] |
 //! | lag and current problems | the memory of each broker | [`BrokerReport`] |
 //!
 //! A failover needs only the first and the last, so it works while `__klamm_mirror` is unavailable.
@@ -16,6 +16,7 @@ mod definition;
 pub mod divergence;
 mod entry;
 mod history;
+mod key_states;
 mod record;
 mod report;
 mod source_probe;

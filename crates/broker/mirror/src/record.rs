@@ -26,6 +26,8 @@ pub enum RecordKey {
     Failure(PartitionKey, u32),
     /// The gap that starts at this offset.
     Gap(PartitionKey, i64),
+    /// The source may have compacted offsets before they were copied.
+    Holes(PartitionKey),
     Cutover(PartitionKey),
     /// An object that the metadata sync has written to this cluster.
     Synced(MirrorId, SyncedKind, String),
@@ -100,6 +102,9 @@ pub struct CutoverPoint {
     pub end_offset: i64,
     /// The source's last known high watermark.
     pub source_end_offset: Option<i64>,
+    /// Whether the promotion omitted records from a comparison that its proof needed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_uncompared: bool,
     pub at_ms: i64,
 }
 
@@ -118,6 +123,10 @@ impl Record {
 
     pub fn gap(partition: PartitionKey, gap: &Gap) -> Self {
         Self::new(RecordKey::Gap(partition, gap.start_offset), gap)
+    }
+
+    pub fn holes(partition: PartitionKey) -> Self {
+        Self::new(RecordKey::Holes(partition), &true)
     }
 
     pub fn cutover(partition: PartitionKey, point: &CutoverPoint) -> Self {
@@ -157,6 +166,7 @@ impl RecordKey {
             | Self::Progress(key)
             | Self::Failure(key, _)
             | Self::Gap(key, _)
+            | Self::Holes(key)
             | Self::Cutover(key) => key.mirror,
             Self::Synced(mirror, ..) => *mirror,
         }
@@ -168,6 +178,7 @@ impl RecordKey {
             | Self::Progress(key)
             | Self::Failure(key, _)
             | Self::Gap(key, _)
+            | Self::Holes(key)
             | Self::Cutover(key) => Some(*key),
             Self::Synced(..) => None,
         }

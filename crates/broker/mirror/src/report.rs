@@ -51,6 +51,8 @@ pub struct PartitionReport {
     /// An error that the leader is retrying, such as a denied fetch or too few in-sync replicas.
     pub problem: Option<String>,
     pub gaps: Vec<Gap>,
+    /// Whether the source may have compacted offsets before they were copied.
+    pub has_holes: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

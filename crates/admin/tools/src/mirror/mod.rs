@@ -75,6 +75,11 @@ pub(crate) const OPTIONS: &[Opt] = &[
         "accept-gaps",
         "Promote although the source deleted records before they were copied.",
     ),
+    text(
+        "compare",
+        "all|compacted|none",
+        "The partitions whose records promote compares, without a time limit. (default: compacted)",
+    ),
     flag("dry-run", "Run the checks, and change nothing."),
     integer(
         "timeout",
@@ -115,7 +120,7 @@ pub(crate) const ACTIONS: &[Action] = &[
     Action {
         name: "promote",
         about: "Prove that no record is missing, and make the topics writable",
-        options: "topics source-config accept-gaps dry-run timeout json verbose",
+        options: "topics source-config accept-gaps compare dry-run timeout json verbose",
     },
     Action {
         name: "failover",
@@ -152,7 +157,7 @@ pub(crate) async fn run(args: &[String], terminal: &mut Terminal<'_>) -> Outcome
             output::print_verification(name, &verification, &options, terminal)
         }
         Some(name) if action != "status" => {
-            let outcome = Box::pin(session.change(action, name)).await?;
+            let outcome = Box::pin(session.change(action, name, terminal)).await?;
             output::print_change(action, name, &outcome, &options, terminal)
         }
         _ => Box::pin(status::run(&session, name, terminal)).await,
@@ -172,6 +177,7 @@ mod tests {
         );
         check("delete m --topics t", "--topics cannot be used with delete.");
         check("status m --max-lag 5", "--max-lag requires --wait.");
+        check("promote m --compare some", "--compare must be all, compacted or none.");
         check("create m", "Specify either --source HOST:PORT or --source-config FILE.");
     }
 }

@@ -9,7 +9,7 @@ use klamm_io::time;
 use klamm_mirror::SourceLocation;
 use klamm_mirror::status::{Finding, FindingKind};
 use klamm_mirror_runtime::operations::{
-    CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, Verification,
+    ComparisonScope, CreateRequest, CutoverRequest, OperationError, Operator, Outcome, Selection, Verification,
 };
 use klamm_mirror_runtime::source::{Source, SourceError};
 
@@ -66,19 +66,34 @@ impl<'a> Session<'a> {
     }
 
     /// Runs an action that changes the mirror.
-    pub(super) async fn change(&self, action: &str, name: &str) -> Result<Outcome, Failure> {
+    pub(super) async fn change(
+        &self,
+        action: &str,
+        name: &str,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<Outcome, Failure> {
         let operator = self.operator(name);
         let request = CutoverRequest {
             selection: self.selection.clone(),
             is_dry_run: self.options.has("dry-run"),
             accepts_gaps: self.options.has("accept-gaps"),
+            comparison: match self.options.value("compare")? {
+                Some("all") => ComparisonScope::All,
+                Some("compacted") | None => ComparisonScope::Compacted,
+                Some("none") => ComparisonScope::None,
+                Some(_) => return Err(failure!("--compare must be all, compacted or none.")),
+            },
         };
         let result = match action {
             "create" => return Box::pin(self.create(&operator, name)).await,
             "pause" => operator.pause(&self.selection).await,
             "resume" => Box::pin(self.resume(&operator)).await,
             "promote" => match Box::pin(self.open_stored_source(&operator)).await {
-                Ok(source) => operator.promote(source.client(), &request).await,
+                Ok(source) => {
+                    operator
+                        .promote(source.client(), &request, show_progress(terminal))
+                        .await
+                }
                 Err(rejection) => Ok(rejection),
             },
             "failover" => operator.failover(&request).await,
@@ -144,16 +159,11 @@ impl<'a> Session<'a> {
 
     pub(super) async fn verify(&self, name: &str, terminal: &mut Terminal<'_>) -> Verification {
         let operator = self.operator(name);
-        let mut bar = None;
-        let show_progress = |offsets, total| {
-            let bar = bar.get_or_insert_with(|| ProgressBar::new("offsets compared", total, terminal));
-            // Printing the result reports a broken output.
-            let _ = bar.advance(offsets, terminal);
-        };
+        let progress = show_progress(terminal);
         let verification = Box::pin(async {
             let source = self.open_stored_source(&operator).await?;
             operator
-                .verify(source.client(), &self.selection, show_progress)
+                .verify(source.client(), &self.selection, progress)
                 .await
                 .map_err(reject)
         });
@@ -203,6 +213,15 @@ impl<'a> Session<'a> {
                     .collect(),
             )
         })
+    }
+}
+
+fn show_progress(terminal: &mut Terminal<'_>) -> impl FnMut(u64, u64) {
+    let mut bar = None;
+    move |offsets, total| {
+        let bar = bar.get_or_insert_with(|| ProgressBar::new("offsets compared", total, terminal));
+        // Printing the result reports a broken output.
+        let _ = bar.advance(offsets, terminal);
     }
 }
 

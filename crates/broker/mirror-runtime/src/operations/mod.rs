@@ -48,6 +48,17 @@ pub struct CutoverRequest {
     pub is_dry_run: bool,
     /// Whether a promotion accepts records that the source deleted before they were copied.
     pub accepts_gaps: bool,
+    pub comparison: ComparisonScope,
+}
+
+/// The partitions whose records a promotion compares.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ComparisonScope {
+    None,
+    /// The partitions that are compacted or were copied with holes.
+    #[default]
+    Compacted,
+    All,
 }
 
 type Result<T, E = OperationError> = std::result::Result<T, E>;
@@ -104,8 +115,14 @@ impl Operator {
         Box::pin(pausing::set_paused(&self.0, selection, false)).await
     }
 
-    pub async fn promote(&self, source: &Client, request: &CutoverRequest) -> Result<Outcome> {
-        Box::pin(promotion::promote(&self.0, source, request)).await
+    /// `progress` receives the progress of the comparison, as in [`Self::verify`].
+    pub async fn promote(
+        &self,
+        source: &Client,
+        request: &CutoverRequest,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<Outcome> {
+        Box::pin(promotion::promote(&self.0, source, request, &mut progress)).await
     }
 
     pub async fn failover(&self, request: &CutoverRequest) -> Result<Outcome> {

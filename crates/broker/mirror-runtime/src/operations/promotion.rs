@@ -3,7 +3,11 @@
 //! Klamm cannot fence the source's producers, and stopping cannot be undone. The proof must therefore hold twice, with
 //! unchanged source ends, before the topics stop. It is repeated once they have stopped, and the ends are read a last time
 //! when they are writable.
+//!
+//! Equal ends do not show a tombstone or marker that was compacted before it was copied, and no config proves that there was
+//! none. Such partitions are compared record by record before the topics stop.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -24,6 +28,9 @@ struct Promotion<'a> {
     source: &'a Client,
     request: &'a CutoverRequest,
     history: HistoryReader,
+    progress: &'a mut dyn FnMut(u64, u64),
+    /// The partitions for which this promotion or an earlier one has not ruled out a missed tombstone or marker.
+    uncompared: BTreeSet<TopicPartition>,
 }
 
 /// One comparison of the selected topics with the source.
@@ -38,14 +45,27 @@ struct Proof {
     notes: Vec<Finding>,
 }
 
-pub(super) async fn promote(destination: &Destination, source: &Client, request: &CutoverRequest) -> Result<Outcome> {
+pub(super) async fn promote(
+    destination: &Destination,
+    source: &Client,
+    request: &CutoverRequest,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Outcome> {
     let mut promotion = Promotion {
         destination,
         source,
         request,
         history: HistoryReader::default(),
+        progress,
+        uncompared: BTreeSet::new(),
     };
     let mut proof = Box::pin(promotion.wait_for_proof()).await?;
+    if Box::pin(promotion.prove_records(&mut proof)).await? && proof.problems.is_empty() {
+        // The comparison may have taken hours.
+        let compared_ends = proof.ends;
+        proof = Box::pin(promotion.wait_for_proof()).await?;
+        proof.require_ends(&compared_ends);
+    }
     let mut outcome = Outcome::rejected(proof.problems.clone());
     if outcome.problems.is_empty() && !request.is_dry_run {
         proof = Box::pin(promotion.stop(proof)).await?;
@@ -53,6 +73,9 @@ pub(super) async fn promote(destination: &Destination, source: &Client, request:
     } else if outcome.problems.is_empty() {
         outcome.topics = proof.promoted_topics();
     }
+    proof
+        .exceptions
+        .extend(promotion.uncompared.iter().map(describe_uncompared));
     outcome.is_proven = outcome.problems.is_empty() && proof.exceptions.is_empty();
     outcome.notes.extend(proof.notes);
     outcome.notes.splice(..0, proof.exceptions);
@@ -73,12 +96,7 @@ impl Promotion<'_> {
                 proof = Box::pin(self.prove()).await?;
                 proof.problems.extend(synced.problems);
                 proof.notes = synced.notes;
-                if proof.ends != earlier_ends {
-                    proof.problems.push(Finding::new(
-                        FindingKind::Lag,
-                        "the source is still being written; stop its producers",
-                    ));
-                }
+                proof.require_ends(&earlier_ends);
             }
             let can_pass = proof
                 .problems
@@ -88,6 +106,20 @@ impl Promotion<'_> {
                 return Ok(proof);
             }
         }
+    }
+
+    /// Adds the comparison of records to a proof without problems. Returns whether it has read any.
+    async fn prove_records(&mut self, proof: &mut Proof) -> Result<bool> {
+        let status = &proof.observation.status;
+        if !proof.problems.is_empty() || status.read_only_topics().next().is_none() {
+            return Ok(false);
+        }
+        let scope = self.request.comparison;
+        let records =
+            verification::prove_records(self.destination, self.source, status, scope, &mut *self.progress).await?;
+        proof.problems = records.problems;
+        self.uncompared.extend(records.uncompared);
+        Ok(records.has_read_records)
     }
 
     /// Stops the copying, and proves the topics again.
@@ -121,6 +153,9 @@ impl Promotion<'_> {
             ))
             .await?;
         }
+        if proof.ends != before.ends {
+            Box::pin(self.prove_records(&mut proof)).await?;
+        }
         Ok(proof)
     }
 
@@ -134,7 +169,7 @@ impl Promotion<'_> {
         if !outcome.problems.is_empty() {
             return Ok(outcome);
         }
-        let records = proof.cutover_records(self.destination.store.cluster().wall_ms());
+        let records = proof.cutover_records(&self.uncompared, self.destination.store.cluster().wall_ms());
         Box::pin(self.destination.store.append(&records)).await?;
         let closed = self
             .request
@@ -160,6 +195,12 @@ impl Promotion<'_> {
         outcome.problems = Box::pin(self.check_afterwards(proof))
             .await
             .unwrap_or_else(|error| vec![error.into()]);
+        Box::pin(cutover::wait_until_writable(
+            self.destination,
+            &self.request.selection,
+            &mut outcome,
+        ))
+        .await;
         Ok(outcome)
     }
 
@@ -205,9 +246,12 @@ impl Promotion<'_> {
     }
 
     /// Compares an observation with the source. The source is read last, so that its ends are the newer ones.
-    async fn compare(&mut self, observation: Observation) -> Result<Proof> {
-        let status = &observation.status;
+    async fn compare(&mut self, mut observation: Observation) -> Result<Proof> {
         Box::pin(self.history.catch_up(&self.destination.store)).await?;
+        for topic in &mut observation.status.topics {
+            self.apply_history(topic);
+        }
+        let status = &observation.status;
         let history = self.history.history();
         let source_topics = SourceTopics::read(self.source, &status.mirror.definition, &self.request.selection).await?;
         let mut problems = source_topics.find_missing(&observation);
@@ -257,6 +301,24 @@ impl Promotion<'_> {
         })
     }
 
+    /// Adds the stored holes to the reports, because a leader that has only stopped a partition may not have loaded them.
+    /// Also collects the partitions that an earlier promotion did not compare.
+    fn apply_history(&mut self, topic: &mut TopicStatus) {
+        let entry = &topic.entry;
+        for status in &mut topic.partitions {
+            let stored = self.history.history().partition(entry.partition_key(status.partition));
+            let stored = stored.unwrap_or_default();
+            if let Ok(report) = &mut status.report {
+                let is_history_lost = !entry.state.is_active() && stored.progress.is_none();
+                report.has_holes |= stored.has_holes || is_history_lost;
+            }
+            if entry.state.is_stopped() && stored.cutover.is_some_and(|point| point.is_uncompared) {
+                self.uncompared
+                    .insert(TopicPartition::new(&entry.name, status.partition));
+            }
+        }
+    }
+
     async fn sync(&self, proof: &Proof) -> Outcome {
         let status = &proof.observation.status;
         let topics = names_of(status.read_only_topics());
@@ -279,6 +341,13 @@ impl Promotion<'_> {
 }
 
 impl Proof {
+    fn require_ends(&mut self, earlier: &Offsets) {
+        if self.ends != *earlier {
+            let message = "the source is still being written; stop its producers";
+            self.problems.push(Finding::new(FindingKind::Lag, message));
+        }
+    }
+
     fn promoted_topics(&self) -> Vec<String> {
         names_of(
             self.observation
@@ -290,7 +359,7 @@ impl Proof {
     }
 
     /// Returns the records of the promoted offsets, from which a reversal continues.
-    fn cutover_records(&self, at_ms: i64) -> Vec<Record> {
+    fn cutover_records(&self, uncompared: &BTreeSet<TopicPartition>, at_ms: i64) -> Vec<Record> {
         let mut records = Vec::new();
         for topic in self.observation.status.read_only_topics() {
             for report in topic.partitions.iter().flat_map(|status| &status.report) {
@@ -298,6 +367,7 @@ impl Proof {
                 let point = CutoverPoint {
                     end_offset,
                     source_end_offset: Some(end_offset),
+                    is_uncompared: uncompared.contains(&TopicPartition::new(&topic.entry.name, report.partition)),
                     at_ms,
                 };
                 records.push(Record::cutover(topic.entry.partition_key(report.partition), &point));
@@ -305,6 +375,12 @@ impl Proof {
         }
         records
     }
+}
+
+fn describe_uncompared(partition: &TopicPartition) -> Finding {
+    let message = "the copy may show deleted keys or aborted records, because the comparison was skipped or the source no \
+                   longer has the copy's first offsets";
+    Finding::new(FindingKind::NotCompared, message).for_partition(&partition.topic, partition.partition.0)
 }
 
 fn check_state(topic: &TopicStatus) -> Option<Finding> {

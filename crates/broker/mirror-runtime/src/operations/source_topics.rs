@@ -162,7 +162,11 @@ impl Offsets {
     }
 
     pub(super) fn is_absent(&self, partition: &TopicPartition) -> bool {
-        self.0.get(partition) == Some(&Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+        self.has_error(partition, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    }
+
+    pub(super) fn has_error(&self, partition: &TopicPartition, code: ErrorCode) -> bool {
+        self.0.get(partition) == Some(&Err(code))
     }
 
     /// Returns a partition's offset. `cluster` names the queried cluster in the error.

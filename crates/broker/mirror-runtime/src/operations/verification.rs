@@ -1,26 +1,36 @@
 //! Reads both clusters and compares the offsets that both still have. Every other offset is reported as not compared.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures_util::{StreamExt, stream};
 use klamm_client::{Client, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP, LeaderCache};
+use klamm_mirror::PartitionState;
 use klamm_mirror::batch::ProducerIdMapping;
-use klamm_mirror::comparison::{Comparison, ComparisonError};
+use klamm_mirror::comparison::{Compaction, Comparison, ComparisonError};
 use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::destination::{Destination, names_of};
 use super::partition_reader::PartitionReader;
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
-use super::{OperationError, Outcome, Result, Selection, topic_configs};
+use super::{ComparisonScope, OperationError, Outcome, Result, Selection, topic_configs};
 
 #[derive(Clone, Debug, Default)]
 pub struct Verification {
     /// The differences and errors as problems, and the offsets that were not compared as notes.
     pub outcome: Outcome,
     pub compared_records: u64,
+}
+
+/// The result of a promotion's comparison.
+#[derive(Default)]
+pub(super) struct RecordProof {
+    pub(super) problems: Vec<Finding>,
+    /// The partitions for which a missed tombstone or marker is not ruled out.
+    pub(super) uncompared: BTreeSet<TopicPartition>,
+    pub(super) has_read_records: bool,
 }
 
 struct Verifier<'a> {
@@ -30,6 +40,8 @@ struct Verifier<'a> {
     cleanup_policies: BTreeMap<String, String>,
     /// The source's offsets at the mirror's start time, if it has one.
     start_offsets: Option<Offsets>,
+    /// The kind of finding for a comparison that ends without a verdict, which is a problem only in a promotion.
+    inconclusive: FindingKind,
 }
 
 /// The logs of one cluster when the verification started.
@@ -45,6 +57,7 @@ struct Side<'a> {
 struct Job {
     partition: TopicPartition,
     comparison: Comparison,
+    has_holes: bool,
     findings: Vec<Finding>,
 }
 
@@ -78,6 +91,44 @@ pub(super) async fn verify(
     Ok(verification)
 }
 
+/// Compares the read-only partitions in `scope` with their idle source.
+pub(super) async fn prove_records(
+    destination: &Destination,
+    source: &Client,
+    status: &MirrorStatus,
+    scope: ComparisonScope,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<RecordProof> {
+    let source_topics = SourceTopics::read(source, &status.mirror.definition, &Selection::default()).await?;
+    let mut verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
+    verifier.inconclusive = FindingKind::Unknown;
+    let mut jobs = verifier.plan(status.read_only_topics());
+    jobs.retain(|job| scope == ComparisonScope::All || job.comparison.compaction != Compaction::Never);
+    let mut proof = RecordProof::default();
+    if scope == ComparisonScope::None {
+        proof.uncompared.extend(jobs.into_iter().map(|job| job.partition));
+        return Ok(proof);
+    }
+    let with_holes = jobs.iter().filter(|job| job.has_holes);
+    let with_holes: Vec<TopicPartition> = with_holes.map(|job| job.partition.clone()).collect();
+    proof.has_read_records = !jobs.is_empty();
+    proof.problems = verifier.run(jobs, progress).await.outcome.problems;
+    // A missed tombstone can apply to a copied record that the source has deleted by now.
+    let source_starts = list(source, &with_holes, EARLIEST_TIMESTAMP)
+        .await
+        .map_err(OperationError::Source)?;
+    for partition in with_holes {
+        let starts = (
+            source_starts.get(&partition, "source"),
+            verifier.mirror.offsets(&partition),
+        );
+        if !matches!(starts, (Ok(start), Ok(copy)) if start <= copy.start) {
+            proof.uncompared.insert(partition);
+        }
+    }
+    Ok(proof)
+}
+
 /// Compares the last offset of each read-only partition, and returns the problems.
 pub(super) async fn verify_ends(
     destination: &Destination,
@@ -88,8 +139,8 @@ pub(super) async fn verify_ends(
     let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
     let mut jobs = verifier.plan(status.read_only_topics());
     for job in &mut jobs {
-        let offsets = &mut job.comparison.remaining;
-        offsets.start = offsets.start.max(offsets.end.saturating_sub(1));
+        let Range { start, end } = job.comparison.remaining();
+        job.comparison.select(start.max(end.saturating_sub(1))..end);
     }
     Ok(verifier.run(jobs, &mut |_, _| {}).await.outcome.problems)
 }
@@ -128,6 +179,7 @@ impl<'a> Verifier<'a> {
             mapping,
             cleanup_policies,
             start_offsets,
+            inconclusive: FindingKind::NotCompared,
         })
     }
 
@@ -136,13 +188,21 @@ impl<'a> Verifier<'a> {
         for topic in topics {
             let policy = self.cleanup_policies.get(topic.entry.name.as_str());
             let is_compacted = policy.is_some_and(|policy| policy.contains("compact"));
-            for PartitionStatus { partition, .. } in &topic.partitions {
+            for status in &topic.partitions {
+                let compaction = if is_compacted {
+                    Compaction::Enabled
+                } else if status.has_holes() {
+                    Compaction::Earlier
+                } else {
+                    Compaction::Never
+                };
                 let mut job = Job {
-                    partition: TopicPartition::new(&topic.entry.name, *partition),
-                    comparison: Comparison::new(0..0, self.mapping, is_compacted),
+                    partition: TopicPartition::new(&topic.entry.name, status.partition),
+                    comparison: Comparison::new(self.mapping, compaction),
+                    has_holes: status.has_holes(),
                     findings: Vec::new(),
                 };
-                let result = self.choose_offsets(&mut job, topic.entry.state.is_active());
+                let result = self.choose_offsets(&mut job, status, topic.entry.state.is_active());
                 job.findings.extend(result.err());
                 jobs.push(job);
             }
@@ -151,7 +211,7 @@ impl<'a> Verifier<'a> {
     }
 
     /// Selects the offsets that both logs have. `is_active` is whether the topic's cutover has not started.
-    fn choose_offsets(&self, job: &mut Job, is_active: bool) -> Result<(), Finding> {
+    fn choose_offsets(&self, job: &mut Job, status: &PartitionStatus, is_active: bool) -> Result<(), Finding> {
         let source = self.source.offsets(&job.partition)?;
         let mirror = self.mirror.offsets(&job.partition)?;
         let end = source.end.min(mirror.end);
@@ -159,15 +219,25 @@ impl<'a> Verifier<'a> {
         job.skip(mirror.start..start.min(end), "the source no longer has them");
         let policy = self.cleanup_policies.get(job.partition.topic.as_str());
         let is_compact_only = policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete"));
-        if let Some(offsets) = self.start_offsets.as_ref().filter(|_| !is_compact_only) {
-            let first = Some(offsets.get(&job.partition, "source")?)
+        if let Some(offsets) = self.start_offsets.as_ref().filter(|_| !is_compact_only)
+            && !offsets.has_error(&job.partition, ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT)
+        {
+            let mut first = Some(offsets.get(&job.partition, "source")?)
                 .filter(|offset| *offset >= 0)
                 .unwrap_or(end);
+            // The copy starts earlier for records without timestamps. Its log start shows that once the leader has set it.
+            if status
+                .report
+                .as_ref()
+                .is_ok_and(|report| report.state == PartitionState::Mirroring)
+            {
+                first = first.min(mirror.start);
+            }
             job.skip(start..first, "they precede the mirror's start time");
             start = start.max(first);
         }
         job.skip(start..mirror.start.min(end), "the mirror no longer has them");
-        job.comparison.remaining = start.max(mirror.start)..end;
+        job.comparison.select(start.max(mirror.start)..end);
         if is_active && mirror.end <= source.end {
             job.skip(end..source.end, "they are not copied yet");
         } else if !is_active && source.end <= mirror.end {
@@ -210,14 +280,22 @@ impl<'a> Verifier<'a> {
 
     /// Compares a partition up to its first difference.
     async fn compare(&self, job: &mut Job, advance: &dyn Fn(u64)) -> Result<(), Finding> {
+        loop {
+            self.compare_once(job, advance).await?;
+            if !job.comparison.start_next_pass() {
+                return self.check_unmatched(job).await;
+            }
+        }
+    }
+
+    async fn compare_once(&self, job: &mut Job, advance: &dyn Fn(u64)) -> Result<(), Finding> {
         let partition = job.partition.clone();
         let mut source = PartitionReader::new(self.source.client, &self.source.leaders, &partition);
         let mut mirror = PartitionReader::new(self.mirror.client, &self.mirror.leaders, &partition);
-        let earlier_findings = job.findings.len();
-        while !job.comparison.remaining.is_empty() {
+        while !job.comparison.remaining().is_empty() {
             let before = job.remaining_count();
-            self.source.refill(&mut source, job).await?;
-            self.mirror.refill(&mut mirror, job).await?;
+            self.source.refill(&mut source, job, self.inconclusive).await?;
+            self.mirror.refill(&mut mirror, job, self.inconclusive).await?;
             job.comparison
                 .advance(source.batches(), mirror.batches())
                 .map_err(|error| match error {
@@ -226,32 +304,33 @@ impl<'a> Verifier<'a> {
                 })?;
             advance(before - job.remaining_count());
         }
-        let has_skipped = job.findings.len() > earlier_findings;
-        self.check_unmatched(job, has_skipped).await
+        Ok(())
     }
 
     /// Reports the records of a compacted topic that only one side has.
-    async fn check_unmatched(&self, job: &Job, has_skipped: bool) -> Result<(), Finding> {
-        let comparison = &job.comparison;
-        let unmatched = comparison.unmatched_records;
-        let reason = match comparison.find_unexplained() {
-            _ if unmatched == 0 => return Ok(()),
-            Some(error) if !has_skipped && self.has_reached_both_ends(job).await? => {
+    async fn check_unmatched(&self, job: &Job) -> Result<(), Finding> {
+        let unmatched = job.comparison.unmatched_records;
+        let (kind, reason) = match job.comparison.find_unexplained() {
+            None if unmatched == 0 => return Ok(()),
+            None => (FindingKind::NotCompared, "compaction has removed them from one side"),
+            Some(error) if self.has_reached_both_ends(job).await? => {
                 let message = format!(
-                    "{error}, and no later record has its key, so the mirror has missed a record or a tombstone; if a \
-                     second run confirms this, delete the topic and run resume with --topics to copy it again"
+                    "{error}, so its key has another value in the mirror, which has missed a record, a tombstone or a \
+                     transaction marker; if a second run confirms this, delete the topic and run resume with --topics to \
+                     copy it again"
                 );
                 return Err(Finding::new(FindingKind::Difference, message));
             }
-            Some(_) => {
-                "only one side of the compacted topic has them; to check for missed tombstones, repeat verify \
-                        while the source is idle"
-            }
-            None if comparison.has_untracked_records => "only one side of the compacted topic has them",
-            None => "compaction has removed them from one side",
+            Some(_) => (
+                self.inconclusive,
+                "only one side of the compacted topic has them; to check for missed tombstones, repeat the command while \
+                 the source is idle",
+            ),
         };
-        let message = format!("{unmatched} records were not compared, because {reason}");
-        Err(Finding::new(FindingKind::NotCompared, message))
+        Err(Finding::new(
+            kind,
+            format!("{unmatched} records were not compared, because {reason}"),
+        ))
     }
 
     async fn has_reached_both_ends(&self, job: &Job) -> Result<bool, Finding> {
@@ -263,7 +342,7 @@ impl<'a> Verifier<'a> {
                     format!("cannot list the offsets on the {}: {error}", side.name),
                 )
             })?;
-            if ends.get(&job.partition, side.name)? != job.comparison.remaining.end {
+            if ends.get(&job.partition, side.name)? != job.comparison.remaining().end {
                 return Ok(false);
             }
         }
@@ -294,8 +373,13 @@ impl<'a> Side<'a> {
     }
 
     /// Fetches until `reader` has the job's next offset, or skips the offsets that this side has removed.
-    async fn refill(&self, reader: &mut PartitionReader<'_>, job: &mut Job) -> Result<(), Finding> {
-        let Range { start, end } = job.comparison.remaining;
+    async fn refill(
+        &self,
+        reader: &mut PartitionReader<'_>,
+        job: &mut Job,
+        inconclusive: FindingKind,
+    ) -> Result<(), Finding> {
+        let Range { start, end } = job.comparison.remaining();
         let unreadable = |reason: &dyn std::fmt::Display| {
             Finding::new(
                 FindingKind::Unknown,
@@ -305,13 +389,13 @@ impl<'a> Side<'a> {
         let mut backoff = self.client.backoff();
         let mut fetches = 0;
         while start < end && job.comparison.has_consumed(reader.batches()) {
-            if fetches == EMPTY_FETCHES_MAX && job.comparison.is_compacted {
-                job.skip(
-                    start..end,
-                    "one side of the compacted topic returns no records for them",
+            if fetches == EMPTY_FETCHES_MAX && job.comparison.compaction == Compaction::Enabled {
+                let message = format!(
+                    "offsets {start} to {} were not compared, because the {} returns no records for them",
+                    end - 1,
+                    self.name
                 );
-                job.comparison.remaining.start = end;
-                break;
+                return Err(Finding::new(inconclusive, message));
             } else if fetches == EMPTY_FETCHES_MAX {
                 return Err(unreadable(&"the leader returns no records"));
             } else if fetches > 0 {
@@ -327,7 +411,7 @@ impl<'a> Side<'a> {
                 && log_start > start
             {
                 job.skip(start..log_start.min(end), "they expired during the comparison");
-                job.comparison.remaining.start = log_start;
+                job.comparison.select(log_start..end);
                 break;
             }
             return Err(unreadable(&error));
@@ -349,7 +433,7 @@ impl Job {
     }
 
     fn remaining_count(&self) -> u64 {
-        let offsets = &self.comparison.remaining;
+        let offsets = self.comparison.remaining();
         offsets.end.saturating_sub(offsets.start).max(0).unsigned_abs()
     }
 }

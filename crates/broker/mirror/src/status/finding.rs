@@ -112,3 +112,6 @@ pub(super) fn describe_gap(gap: &Gap) -> String {
         format!("the copy could not be compared with the source at offset {start}")
     }
 }
+
+pub(super) const HOLES: &str = "the source may have compacted tombstones or transaction markers before they were copied, so \
+                                the copy may show deleted keys or aborted records";

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use self::finding::HOLES;
 use self::partition::ReportIndex;
 use crate::{BrokerReport, Cutover, Mirror, SyncProblem, TopicEntry, TopicState};
 
@@ -38,7 +39,7 @@ pub struct MirrorStatus {
     pub sync_age_ms: Option<u64>,
     /// The problems, with the most severe first.
     pub problems: Vec<Finding>,
-    /// The deliberate differences from the source.
+    /// The deliberate differences from the source, and the possible ones that only a comparison can rule out.
     pub notes: Vec<Finding>,
 }
 
@@ -85,6 +86,10 @@ impl MirrorStatus {
             problems,
             notes: Vec::new(),
         };
+        status.notes = status
+            .read_only_topics()
+            .filter_map(TopicStatus::describe_holes)
+            .collect();
         if !mirror.is_closed && !mirror.definition.is_paused {
             status.assess_sync(reports);
         }
@@ -167,6 +172,16 @@ impl TopicStatus {
             findings.extend(found.map(|finding| finding.for_partition(&self.entry.name, partition.partition)));
         }
         findings
+    }
+
+    fn describe_holes(&self) -> Option<Finding> {
+        self.partitions.iter().any(PartitionStatus::has_holes).then(|| {
+            Finding::new(
+                FindingKind::NotCompared,
+                format!("{HOLES}; verify and promote check this"),
+            )
+            .for_topic(&self.entry.name)
+        })
     }
 
     fn problems(&self) -> Vec<Finding> {

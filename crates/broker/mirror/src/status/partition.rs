@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_types::Uuid;
 
-use super::finding::describe_gap;
+use super::finding::{HOLES, describe_gap};
 use super::{Finding, FindingKind, Lag, Reports, age_ms};
 use crate::{BrokerReport, PartitionReport, PartitionState, TopicEntry, TopicReport};
 
@@ -114,6 +114,11 @@ impl PartitionStatus {
         Some(finding)
     }
 
+    /// Returns whether the leader reports offsets that the source may have compacted before they were copied.
+    pub fn has_holes(&self) -> bool {
+        self.report.as_ref().is_ok_and(|report| report.has_holes)
+    }
+
     /// Returns the known and possible losses of a failover.
     pub fn possible_losses(&self) -> Vec<Finding> {
         let Ok(report) = &self.report else {
@@ -135,6 +140,7 @@ impl PartitionStatus {
                 .iter()
                 .map(|gap| Finding::new(FindingKind::Gap, describe_gap(gap))),
         );
+        losses.extend(report.has_holes.then(|| Finding::new(FindingKind::NotCompared, HOLES)));
         let missing = format!("the records from offset {} on may be missing", report.high_watermark);
         match report.lag_records() {
             Some(0) if report.state != PartitionState::Paused => {}

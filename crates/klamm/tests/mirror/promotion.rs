@@ -1,0 +1,145 @@
+//! Tests that a promotion claims only what it has proven.
+
+use std::process::Stdio;
+
+use klamm_builders::requests;
+use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_testkit::{Process, wait_until};
+use klamm_types::{ErrorCode, Timestamp};
+
+use super::site::{START_MS, Site, assert_finding};
+
+#[test]
+fn a_tombstone_that_was_compacted_under_temporary_configs_prevents_a_promotion() {
+    let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
+    let destination = Site::start_destination("");
+    // The copy of `harmless` never has the deleted key.
+    let cases = [
+        ("retention", "compact", DELETED),
+        ("policy", "delete", DELETED),
+        ("harmless", "compact", "other"),
+    ];
+    for (topic, policy, key) in cases {
+        source.node.run_tool(&format!(
+            "topics --create --topic {topic} --config cleanup.policy={policy} --config internal.segment.bytes=120"
+        ));
+        write(&source, topic, key, Some("value"));
+        write(&source, topic, "kept", Some("value"));
+    }
+    destination.create_mirror(&source, "main");
+    destination.mirror("status main --wait --timeout 120", 0);
+    destination.mirror("pause main", 0);
+    for (topic, policy, _) in cases {
+        delete_key_and_tombstone(&source, topic, policy);
+    }
+    destination.mirror("resume main", 0);
+    for (topic, ..) in cases {
+        destination.await_end_offset(topic, source.end_offset(topic));
+    }
+
+    let rejected = destination.mirror("promote main --accept-gaps", 1);
+    let status = destination.mirror("status main", 1);
+    let failover = destination.mirror("failover main --dry-run", 0);
+    for topic in ["retention", "policy"] {
+        assert_finding(&rejected["problems"], "difference", &[topic, "offset 0 ", "tombstone"]);
+        assert_finding(&status["mirrors"][0]["notes"], "not-compared", &[topic, "deleted keys"]);
+        assert_finding(&failover["notes"], "not-compared", &[topic, "deleted keys"]);
+        // The rejection has not stopped the copying.
+        destination.await_end_offset(topic, write(&source, topic, "later", Some("value")) + 1);
+    }
+    assert_finding(&status["mirrors"][0]["problems"], "gap", &["policy"]);
+    assert_eq!(destination.mirror("promote main --topics harmless", 0)["proven"], true);
+    for line in [
+        "promote main --topics retention --compare none",
+        "promote main --topics retention",
+    ] {
+        let promoted = destination.mirror(line, 0);
+        assert_eq!(promoted["proven"], false, "{line}");
+        assert_finding(&promoted["notes"], "not-compared", &["deleted keys"]);
+    }
+}
+
+#[test]
+fn accepted_gaps_and_late_writes_are_reported() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    destination.create_mirror(&source, "main");
+    destination.await_end_offset("orders", 10);
+    destination.mirror("pause main", 0);
+    source.append("orders", 10..20);
+    source.append("orders", 20..30);
+    assert_eq!(source.delete_records("orders", 20), ErrorCode::NONE);
+    destination.mirror("resume main", 0);
+    destination.await_end_offset("orders", 30);
+    for line in ["verify main", "promote main"] {
+        assert_finding(&destination.mirror(line, 1)["problems"], "gap", &["10 to 19"]);
+    }
+    let promoted = destination.mirror("promote main --accept-gaps --compare all", 0);
+    assert_eq!(promoted["proven"], false);
+    assert_finding(&promoted["notes"], "gap", &["10 to 19"]);
+
+    source.append("orders", 30..31);
+    assert_finding(
+        &destination.mirror("promote main", 1)["problems"],
+        "source-written",
+        &["offset 30"],
+    );
+}
+
+#[test]
+fn a_dry_run_names_a_group_that_still_consumes_from_the_source() {
+    let source = Site::start_source("group.initial.rebalance.delay.ms=0\n");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    source.commit("orders", 10);
+    let mut command = source.node.tool("console-consumer --topic orders --group billing");
+    let mut consumer = Process::spawn(command.stdout(Stdio::null())).unwrap();
+    destination.create_mirror(&source, "main");
+    wait_until(|| {
+        destination
+            .try_mirror("promote main --dry-run")
+            .1
+            .to_string()
+            .contains("still has members")
+    });
+    consumer.kill_and_wait().unwrap();
+}
+
+/// Deletes a key, compacts its tombstone, and restores the topic's configs.
+fn delete_key_and_tombstone(source: &Site, topic: &str, policy: &str) {
+    let configure = |policy: &str, retention_ms: u32| {
+        let retention = format!("delete.retention.ms={retention_ms}");
+        source.node.run_tool(&format!(
+            "configs --alter --topic {topic} --add-config cleanup.policy={policy},{retention}"
+        ));
+        wait_until(|| {
+            source
+                .node
+                .run_tool(&format!("configs --describe --topic {topic}"))
+                .contains(&format!("{retention} "))
+        });
+    };
+    let offset = write(source, topic, DELETED, None);
+    configure("compact", 0);
+    wait_until(|| {
+        // Each batch rolls a segment, which starts another cleaning.
+        write(source, topic, "filler", Some("value"));
+        let response = source.call(12, &requests::fetch(topic, 0, offset, 1 << 20));
+        let records = response.responses[0].partitions[0].records.as_ref();
+        records.is_some_and(|records| {
+            !records.bytes().is_empty() && !String::from_utf8_lossy(records.bytes()).contains(DELETED)
+        })
+    });
+    configure(policy, 86_400_000);
+}
+
+fn write(site: &Site, topic: &str, key: &str, value: Option<&str>) -> i64 {
+    let mut batch = BatchBuilder::new(BatchSpec::default());
+    batch.push(Timestamp(START_MS), Some(key.as_bytes()), value.map(str::as_bytes));
+    site.produce(topic, batch.build()).unwrap()
+}
+
+const DELETED: &str = "deleted";
