@@ -57,8 +57,13 @@ impl CommandResult {
 
     /// Returns whether the command reports a problem of one of the `kinds` in `topic`.
     pub(super) fn reports(&self, topic: &str, kinds: &[&str]) -> bool {
-        let mut problems = self.json["problems"].as_array().into_iter().flatten();
-        problems.any(|problem| problem["topic"] == topic && kinds.iter().any(|kind| problem["kind"] == *kind))
+        self.lists("problems", topic, kinds)
+    }
+
+    /// Returns whether the command's `problems` or `notes` have a finding of one of the `kinds` in `topic`.
+    pub(super) fn lists(&self, list: &str, topic: &str, kinds: &[&str]) -> bool {
+        let mut findings = self.json[list].as_array().into_iter().flatten();
+        findings.any(|finding| finding["topic"] == topic && kinds.iter().any(|kind| finding["kind"] == *kind))
     }
 }
 

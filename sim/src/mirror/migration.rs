@@ -70,6 +70,10 @@ impl<'a> Migration<'a> {
         self.at_source.run_during(operate).await?;
         if !is_early {
             is_healed.wait_for(|is_healed| *is_healed).await?;
+            if self.topic == Topic::Purged {
+                // An open transaction would hide the last values from the checker, but not from `verify`.
+                self.at_source.close().await?;
+            }
             self.mirrored.converge().await?;
         }
         world
@@ -187,6 +191,7 @@ async fn disturb_source(mirrored: &mut MirroredTopic<'_>, random: &SimRandom) ->
     let _ = mirrored.observe().await;
     match mirrored.source.topic {
         Topic::Recreated => mirrored.recreate_source().await,
+        Topic::Purged => mirrored.purge_source().await,
         Topic::Trimmed => mirrored.trim_source(random.below(5) as i64).await.or(Ok(())),
         _ => Ok(()),
     }

@@ -1,6 +1,9 @@
 //! The operator's actions on one mirrored topic, each with the check of its result.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
+use klamm_io::time;
 use klamm_records::BatchSpec;
 
 use super::commands::{CommandResult, Commands};
@@ -81,6 +84,22 @@ impl<'a> MirroredTopic<'a> {
         self.source.delete_records(self.deleted_below).await
     }
 
+    /// Lets the source's cleaner remove tombstones and markers, and restores `delete.retention.ms`.
+    pub(super) async fn purge_source(&mut self) -> Result<()> {
+        self.may_fail = true;
+        let key = "delete.retention.ms";
+        eventually("lower the retention", async || self.source.set_config(key, "1").await).await?;
+        for _ in 0..5 {
+            time::sleep(Duration::from_millis(800)).await;
+            // Each record rolls a segment. If a fault prevents that, the cleaner only removes less.
+            let _ = self.source.write_key("filler", false).await;
+        }
+        eventually("restore the retention", async || {
+            self.source.set_config(key, "86400000").await
+        })
+        .await
+    }
+
     /// Records the content of the copy for [`Self::check_kept`].
     pub(super) async fn observe(&mut self) -> Result<()> {
         self.observed.push(self.copy.read().await?);
@@ -102,7 +121,7 @@ impl<'a> MirroredTopic<'a> {
         Ok(())
     }
 
-    /// Waits until the copy equals its idle source, or `status` reports a loss. Returns whether they are equal.
+    /// Waits until the copy equals its idle source, or a command reports a loss. Returns whether they are equal.
     pub(super) async fn converge(&mut self) -> Result<bool> {
         eventually("catch up or report a loss", async || {
             let status = self.run("status").await;
@@ -112,6 +131,9 @@ impl<'a> MirroredTopic<'a> {
             }
             if status.json["topics"][0]["state"] == "paused" {
                 self.run("resume").await.check()?;
+            }
+            if self.topic == Topic::Purged && self.run("verify").await.reports(self.topic.name(), &["difference"]) {
+                return self.check_missed_removal(&status).await.map(|()| false);
             }
             self.check_caught_up()
                 .await
@@ -208,6 +230,24 @@ impl<'a> MirroredTopic<'a> {
         Ok(())
     }
 
+    /// Checks that consumers see the difference that `verify` has reported, and that `status` warns of it.
+    async fn check_missed_removal(&mut self, status: &CommandResult) -> Result<()> {
+        ensure!(
+            status.lists("notes", self.topic.name(), &["not-compared"]),
+            "no warning in {}",
+            status.output
+        );
+        let sources = self.source.read().await?;
+        let copies = self.copy.read().await?;
+        let is_different = copies.iter().zip(&sources).any(|(copy, source)| {
+            copy.end == source.end
+                && (copy.last_stable_offset != source.last_stable_offset
+                    || copy.check_identical(source, Removal::Compaction).is_err())
+        });
+        ensure!(is_different, "verify reports a difference between equal logs");
+        self.check_reported_loss().await
+    }
+
     async fn check_reported_loss(&mut self) -> Result<()> {
         if self.topic.may_diverge() {
             let sources = self.source.read().await?;
@@ -219,7 +259,7 @@ impl<'a> MirroredTopic<'a> {
         }
         self.check_kept().await?;
         self.world.counters.hit(match self.topic {
-            Topic::Expiring => Coverage::CompactionReported,
+            Topic::Expiring | Topic::Purged => Coverage::CompactionReported,
             Topic::Recreated => Coverage::RecreationReported,
             Topic::Unclean => Coverage::TruncationReported,
             _ => Coverage::GapReported,

@@ -29,6 +29,8 @@ pub enum Topic {
     Compacted,
     /// The topic is compacted, and its tombstones and markers expire within seconds.
     Expiring,
+    /// The topic is compacted, and the operator briefly lowers `delete.retention.ms`.
+    Purged,
     /// The operator deletes records.
     Trimmed,
     Recreated,
@@ -39,10 +41,8 @@ pub enum Topic {
 impl Plan {
     pub fn draw(seed: u64) -> Self {
         let random = SimRandom::new(seed).fork("mirror");
-        let lossy = choose(
-            &random,
-            &[Topic::Expiring, Topic::Trimmed, Topic::Recreated, Topic::Unclean],
-        );
+        let compacted = choose(&random.fork("compacted"), &[Topic::Expiring, Topic::Purged]);
+        let lossy = choose(&random, &[compacted, Topic::Trimmed, Topic::Recreated, Topic::Unclean]);
         let source_nodes = if lossy == Topic::Unclean || random.one_in(4) {
             3
         } else {
@@ -76,6 +76,7 @@ impl Topic {
             Self::Late => "late",
             Self::Compacted => "compacted",
             Self::Expiring => "expiring",
+            Self::Purged => "purged",
             Self::Trimmed => "trimmed",
             Self::Recreated => "recreated",
             Self::Unclean => "unclean",
@@ -97,12 +98,18 @@ impl Topic {
                 ("delete.retention.ms", "2500"),
                 ("segment.ms", "700"),
             ],
+            Self::Purged => &[
+                ("cleanup.policy", "compact"),
+                ("delete.retention.ms", "86400000"),
+                ("min.cleanable.dirty.ratio", "0"),
+                ("segment.ms", "700"),
+            ],
             Self::Unclean => &[("unclean.leader.election.enable", "true")],
         }
     }
 
     pub(super) fn is_compacted(self) -> bool {
-        matches!(self, Self::Compacted | Self::Expiring)
+        matches!(self, Self::Compacted | Self::Expiring | Self::Purged)
     }
 
     /// Returns whether the source may reuse an offset for another record.

@@ -14,6 +14,7 @@ use super::migration::Migration;
 use super::mirrored_topic::MirroredTopic;
 use super::plan::{DESTINATION, SOURCE, Topic, draw_swarm};
 use super::site::Site;
+use super::topic_client::TOPIC_RESOURCE;
 use super::{eventually, simulate};
 use crate::durability::StopKind;
 use crate::link::{NEWEST, Route};
@@ -103,6 +104,64 @@ fn tombstones_that_expire_during_a_pause_are_reported() {
             .run_during(time::sleep(Duration::from_secs(10)))
             .await;
         check_loss_is_reported(&mut migration, destination).await
+    });
+}
+
+#[test]
+fn tombstones_and_markers_that_are_purged_during_a_pause_prevent_a_promotion() {
+    for is_marker in [false, true] {
+        run([1, 1], async |sites, [_, destination]| {
+            let mut migration = start_mirror(sites, Topic::Purged, "").await?;
+            migration.mirrored.source.write_key("deleted", false).await?;
+            for _ in 0..8 * u8::from(is_marker) {
+                migration.at_source.write_transactional().await?;
+            }
+            pause(&mut migration).await?;
+            time::sleep(SEVERAL_SYNCS).await;
+            // The cleaner derives a delete horizon from the retention at that time.
+            migration.mirrored.source.set_config("delete.retention.ms", "1").await?;
+            time::sleep(SEVERAL_SYNCS).await;
+            migration.at_source.close().await?;
+            // Without the abort marker, this commit also applies to the aborted records.
+            migration.at_source.write_each_kind().await?;
+            migration.mirrored.source.write_key("deleted", !is_marker).await?;
+            // The cleaner removes a marker only after the records of its transaction.
+            for _ in 0..2 {
+                migration.mirrored.purge_source().await?;
+            }
+            time::sleep(SEVERAL_SYNCS).await;
+            check_loss_is_reported(&mut migration, destination).await
+        });
+    }
+}
+
+#[test]
+fn a_compacted_topic_that_was_idle_before_a_crash_is_promoted() {
+    run([1, 1], async |sites, [_, destination]| {
+        let mut migration = Migration::new(sites, Topic::Purged, false);
+        migration.prepare().await?;
+        let mirrored = &mut migration.mirrored;
+        mirrored.source.set_config("delete.retention.ms", "40000").await?;
+        time::sleep(SEVERAL_SYNCS).await;
+        mirrored.commands.create(&sites[0], "").await?;
+        ensure!(mirrored.converge().await?);
+        time::sleep(Duration::from_secs(45)).await;
+        destination.stop(StopKind::Kill).await;
+        for _ in 0..5 {
+            eventually("write", async || mirrored.source.write_key("replaced", false).await).await?;
+            time::sleep(Duration::from_secs(1)).await;
+        }
+        destination.start().await?;
+        ensure!(mirrored.converge().await?);
+        ensure!(
+            mirrored
+                .run("status")
+                .await
+                .lists("notes", Topic::Purged.name(), &["not-compared"]),
+            "the source was not compacted"
+        );
+        ensure!(mirrored.promote().await?);
+        Ok(())
     });
 }
 
@@ -280,5 +339,4 @@ async fn restart(nodes: &mut Nodes<'_>) -> Result<()> {
 }
 
 const SEVERAL_SYNCS: Duration = Duration::from_secs(4);
-const TOPIC_RESOURCE: i8 = 2;
 const READ: i8 = 3;

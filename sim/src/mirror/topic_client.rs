@@ -64,6 +64,18 @@ impl<'a> TopicClient<'a> {
         self.count(Coverage::PartitionsAdded, first(&response.results)?.error_code)
     }
 
+    pub(super) async fn set_config(&mut self, key: &str, value: &str) -> Result<()> {
+        let request = requests::set_config(TOPIC_RESOURCE, self.topic.name(), key, value);
+        let response = self.call(Route::Any, &request, NEWEST).await?;
+        self.check(first(&response.responses)?.error_code)
+    }
+
+    /// Writes one record to partition 0. Its value is the cluster's name.
+    pub(super) async fn write_key(&mut self, key: &str, is_tombstone: bool) -> Result<()> {
+        let records = [(key.to_owned(), (!is_tombstone).then(|| self.site.name.to_owned()))];
+        self.produce(0, BatchSpec::default(), &records).await.map(drop)
+    }
+
     /// Moves the leadership of partition 0 to its next replica.
     pub(super) async fn move_leader(&mut self) -> Result<()> {
         let topic = self.site.topic(self.topic.name())?;
@@ -286,6 +298,7 @@ fn first<T>(results: &[T]) -> Result<&T> {
     results.first().context("the response is empty")
 }
 
+pub(super) const TOPIC_RESOURCE: i8 = 2;
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
 const TIMEOUT_MS: i32 = 1000;
