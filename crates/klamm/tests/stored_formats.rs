@@ -11,14 +11,17 @@ use klamm_protocol::Request;
 use klamm_protocol::messages::fetch_response::PartitionData;
 use klamm_protocol::messages::{FetchRequest, OffsetFetchRequest};
 use klamm_records::{Batches, DecompressionLimits, Record};
-use klamm_testkit::{Connection, ConnectionOptions, NodeExit, WAIT_TIMEOUT, retry};
+use klamm_testkit::{Connection, ConnectionOptions, NodeExit, WAIT_TIMEOUT, retry, wait_until};
 use serde_json::{Value, json};
 
 use crate::process::{format_storage, klamm, reserve_port_pair, start_broker};
+use crate::schema_registry::registry_node::api_at;
 
 const TOPIC_RESOURCE: i8 = 2;
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const READ_COMMITTED: i8 = 1;
+/// The topics of services, which are checked through those services.
+const SERVICE_TOPICS: [&str; 3] = ["__remote_log_metadata", "__klamm_mirror", "_schemas"];
 
 #[test]
 fn format_1_is_readable() {
@@ -75,6 +78,54 @@ fn a_cluster_is_restored_from_the_bucket_and_export_file_of_format_3() {
             );
         }
     });
+}
+
+#[test]
+fn format_4_is_readable_with_its_mirror_and_schemas() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (expected, port, file) = prepare("format-4-clean", directory);
+    let registry_port = reserve_port_pair();
+    let properties = fs::read_to_string(&file).unwrap();
+    fs::write(
+        &file,
+        format!("{properties}klamm.schema.registry.listeners=127.0.0.1:{registry_port}\n"),
+    )
+    .unwrap();
+    let check = || {
+        check_node(directory, port, &expected);
+        let api = api_at(registry_port);
+        wait_until(|| api.get("/subjects").0 == 200);
+        for (path, body) in expected["registry"].as_object().unwrap() {
+            assert_eq!(&api.get(path).1, body, "{path}");
+        }
+        check_mirror_status(port);
+    };
+    with_node(&file, check);
+    with_node(&file, || {
+        check();
+        run_tool(directory, port, "mirror failover main");
+        assert_eq!(api_at(registry_port).register("new", "AVRO", r#""int""#), 6);
+        let mut client = Client::connect(port);
+        wait_until(|| topic_configs(&mut client, "live")["max.message.bytes"] == "2000000");
+    });
+}
+
+/// Waits until the leader has loaded the stored gap, and checks the states of the topics.
+fn check_mirror_status(port: u16) {
+    let line = format!("mirror status main --json --bootstrap-server 127.0.0.1:{port}");
+    let probe = || {
+        let printed = String::from_utf8(klamm().args(line.split(' ')).output().unwrap().stdout).unwrap();
+        if printed.contains("offsets 5 to 5") {
+            Ok(printed)
+        } else {
+            Err(printed)
+        }
+    };
+    let status: Value = serde_json::from_str(&retry(WAIT_TIMEOUT, probe).unwrap()).unwrap();
+    let topics = &status["mirrors"][0]["topics"];
+    assert_eq!(topics[0]["state"], "mirroring");
+    assert_eq!(topics[1]["cutover"], "promotion");
 }
 
 /// Starts a node on the archived data directory and checks its content. The node starts twice, so that the second start
@@ -160,7 +211,7 @@ fn check_partition_list(client: &mut Client, expected: &[Value]) {
     let topics = client.call(&request, 9).topics;
     for topic in topics
         .iter()
-        .filter(|it| !it.is_internal && it.name.as_deref() != Some("__remote_log_metadata"))
+        .filter(|it| !it.is_internal && !SERVICE_TOPICS.contains(&it.name.as_deref().unwrap()))
     {
         let name = topic.name.clone().unwrap();
         found.extend(
