@@ -2,6 +2,7 @@
 //! Apache Kafka then takes over the destination's directories: one in a short run, and otherwise all.
 
 mod clients;
+mod failover;
 mod topics;
 
 use std::path::Path;
@@ -25,7 +26,8 @@ pub(crate) fn from_kafka(context: &CaseContext<'_>) -> Result<()> {
 }
 
 pub(crate) fn from_klamm(context: &CaseContext<'_>) -> Result<()> {
-    check(context, start_source(context.directory, Klamm)?)
+    check(context, start_source(context.directory, Klamm)?)?;
+    failover::check(context)
 }
 
 pub(crate) fn from_zookeeper_mode(context: &CaseContext<'_>) -> Result<()> {
@@ -41,10 +43,14 @@ fn start_source(directory: &Path, implementation: Implementation) -> Result<Repl
     )
 }
 
-fn check(context: &CaseContext<'_>, mut source: ReplicatedCluster) -> Result<()> {
-    let nodes = combined(&context.directory.join("destination"), [Klamm; 3])?;
+fn start_destination(directory: &Path) -> Result<ReplicatedCluster> {
+    let nodes = combined(&directory.join("destination"), [Klamm; 3])?;
     let nodes = nodes.into_iter().map(|node| node.with_cluster_id(DESTINATION_ID));
-    let mut destination = ReplicatedCluster::start(nodes.collect(), &[])?;
+    ReplicatedCluster::start(nodes.collect(), &[])
+}
+
+fn check(context: &CaseContext<'_>, mut source: ReplicatedCluster) -> Result<()> {
+    let mut destination = start_destination(context.directory)?;
     topics::create(&mut source)?;
     topics::raise_leader_epochs(&mut source, context.short_or_full(10, 50))?;
     run_mirror(
