@@ -136,7 +136,7 @@ impl Comparison {
                     );
                 }
                 (Some(original), Some(_)) if original_offset < copy_offset => {
-                    self.add_unmatched(original, Log::Source)?
+                    self.add_unmatched(original, Log::Source)?;
                 }
                 (Some(original), None) => self.add_unmatched(original, Log::Source)?,
                 (_, Some(copy)) => self.add_unmatched(copy, Log::Mirror)?,
