@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use klamm_config::keys::MIRROR_STATE_PREFIX;
 use klamm_config::{
     BrokerConfigs, ConfigEntry, ConfigError, ConfigType, DefaultValue, Definition, NodeConfig, Overrides,
     SchemaValidation, Scope, StateTopic, Value, describe_topic, validate_client_metrics, validate_group,
@@ -79,16 +80,12 @@ impl ConfigSchema {
         node: NodeId,
         topic_overrides: &BTreeMap<String, String>,
     ) -> Vec<ConfigEntry> {
-        let overrides = |resource: &ConfigResource| -> Overrides {
-            let values = image.configs.for_resource(resource);
-            values.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
-        };
         let mut layers = BrokerConfigs::new((*self.node).clone());
         layers.set_kafka_3_behavior(image.features.has_kafka_3_level());
         // Values that another node accepted but this node considers invalid are treated as unset.
         let default = ConfigResource::default_broker();
         let own = ConfigResource::broker(node);
-        layers.set_all_overrides(&overrides(&default), &overrides(&own));
+        layers.set_all_overrides(&broker_settings(image, &default), &broker_settings(image, &own));
         describe_topic(&layers, topic_overrides)
     }
 
@@ -102,6 +99,20 @@ impl ConfigSchema {
     }
 }
 
+/// Returns a broker's dynamic configs without visiting the state of mirrors. That state has one name per topic, and this
+/// function runs for each new topic.
+fn broker_settings(image: &MetadataImage, resource: &ConfigResource) -> Overrides {
+    let Some(configs) = image.configs.resources.get(resource) else {
+        return Overrides::new();
+    };
+    let before = configs.iter().take_while(|(key, _)| key.as_str() < MIRROR_STATE_PREFIX);
+    let after = configs.range::<_, String>(format!("{MIRROR_STATE_PREFIX}{}", char::MAX)..);
+    before
+        .chain(after)
+        .map(|(key, value)| (key.clone(), value.clone()))
+        .collect()
+}
+
 fn definition(kind: ResourceType, key: &str) -> Option<&'static Definition> {
     let scope = match kind {
         ResourceType::Topic => Scope::Topic,
@@ -111,4 +122,20 @@ fn definition(kind: ResourceType, key: &str) -> Option<&'static Definition> {
         ResourceType::BrokerLogger => return None,
     };
     scope.find(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broker_settings_omit_only_the_state_of_mirrors() {
+        let keys = ["compression.type", "klamm.mirror.state.closed.1", "log.retention.ms"];
+        let configs = keys.iter().map(|key| (key.to_string(), String::new()));
+        let resource = ConfigResource::default_broker();
+        let mut image = MetadataImage::default();
+        image.configs.resources.insert(resource.clone(), configs.collect());
+        let kept: Vec<String> = broker_settings(&image, &resource).into_keys().collect();
+        assert_eq!(kept, [keys[0], keys[2]]);
+    }
 }
