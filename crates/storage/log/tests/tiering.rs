@@ -160,16 +160,21 @@ fn a_restart_after_the_remote_part_is_atomic_under_a_power_loss() {
     }
 }
 
-/// KAFKA-20609.
-#[test]
-fn a_future_timestamp_does_not_keep_an_uploaded_segment_on_the_disk() {
+/// Returns an empty log whose local retention is one second.
+fn retained_for_a_second() -> Fixture {
     let mut config = empty(1).config;
     config.tiering = config.tiering.map(|tiering| TieringConfig {
         local_retention_ms: 1000,
         local_retention_bytes: -1,
         ..tiering
     });
-    let mut fixture = Fixture::new(config);
+    Fixture::new(config)
+}
+
+/// KAFKA-20609.
+#[test]
+fn a_future_timestamp_does_not_keep_an_uploaded_segment_on_the_disk() {
+    let mut fixture = retained_for_a_second();
     fixture
         .append(&mut batch(-1, -1, -1, NOW.plus_ms(600_000), false))
         .unwrap();
@@ -178,6 +183,20 @@ fn a_future_timestamp_does_not_keep_an_uploaded_segment_on_the_disk() {
     fixture.clock.advance(std::time::Duration::from_secs(2));
     delete_uploaded(&mut fixture, 4);
     assert_eq!(starts(&fixture), (0, 4));
+}
+
+#[test]
+fn local_retention_does_not_roll_a_segment_with_a_future_timestamp() {
+    for (timestamp, local_start) in [(NOW, 2), (NOW.plus_ms(600_000), 0)] {
+        let mut fixture = retained_for_a_second();
+        fixture.append(&mut batch(-1, -1, -1, timestamp, false)).unwrap();
+        fixture.log.set_high_watermark(Offset(2));
+        fixture.clock.advance(std::time::Duration::from_secs(2));
+        fixture.log.delete_old_segments().unwrap();
+        fixture.log.flush().unwrap();
+        delete_uploaded(&mut fixture, 2);
+        assert_eq!(starts(&fixture), (0, local_start));
+    }
 }
 
 #[test]

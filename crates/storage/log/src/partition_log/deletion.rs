@@ -204,8 +204,9 @@ impl RetentionPass<'_> {
         let mut count = 0;
         for segment in log.segments.iter() {
             let mut largest = segment.largest_timestamp(&log.dir)?;
-            if now < largest && local.is_some() {
+            if now < largest && local.is_some() && count < log.segments.sealed().len() {
                 // The records stay in remote storage, so their timestamps need not keep them on the disk (KAFKA-20609).
+                // The active segment cannot fill the disk, so it rolls no earlier than in Kafka.
                 largest = segment.modified();
             } else if now < largest {
                 tracing::warn!(
