@@ -167,7 +167,7 @@ const NOTES: &[Note] = &[
         since: MetadataVersion::V4_4_IV0,
         applies: |config, _| config.is_broker() && config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE),
         is_obstacle: false,
-        problem: "Since Kafka 4.4, a future timestamp no longer keeps an uploaded segment on the local disk (KAFKA-20609).",
+        problem: "In Klamm, a future timestamp does not keep an uploaded segment on the local disk (KAFKA-20609).",
         remedy: "Raise local.retention.ms if consumers must read such records locally.",
     },
 ];
