@@ -111,6 +111,18 @@ fn a_producer_is_throttled_to_its_quota_without_delaying_others() {
 }
 
 #[test]
+fn the_request_header_counts_against_the_producer_quota() {
+    with_node("", |node| async move {
+        node.create_topic("t", 1).await;
+        set_quota(&node, ("client-id", None), "producer_byte_rate", 1.0).await;
+        let request = produce(topic_id(&node), 1);
+        let short = connect(&node, "a").await.send(&request).await.unwrap();
+        let long = connect(&node, "abcd").await.send(&request).await.unwrap();
+        assert_eq!(long.throttle_time_ms - short.throttle_time_ms, 3000);
+    });
+}
+
+#[test]
 fn a_disconnect_is_detected_while_the_connection_is_muted() {
     with_node("", |node| async move {
         node.create_topic("t", 1).await;

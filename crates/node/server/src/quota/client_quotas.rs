@@ -102,8 +102,10 @@ impl ClientQuotaManager {
         self.static_quota.is_some() || self.metadata.has_client_quotas()
     }
 
-    /// Records produced bytes and returns the throttle time in milliseconds.
-    pub(crate) fn charge_produce(&self, call: Call<'_>, bytes: f64) -> i32 {
+    /// Records a Produce request and returns the throttle time in milliseconds. As in Kafka, the header counts too.
+    pub(crate) fn charge_produce(&self, call: Call<'_>, body_bytes: f64) -> i32 {
+        let header_bytes = HEADER_FIXED_BYTES + call.client_id.map_or(0, <[u8]>::len);
+        let bytes = header_bytes as f64 + body_bytes;
         let charge = |usage: &mut Usage, now| usage.charge(now, self.bursts, bytes, Duration::MAX);
         self.with_usage(QuotaKind::Produce, call.client, call.client_id, charge)
             .unwrap_or(0)
@@ -336,6 +338,8 @@ const CONFIG_NAMES: [&str; 3] = [
 /// Maximum number of entities tracked separately per quota kind.
 const HOLDERS_MAX: usize = 10_000;
 const CLIENT_ID_BYTES_MAX: usize = 1024;
+/// The size of a flexible request header with an empty client ID. Older headers are one byte shorter.
+const HEADER_FIXED_BYTES: usize = 11;
 /// Maximum number of entities that have metrics.
 const METRIC_ENTITIES_MAX: usize = 1000;
 const METRIC_WINDOWS: u32 = 3;

@@ -28,6 +28,8 @@ pub(crate) struct QuotaMeter {
     debt: f64,
     /// How large `debt` may be before the client is throttled.
     debt_max: f64,
+    /// The time since `debt` was last zero, or `None` if the client has been throttled since then.
+    burst_seconds: Option<f64>,
     at: Monotonic,
 }
 
@@ -47,6 +49,7 @@ impl QuotaMeter {
             per_second,
             debt: 0.0,
             debt_max: per_second * bursts.largest,
+            burst_seconds: Some(0.0),
             at: now,
         }
     }
@@ -55,11 +58,13 @@ impl QuotaMeter {
     pub(crate) fn charge(&mut self, now: Monotonic, bursts: Bursts, amount: f64) -> Duration {
         self.advance(now, bursts);
         self.debt += amount;
-        let excess = self.debt - self.debt_max;
+        let allowance = self.allowance(bursts);
+        let excess = self.debt - allowance;
         if excess <= 0.0 {
             return Duration::ZERO;
         }
-        self.debt_max = (self.debt_max - excess / 2.0).max(self.per_second * bursts.smallest);
+        self.burst_seconds = None;
+        self.debt_max = (allowance - excess / 2.0).max(self.per_second * bursts.smallest);
         Duration::try_from_secs_f64(excess / self.per_second)
             .unwrap_or(THROTTLE_MAX)
             .min(THROTTLE_MAX)
@@ -81,7 +86,7 @@ impl QuotaMeter {
     pub(crate) fn available(&mut self, now: Monotonic, bursts: Bursts) -> f64 {
         self.advance(now, bursts);
         let minimum = self.per_second * bursts.smallest / 2.0;
-        (self.debt_max - self.debt).max(minimum)
+        (self.allowance(bursts) - self.debt).max(minimum)
     }
 
     /// Changes the quota's rate. Earlier usage that stayed within the old rate does not cause throttling under the new
@@ -96,8 +101,21 @@ impl QuotaMeter {
         self.per_second = per_second;
     }
 
+    /// Returns the debt above which the client is throttled. Kafka's windows count all usage of a burst, so the part that
+    /// the quota has covered in the meantime does not extend the burst.
+    fn allowance(&self, bursts: Bursts) -> f64 {
+        let seconds = (bursts.largest - self.burst_seconds.unwrap_or(0.0)).max(bursts.smallest);
+        self.debt_max.min(self.per_second * seconds)
+    }
+
     fn advance(&mut self, now: Monotonic, bursts: Bursts) {
-        let earned = self.per_second * now.since(self.at).as_secs_f64();
+        let elapsed = now.since(self.at).as_secs_f64();
+        let earned = self.per_second * elapsed;
+        self.burst_seconds = if earned >= self.debt {
+            Some(0.0)
+        } else {
+            self.burst_seconds.map(|seconds| seconds + elapsed)
+        };
         self.at = self.at.max(now);
         let spare = (earned - self.debt).max(0.0);
         self.debt = (self.debt - earned).max(0.0);
@@ -129,6 +147,23 @@ mod tests {
         // The client exceeds its 10-second burst by 100 kB, so it is throttled for 100 seconds, as in Kafka.
         assert_eq!(meter.charge(at(0.0), BURSTS, 100_000.0), Duration::from_secs(100));
         assert_eq!(meter.charge(at(200.0), BURSTS, 10_000.0), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_steady_client_is_throttled_once_it_has_filled_kafkas_windows() {
+        for (interval, amount, expected) in [
+            (0.125, 300.0, Some(34)),
+            (0.125, 150.0, Some(67)),
+            (0.125, 125.0, None),
+            (10.0, 9000.0, None),
+        ] {
+            let mut meter = QuotaMeter::new(at(0.0), 1000.0, BURSTS);
+            let first_throttled = (1..1000_u32).find(|request| {
+                let now = at(f64::from(*request) * interval);
+                !meter.charge(now, BURSTS, amount).is_zero()
+            });
+            assert_eq!(first_throttled, expected, "{amount} every {interval} s");
+        }
     }
 
     #[test]
