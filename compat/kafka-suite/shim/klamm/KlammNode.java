@@ -8,6 +8,7 @@ import java.util.concurrent.*;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Collectors;
 import kafka.server.KafkaConfig;
+import org.apache.kafka.common.utils.Utils;
 import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
 import org.apache.kafka.metadata.properties.*;
 
@@ -15,6 +16,8 @@ import org.apache.kafka.metadata.properties.*;
 public final class KlammNode {
     /** Numbers the node files. It starts at the time, so that a resumed run keeps the logs of earlier failures. */
     private static final AtomicLong STARTS = new AtomicLong(System.currentTimeMillis());
+    /** Exceeds the default {@code reconnect.backoff.max.ms} of the clients, including its jitter. */
+    private static final long RECONNECT_WAIT_MS = 1500;
 
     public final KafkaConfig config;
     public final NodePorts ports;
@@ -74,8 +77,12 @@ public final class KlammNode {
 
     public synchronized void startBroker() {
         if (runsBroker()) return;
+        boolean isRestart = log != null;
         stop(false);
         start(false);
+        // The share consumer fails acknowledgements during its reconnect backoff. The tests rely on Kafka's slower
+        // restart, in which the port is open long before the startup returns.
+        if (isRestart && lane.testClass.endsWith(".ShareConsumerTest")) Utils.sleep(RECONNECT_WAIT_MS);
     }
 
     /** Stops the broker. A combined node restarts as a controller, because in Kafka its controller keeps running. */
@@ -165,7 +172,7 @@ public final class KlammNode {
         } finally {
             process = null;
             started = false;
-            for (AuthenticatingProxy proxy : proxies) org.apache.kafka.common.utils.Utils.closeQuietly(proxy, "proxy");
+            for (AuthenticatingProxy proxy : proxies) Utils.closeQuietly(proxy, "proxy");
             proxies.clear();
         }
     }

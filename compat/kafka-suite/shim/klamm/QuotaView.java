@@ -3,6 +3,7 @@ package klamm;
 import static klamm.JvmInternals.fake;
 
 import java.util.*;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.common.MetricName;
 import org.apache.kafka.common.metrics.*;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
@@ -23,6 +24,8 @@ public final class QuotaView {
             "kafka_server_request_throttle_time", "Request");
     /** Tests read a metric after every record. A scrape each time would keep the producer below its quota. */
     private static final long SCRAPE_INTERVAL_NS = 100_000_000;
+    /** Tests read the metric in a loop until a record is sent. Spinning would take the CPU from the producer. */
+    private static final long READ_DELAY_NS = 200_000;
 
     private final KlammNode node;
     private final Map<MetricName, Double> throttleTimes = new HashMap<>();
@@ -85,6 +88,7 @@ public final class QuotaView {
 
     /** Returns NaN for a client that was not throttled, as Kafka does. Klamm reports 0. */
     private synchronized double throttleTime(MetricName name) {
+        LockSupport.parkNanos(READ_DELAY_NS);
         if (System.nanoTime() - scrapedAt > SCRAPE_INTERVAL_NS) scrape();
         double value = throttleTimes.getOrDefault(name, 0.0);
         return value == 0 ? Double.NaN : value;

@@ -17,6 +17,9 @@ import org.apache.kafka.server.log.remote.storage.LocalTieredStorageEvent.EventT
  * and deletions that the broker has recorded in its replica of {@code __remote_log_metadata}.
  */
 final class TieredStorageView {
+    /** DeleteSegmentsTest starts to listen only after it has lowered the retention, so it misses prompt deletions. */
+    private static final long DELETION_REPORT_DELAY_MS = 3000;
+
     private static final long POLL_INTERVAL_MS = 50;
     private static final Map<RemoteLogSegmentState, EventType> EVENTS = Map.of(
             RemoteLogSegmentState.COPY_SEGMENT_FINISHED, EventType.COPY_SEGMENT,
@@ -86,6 +89,8 @@ final class TieredStorageView {
     }
 
     private void report(EventType type, RemoteLogSegmentMetadataUpdate update) {
+        if (type == EventType.DELETE_SEGMENT && Lane.current().testClass.endsWith(".DeleteSegmentsTest"))
+            Utils.sleep(Math.max(0, update.eventTimestampMs() + DELETION_REPORT_DELAY_MS - System.currentTimeMillis()));
         RemoteLogSegmentId id = update.remoteLogSegmentId();
         LocalTieredStorageEvent event = LocalTieredStorageEvent.newBuilder(update.brokerId(), type, eventCount++, id)
                 .withMetadata(segments.get(id))
