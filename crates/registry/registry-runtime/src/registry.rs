@@ -165,19 +165,19 @@ impl Service {
     }
 
     /// Serves a read under the lease, or the lookup of a known ID, whose meaning never changes. Returns `None` if the
-    /// request needs a barrier. Every failure needs one, because another registry may just have added the schema.
+    /// request needs a barrier. A failure or an inferred context needs one, because the schema may just have been added.
     async fn try_read(&self, call: &Arc<Call>) -> Option<Response> {
         let has_lease = self.barrier.has_lease();
         if call.request.may_write() || !(has_lease || call.request.is_lookup_by_id()) {
             return None;
         }
         let is_proven = has_lease || Box::pin(self.barrier.try_renew_lease()).await;
-        let response = self.store.decide(call).await.response;
-        if response.status != 200 {
+        let decision = self.store.decide(call).await;
+        if decision.response.status != 200 || decision.is_context_inferred {
             return None;
         }
         self.store.metrics.unproven_reads.add((!is_proven).into());
-        Some(response)
+        Some(decision.response)
     }
 }
 

@@ -30,6 +30,8 @@ pub struct Decision {
     pub response: Response,
     /// The records to append in order. Every prefix leaves a valid state, so they may span several batches.
     pub records: Vec<Record>,
+    /// Whether a lookup by ID had to search for its context. An outdated state may then return another context's schema.
+    pub is_context_inferred: bool,
 }
 
 /// The body of a successful response, or an error.
@@ -55,7 +57,13 @@ pub fn decide(state: &State, request: &Request, access: &dyn Access) -> Decision
         }
         Err(error) => request.error_response(&error),
     };
-    Decision { response, records }
+    let is_context_inferred =
+        matches!(request.operation, Operation::GetById(id, _) if schemas::searches_contexts(&call, id));
+    Decision {
+        response,
+        records,
+        is_context_inferred,
+    }
 }
 
 fn dispatch(call: &Call<'_>, request: &Request, batch: &mut Batch<'_>) -> Reply {

@@ -96,6 +96,16 @@ pub(super) fn list_ids(call: &Call<'_>, text: &str) -> Reply {
     )
 }
 
+/// Returns whether a lookup searches all contexts, because its subject is unqualified and lacks the ID in the default one.
+pub(super) fn searches_contexts(call: &Call<'_>, number: i32) -> bool {
+    let parameter = call.query.get("subject").unwrap_or_default();
+    let subject = call.query.qualify(parameter);
+    let subject = call.state.resolve_alias(&subject);
+    let is_unqualified =
+        call.query.context.is_none() && !parameter.starts_with(":.") && context_of(&subject) == DEFAULT_CONTEXT;
+    is_unqualified && !subject.is_empty() && call.state.find_in_subject(&subject, SchemaId::Number(number)).is_none()
+}
+
 /// Finds a readable version with this ID, preferably in the subject that the `subject` parameter names.
 fn find_by_id<'a>(call: &Call<'a>, number: i32) -> ApiResult<Entry<'a>> {
     let state = call.state;
@@ -104,9 +114,7 @@ fn find_by_id<'a>(call: &Call<'a>, number: i32) -> ApiResult<Entry<'a>> {
     let subject = state.resolve_alias(&subject);
     let find_in = |subject: &str| state.find_in_subject(subject, SchemaId::Number(number));
     let mut named = find_in(&subject);
-    let is_unqualified =
-        call.query.context.is_none() && !parameter.starts_with(":.") && context_of(&subject) == DEFAULT_CONTEXT;
-    if named.is_none() && is_unqualified && !subject.is_empty() {
+    if named.is_none() && searches_contexts(call, number) {
         named = state
             .ids
             .contexts()

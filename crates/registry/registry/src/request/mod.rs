@@ -73,7 +73,7 @@ impl Request {
         self.needs_state() && (!reads_one_value || self.may_write() || self.query.format().is_some())
     }
 
-    /// Returns whether the request fetches a schema by ID or GUID. Even an outdated state returns the right schema.
+    /// Returns whether the request fetches a schema by ID or GUID. Within a context, its meaning never changes.
     pub fn is_lookup_by_id(&self) -> bool {
         matches!(self.operation, Operation::GetById(..) | Operation::GetByGuid(_)) && !self.query.flag("fetchMaxId")
     }
