@@ -105,14 +105,20 @@ fn a_delayed_batch_never_replaces_the_schema_of_another_registry() {
         time::sleep(Duration::from_secs(2)).await;
         let (_, loser) = schema_record(&second_version("loser"));
         let change = [(key.as_str(), Some(loser.as_str())), (NOOP, None)];
-        assert_eq!(
-            fixture.produce_as_peer(&change, end, end).await,
-            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
-        );
+        // The node has fenced each foreign record with a claim, so `end + 2` is the next sequence number.
+        for sequence in [end, end + 2] {
+            let code = fixture
+                .produce_as_peer(ProducerId::SCHEMA_REGISTRY, &change, sequence, end)
+                .await;
+            assert_eq!(code, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+        }
 
-        // The node has fenced each foreign record with a claim. This batch stands for one that an exclusive registry sent
-        // to Apache Kafka earlier.
-        assert_eq!(fixture.produce_as_peer(&change, end + 2, end).await, ErrorCode::NONE);
+        // This batch stands for the mirrored copy of one that Apache Kafka accepted from an exclusive registry.
+        let mirrored = ProducerId(ProducerId::SCHEMA_REGISTRY.0 ^ (1 << 40));
+        assert_eq!(
+            fixture.produce_as_peer(mirrored, &change, 0, end).await,
+            ErrorCode::NONE
+        );
         assert_eq!(
             Version::from_json(&fixture.get("/subjects/second/versions/1").await.1),
             winner
@@ -144,6 +150,8 @@ fn a_kafka_leader_serves_reads_but_receives_no_change() {
         fixture.foreign.append(&key, None).await;
         fixture.foreign.leave().await;
         time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(fixture.compact().await.len(), 1);
+        fixture.restart().await;
 
         fixture.swap(&kafka, false).await;
         assert_eq!(fixture.register("third").await.1["id"], 3);
@@ -218,6 +226,12 @@ fn an_isolated_leader_serves_only_known_ids() {
         );
         assert_eq!(lookup.await.unwrap().0, 200);
         assert_eq!(api.call(&isolated, "GET /schemas/ids/2", "").await.0, 500);
+
+        while api.register(&other, ":.other:third", &schema("third")).await.0 != 200 {}
+        let target = "GET /schemas/ids/1?subject=third";
+        assert_eq!(api.call(&other, target, "").await.1["schema"], schema("third"));
+        assert_eq!(api.call(&isolated, target, "").await.0, 500);
+        assert_eq!(api.call(&isolated, "GET /schemas/ids/1?subject=first", "").await.0, 200);
     });
 }
 
@@ -307,9 +321,15 @@ impl Fixture {
     }
 
     /// Produces the batch of another Klamm node that has read the topic up to `decided_at`.
-    async fn produce_as_peer(&mut self, records: &[(&str, Option<&str>)], sequence: i64, decided_at: i64) -> ErrorCode {
+    async fn produce_as_peer(
+        &mut self,
+        producer_id: ProducerId,
+        records: &[(&str, Option<&str>)],
+        sequence: i64,
+        decided_at: i64,
+    ) -> ErrorCode {
         let mut builder = BatchBuilder::new(BatchSpec {
-            producer_id: ProducerId::SCHEMA_REGISTRY,
+            producer_id,
             producer_epoch: ProducerEpoch(0),
             base_sequence: Sequence(sequence as i32),
             ..BatchSpec::default()

@@ -5,7 +5,8 @@ use klamm_builders::{batches, requests};
 use klamm_io::{Part, Stream};
 use klamm_protocol::frame;
 use klamm_protocol::messages::produce_response::PartitionProduceResponse;
-use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionType};
+use klamm_records::registry::Stamp;
+use klamm_records::{BatchBuilder, BatchSpec, Compression, CompressionType, RecordHeader};
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::node::{Node, with_node};
@@ -185,7 +186,17 @@ fn an_unknown_id_is_undecided_while_the_barrier_fails() {
 fn the_leader_rejects_a_registry_change_that_another_producer_overtook() {
     with_node("", |node| async move {
         set_up(&node).await;
-        let append = async |sequence, count| {
+        let append = async |sequence, count, offset| {
+            let stamp = Stamp {
+                writer: 1,
+                number: 1,
+                offset,
+            }
+            .encode();
+            let headers = [RecordHeader {
+                key: Stamp::HEADER,
+                value: Some(stamp.as_slice()),
+            }];
             let mut builder = BatchBuilder::new(BatchSpec {
                 producer_id: ProducerId::SCHEMA_REGISTRY,
                 producer_epoch: ProducerEpoch(0),
@@ -193,14 +204,21 @@ fn the_leader_rejects_a_registry_change_that_another_producer_overtook() {
                 ..BatchSpec::default()
             });
             for _ in 0..count {
-                builder.push(Timestamp(0), Some(b"key".as_slice()), None);
+                builder.push_with_headers(Timestamp(0), Some(b"key".as_slice()), None, &headers);
             }
-            ErrorCode(produce(&node, "_schemas", builder.build()).await.error_code)
+            let response = produce(&node, "_schemas", builder.build()).await;
+            (ErrorCode(response.error_code), response.base_offset)
         };
-        assert_eq!(append(0, 1).await, OK);
-        assert_eq!(append(1, 2).await, OK);
+        let (code, start) = append(0, 1, 0).await;
+        assert_eq!(code, OK);
+        assert_eq!(append(1, 2, start + 1).await.0, OK);
         register(&node, 2).await;
-        assert_eq!(append(3, 2).await, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+        assert_eq!(append(3, 2, start + 3).await.0, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+        // A stale claim does not admit a stale change, although that change follows it in sequence.
+        let (code, claim) = append(3, 1, start).await;
+        assert_eq!(code, OK);
+        assert_eq!(append(4, 2, start + 3).await.0, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+        assert_eq!(append(4, 2, claim + 1).await.0, OK);
     });
 }
 

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use klamm_client::{ClientError, PartitionClient};
 use klamm_io::Backoff;
+use klamm_records::registry::Stamp;
 use klamm_registry::Record;
 use klamm_types::{ErrorCode, Sequence};
 
-use crate::batch::{self, Stamp};
 use crate::cluster::{Cluster, Leader};
 use crate::leader_connection::LeaderConnection;
 use crate::replay::Tail;
 use crate::store::Store;
-use crate::{RegistryParts, StoreError, topic};
+use crate::{RegistryParts, StoreError, batch, topic};
 
 pub(crate) struct Appender {
     store: Arc<Store>,
@@ -37,7 +37,18 @@ impl Appender {
 
     /// Tries to append a claim, and waits until the log has grown.
     pub(crate) async fn claim(&mut self, tail: &Tail) -> Result<(), StoreError> {
-        self.append_batch(tail, &[]).await.map(drop)
+        self.append_batch(tail, &[Record::noop()]).await.map(drop)
+    }
+
+    /// Appends each due ID marker as a claim. Any leader may receive these, because other registries read them as NOOPs.
+    pub(crate) async fn reserve_ids(&mut self) -> Result<(), StoreError> {
+        loop {
+            let tail = self.store.tail()?;
+            let Some(marker) = self.store.read(|replay| replay.state.next_due_marker()) else {
+                return Ok(());
+            };
+            self.append_batch(&tail, &[marker]).await?;
+        }
     }
 
     /// Appends `records` directly after `tail`. Returns `false` if another batch came first. A prefix of the records may
@@ -53,7 +64,7 @@ impl Appender {
                 return Ok(false);
             }
             let (first, rest) = batch::split_first(records, bytes_max);
-            let stamp = self.append_batch(&tail, first).await?;
+            let stamp = self.append_batch(&tail, &batch::build_change(first)).await?;
             let current = self.store.tail()?;
             if current.confirmed != Some(stamp) {
                 let unknown = || StoreError::Unconfirmed("the topic was compacted in the meantime".to_owned());
@@ -111,7 +122,7 @@ impl Appender {
     async fn fence(&self, tail: &Tail, stamp: Stamp) -> Result<bool, StoreError> {
         let leader = self.find_leader(tail)?;
         let sequence = topic::query_sequence(&self.cluster, leader).await?;
-        self.produce(leader, &[], stamp, sequence.unwrap_or(tail.next_sequence))
+        self.produce(leader, &[Record::noop()], stamp, sequence.unwrap_or(tail.next_sequence))
             .await
     }
 
@@ -125,7 +136,7 @@ impl Appender {
     ) -> Result<bool, StoreError> {
         let connection = LeaderConnection(self.cluster.brokers.connection(leader.id).await?);
         // A claim is harmless at any offset.
-        if !records.is_empty() && !self.is_exclusive && !connection.rejects_overtaken_changes().await? {
+        if records.len() > 1 && !self.is_exclusive && !connection.rejects_overtaken_changes().await? {
             return Err(StoreError::UnsupportedLeader(leader.id.0));
         }
         let client = PartitionClient {

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_io::{Clock, Monotonic};
+use klamm_records::registry::Stamp;
 use klamm_records::{Batch, DecompressionLimits, RecordError};
 use klamm_registry::{Record, State};
 use klamm_types::{LeaderEpoch, ProducerId, Sequence, Uuid};
-
-use crate::batch::Stamp;
 
 /// The result of reading the topic from its start.
 pub(crate) struct Replay {
@@ -228,7 +227,7 @@ mod tests {
                 number: 1,
                 offset,
             };
-            let mut bytes = crate::batch::encode(&[record], stamp, Sequence(0), Timestamp(0));
+            let mut bytes = crate::batch::encode(&[record, Record::noop()], stamp, Sequence(0), Timestamp(0));
             BatchMut::parse(&mut bytes).unwrap().unwrap().set_producer_id(producer);
             let mut replay = Replay::new(None, 2);
             replay.apply(&Batch::parse(&bytes).unwrap().unwrap(), &SystemClock::new());

@@ -150,7 +150,14 @@ impl Writer {
                 records = self.repairs(true);
             }
             if records.is_empty() || tail.last_batch != BatchKind::Foreign {
-                return appender.append(tail, &records, bytes_max).await.map(drop);
+                let result = appender.append(tail, &records, bytes_max).await;
+                if matches!(result, Err(StoreError::UnsupportedLeader(_))) {
+                    appender.reserve_ids().await?;
+                    if self.repairs(true).is_empty() {
+                        return Ok(());
+                    }
+                }
+                return result.map(drop);
             }
             appender.claim(&tail).await?;
         }

@@ -106,6 +106,13 @@ impl State {
         batch.records
     }
 
+    /// Returns one ID marker of [`Self::due_records`]. Higher IDs come first, because they determine the next ID.
+    pub fn next_due_marker(&self) -> Option<Record> {
+        let mut batch = Batch::new(self);
+        batch.put_marker(&self.ids.marker(*self.ids.due().last()?)?);
+        batch.records.pop()
+    }
+
     /// Returns the records that undo a record which is in the log but was not applied. The last one has its key.
     pub fn restore(&self, key_bytes: &[u8]) -> Vec<Record> {
         let key = Key::decode(key_bytes).map_or(Key::Noop, |(key, _)| key);

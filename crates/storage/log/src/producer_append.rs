@@ -18,7 +18,6 @@ pub(crate) struct ProducerAppend {
     current_has_batches: bool,
     current_epoch: ProducerEpoch,
     current_last_sequence: Sequence,
-    current_last_offset: Option<Offset>,
     verification: Option<VerificationState>,
     updated: ProducerState,
     started_txns: Vec<Offset>,
@@ -39,7 +38,6 @@ impl ProducerAppend {
             current_has_batches: current.has_batches(),
             current_epoch: current.producer_epoch,
             current_last_sequence: current.last_sequence(),
-            current_last_offset: current.batches().last().map(|batch| batch.last_offset),
             verification: verification.copied(),
             updated: current.without_batches(),
             started_txns: Vec::new(),
@@ -63,7 +61,6 @@ impl ProducerAppend {
         self.check_epoch(epoch, batch.base_offset(), 0)?;
         if self.origin == AppendOrigin::Client {
             self.check_sequence(epoch, batch.base_sequence(), batch.base_offset())?;
-            self.check_not_overtaken(batch)?;
         }
         let metadata = BatchMetadata {
             last_sequence: batch.last_sequence(),
@@ -167,17 +164,6 @@ impl ProducerAppend {
             return Ok(());
         }
         Err(self.out_of_order(offset, first, format!("{last} (current end sequence number)")))
-    }
-
-    /// Rejects a change of the schema registry unless it directly follows the registry's previous batch, because it was
-    /// decided without the records in between. A batch of one record is a claim, which changes nothing (decision 34).
-    fn check_not_overtaken(&self, batch: &BatchHeader) -> Result<()> {
-        let is_change = self.producer_id == ProducerId::SCHEMA_REGISTRY && batch.last_offset_delta() > 0;
-        if !is_change || self.current_last_offset == Some(batch.base_offset() - 1) {
-            return Ok(());
-        }
-        let expected = "the batch does not directly follow the producer's previous one".to_owned();
-        Err(self.out_of_order(batch.base_offset(), batch.base_sequence(), expected))
     }
 
     fn check_coordinator_epoch(&self, marker: EndTransactionMarker, offset: Offset) -> Result<()> {

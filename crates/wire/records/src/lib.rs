@@ -18,6 +18,7 @@ mod legacy;
 mod patch;
 mod record;
 mod records;
+pub mod registry;
 pub mod validate;
 mod varint;
 

@@ -109,7 +109,10 @@ impl State {
             Key::IdMarker(context, number) => {
                 let marker: ReservedId = decode_json(value)?;
                 let id = self.ids.intern(context, *number);
+                let pinned = self.ids.pinned(id);
                 self.ids.load_marker(id, marker.fingerprint());
+                // A delayed marker may lack the schema that the ID has had since.
+                self.ids.require_marker(id, pinned);
                 return Ok(self.update_conflict(id).then(|| self.conflict(record.offset, id)));
             }
             _ => return self.apply_untracked(record, value).map(|()| None),
