@@ -289,4 +289,5 @@ pub(crate) const CASES: &[Case] = &[
     klamm("resize-klamm", &[FranzGo], replication::resize),
     klamm("resize-mixed", &[ApacheKafka, FranzGo], replication::resize_mixed),
     klamm("kafka-suite", &[KafkaSuite], kafka_suite::check),
+    klamm("mixed-registry", &[ApacheKafka], schema_registry::check_kafka_leader),
 ];
