@@ -6,7 +6,7 @@
 //!
 //! After compaction, a record may be on only one side if every key has the same committed value on both.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use klamm_records::control::ControlRecord;
 use klamm_records::{BatchHeader, Batches, DecompressionLimits, Record, Records};
@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use crate::batch::ProducerIdMapping;
 use crate::key_states::{KeyStates, KeyedRecord, Log};
+use crate::missed_markers::MissedMarkers;
 
 /// The progress of comparing a range of offsets.
 #[derive(Clone, Debug)]
@@ -29,6 +30,7 @@ pub struct Comparison {
     /// The offset at which each pass starts.
     start_offset: i64,
     keys: KeyStates,
+    markers: MissedMarkers,
     mapping: ProducerIdMapping,
 }
 
@@ -65,6 +67,7 @@ struct Cursor<'a> {
 /// A record or a transaction marker.
 struct Entry {
     offset: i64,
+    batch_offsets: RangeInclusive<i64>,
     timestamp: Timestamp,
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
@@ -85,6 +88,7 @@ impl Comparison {
             compaction,
             start_offset: 0,
             keys: KeyStates::new(TRACKED_KEYS_MAX),
+            markers: MissedMarkers::default(),
             mapping,
         }
     }
@@ -94,6 +98,7 @@ impl Comparison {
         self.start_offset = offsets.start;
         self.remaining = offsets;
         self.keys.restart_pass();
+        self.markers = MissedMarkers::default();
     }
 
     pub fn remaining(&self) -> Range<i64> {
@@ -107,6 +112,7 @@ impl Comparison {
             self.remaining.start = self.start_offset;
             self.equal_records = 0;
             self.unmatched_records = 0;
+            self.markers = MissedMarkers::default();
         }
         is_needed
     }
@@ -130,6 +136,7 @@ impl Comparison {
                 (None, None) => break,
                 (Some(original), Some(copy)) if original_offset == copy_offset => {
                     self.compare(original, copy)?;
+                    self.track_transaction(copy, true);
                     self.track_key(
                         original,
                         &[(Log::Source, original.producer_id.0), (Log::Mirror, copy.producer_id.0)],
@@ -158,6 +165,11 @@ impl Comparison {
         self.keys.find_difference().map(|(offset, log)| only_in(log, offset))
     }
 
+    /// Returns the offset of a record that is committed in the mirror, but whose abort marker the source may have removed.
+    pub fn find_unproven_commit(&self) -> Option<i64> {
+        self.markers.unproven_commit
+    }
+
     fn add_unmatched(&mut self, entry: &Entry, log: Log) -> Result<(), ComparisonError> {
         let is_removable = match self.compaction {
             Compaction::Never => false,
@@ -169,7 +181,20 @@ impl Comparison {
         }
         self.unmatched_records += 1;
         self.track_key(entry, &[(log, entry.producer_id.0)]);
+        match log {
+            Log::Source => self.markers.add_batch(&entry.batch_offsets),
+            Log::Mirror => self.track_transaction(entry, false),
+        }
         Ok(())
+    }
+
+    fn track_transaction(&mut self, copy: &Entry, is_on_source: bool) {
+        self.markers.add_batch(&copy.batch_offsets);
+        if let Some(is_commit) = copy.is_commit {
+            self.markers.end_transaction(copy.producer_id.0, is_commit);
+        } else if copy.is_transactional {
+            self.markers.add_record(copy.producer_id.0, copy.offset, is_on_source);
+        }
     }
 
     /// Applies `entry` to the logs that have it. Compaction removes every record without a key, so those are ignored.
@@ -264,6 +289,7 @@ impl Entry {
         let headers = record.headers.iter();
         Self {
             offset: record.offset.0,
+            batch_offsets: header.base_offset().0..=header.last_offset().0,
             timestamp: record.timestamp,
             producer_id: header.producer_id(),
             producer_epoch: header.producer_epoch(),
@@ -366,6 +392,30 @@ mod tests {
                 }
             }
             assert_eq!(comparison.find_unexplained(), expected, "{source} {mirror}");
+        }
+    }
+
+    #[test]
+    fn a_commit_is_unproven_only_if_an_abort_marker_may_be_missing_before_it() {
+        for (source, mirror, expected) in [
+            ("..tC", "t.tC", Some(0)),
+            ("k....k", "kt.tCk", Some(1)),
+            ("..tC", "tAtC", None),
+            ("..tC", "tttC", None),
+            ("..tC", ".ttC", None),
+            ("...tC", "tC.tC", None),
+            (".ktC", "t.tC", None),
+            ("t.tC", "t.tC", None),
+            (".t.tC", "tt.tC", None),
+            ("..tA", "t.tA", None),
+        ] {
+            let mapping = ProducerIdMapping::new("source", "destination").unwrap();
+            let mut comparison = Comparison::new(mapping, Compaction::Enabled);
+            comparison.select(0..6);
+            let copy = build_log(mirror, mapping.map(ProducerId(7)));
+            comparison.advance(&build_log(source, ProducerId(7)), &copy).unwrap();
+            assert_eq!(comparison.find_unexplained(), None, "{source} {mirror}");
+            assert_eq!(comparison.find_unproven_commit(), expected, "{source} {mirror}");
         }
     }
 

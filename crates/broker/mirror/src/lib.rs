@@ -17,6 +17,7 @@ pub mod divergence;
 mod entry;
 mod history;
 mod key_states;
+mod missed_markers;
 mod record;
 mod report;
 mod source_probe;

@@ -60,6 +60,30 @@ fn a_tombstone_that_was_compacted_under_temporary_configs_prevents_a_promotion()
 }
 
 #[test]
+fn a_copy_with_holes_that_starts_before_its_source_needs_accepted_gaps() {
+    let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
+    let destination = Site::start_destination("");
+    source
+        .node
+        .run_tool("topics --create --topic windows --config internal.segment.bytes=120");
+    write(&source, "windows", "kept", Some("value"));
+    delete_key_and_tombstone(&source, "windows", "delete");
+    destination.create_mirror(&source, "main");
+    destination.mirror("status main --wait --timeout 120", 0);
+    assert_eq!(destination.mirror("promote main --dry-run", 0)["proven"], true);
+
+    assert_eq!(source.delete_records("windows", 1), ErrorCode::NONE);
+    assert_finding(
+        &destination.mirror("promote main", 1)["problems"],
+        "gap",
+        &["first offsets", "--accept-gaps"],
+    );
+    let promoted = destination.mirror("promote main --accept-gaps", 0);
+    assert_eq!(promoted["proven"], false);
+    assert_finding(&promoted["notes"], "not-compared", &["first offsets"]);
+}
+
+#[test]
 fn accepted_gaps_and_late_writes_are_reported() {
     let source = Site::start_source("");
     let destination = Site::start_destination("");

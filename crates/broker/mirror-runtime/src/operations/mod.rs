@@ -46,7 +46,7 @@ pub struct CreateRequest {
 pub struct CutoverRequest {
     pub selection: Selection,
     pub is_dry_run: bool,
-    /// Whether a promotion accepts records that the source deleted before they were copied.
+    /// Whether a promotion accepts records that the source deleted before they were copied or compared.
     pub accepts_gaps: bool,
     pub comparison: ComparisonScope,
 }

@@ -7,7 +7,7 @@
 //! Equal ends do not show a tombstone or marker that was compacted before it was copied, and no config proves that there was
 //! none. Such partitions are compared record by record before the topics stop.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -19,6 +19,7 @@ use klamm_types::TopicPartition;
 
 use super::destination::{Destination, Observation, names_of};
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
+use super::verification::Doubt;
 use super::{CutoverRequest, OperationError, Outcome, Result, cutover, reversal, topic_configs, verification};
 use crate::store::HistoryReader;
 use crate::sync::MirrorSync;
@@ -30,7 +31,7 @@ struct Promotion<'a> {
     history: HistoryReader,
     progress: &'a mut dyn FnMut(u64, u64),
     /// The partitions for which this promotion or an earlier one has not ruled out a missed tombstone or marker.
-    uncompared: BTreeSet<TopicPartition>,
+    uncompared: BTreeMap<TopicPartition, Doubt>,
 }
 
 /// One comparison of the selected topics with the source.
@@ -57,7 +58,7 @@ pub(super) async fn promote(
         request,
         history: HistoryReader::default(),
         progress,
-        uncompared: BTreeSet::new(),
+        uncompared: BTreeMap::new(),
     };
     let mut proof = Box::pin(promotion.wait_for_proof()).await?;
     if Box::pin(promotion.prove_records(&mut proof)).await? && proof.problems.is_empty() {
@@ -75,7 +76,7 @@ pub(super) async fn promote(
     }
     proof
         .exceptions
-        .extend(promotion.uncompared.iter().map(describe_uncompared));
+        .extend(verification::describe_doubts(&promotion.uncompared));
     outcome.is_proven = outcome.problems.is_empty() && proof.exceptions.is_empty();
     outcome.notes.extend(proof.notes);
     outcome.notes.splice(..0, proof.exceptions);
@@ -114,9 +115,9 @@ impl Promotion<'_> {
         if !proof.problems.is_empty() || status.read_only_topics().next().is_none() {
             return Ok(false);
         }
-        let scope = self.request.comparison;
         let records =
-            verification::prove_records(self.destination, self.source, status, scope, &mut *self.progress).await?;
+            verification::prove_records(self.destination, self.source, status, self.request, &mut *self.progress)
+                .await?;
         proof.problems = records.problems;
         self.uncompared.extend(records.uncompared);
         Ok(records.has_read_records)
@@ -314,7 +315,8 @@ impl Promotion<'_> {
             }
             if entry.state.is_stopped() && stored.cutover.is_some_and(|point| point.is_uncompared) {
                 self.uncompared
-                    .insert(TopicPartition::new(&entry.name, status.partition));
+                    .entry(TopicPartition::new(&entry.name, status.partition))
+                    .or_insert(Doubt::EarlierPromotion);
             }
         }
     }
@@ -359,7 +361,7 @@ impl Proof {
     }
 
     /// Returns the records of the promoted offsets, from which a reversal continues.
-    fn cutover_records(&self, uncompared: &BTreeSet<TopicPartition>, at_ms: i64) -> Vec<Record> {
+    fn cutover_records(&self, uncompared: &BTreeMap<TopicPartition, Doubt>, at_ms: i64) -> Vec<Record> {
         let mut records = Vec::new();
         for topic in self.observation.status.read_only_topics() {
             for report in topic.partitions.iter().flat_map(|status| &status.report) {
@@ -367,7 +369,7 @@ impl Proof {
                 let point = CutoverPoint {
                     end_offset,
                     source_end_offset: Some(end_offset),
-                    is_uncompared: uncompared.contains(&TopicPartition::new(&topic.entry.name, report.partition)),
+                    is_uncompared: uncompared.contains_key(&TopicPartition::new(&topic.entry.name, report.partition)),
                     at_ms,
                 };
                 records.push(Record::cutover(topic.entry.partition_key(report.partition), &point));
@@ -375,12 +377,6 @@ impl Proof {
         }
         records
     }
-}
-
-fn describe_uncompared(partition: &TopicPartition) -> Finding {
-    let message = "the copy may show deleted keys or aborted records, because the comparison was skipped or the source no \
-                   longer has the copy's first offsets";
-    Finding::new(FindingKind::NotCompared, message).for_partition(&partition.topic, partition.partition.0)
 }
 
 fn check_state(topic: &TopicStatus) -> Option<Finding> {

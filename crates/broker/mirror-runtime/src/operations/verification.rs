@@ -1,7 +1,7 @@
 //! Reads both clusters and compares the offsets that both still have. Every other offset is reported as not compared.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use futures_util::{StreamExt, stream};
@@ -15,7 +15,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 use super::destination::{Destination, names_of};
 use super::partition_reader::PartitionReader;
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
-use super::{ComparisonScope, OperationError, Outcome, Result, Selection, topic_configs};
+use super::{ComparisonScope, CutoverRequest, OperationError, Outcome, Result, Selection, topic_configs};
 
 #[derive(Clone, Debug, Default)]
 pub struct Verification {
@@ -29,8 +29,17 @@ pub struct Verification {
 pub(super) struct RecordProof {
     pub(super) problems: Vec<Finding>,
     /// The partitions for which a missed tombstone or marker is not ruled out.
-    pub(super) uncompared: BTreeSet<TopicPartition>,
+    pub(super) uncompared: BTreeMap<TopicPartition, Doubt>,
     pub(super) has_read_records: bool,
+}
+
+/// The reason why a missed tombstone or marker is not ruled out.
+#[derive(Clone, Copy)]
+pub(super) enum Doubt {
+    Skipped,
+    ExpiredOnSource,
+    UnprovenCommit { offset: i64 },
+    EarlierPromotion,
 }
 
 struct Verifier<'a> {
@@ -85,20 +94,22 @@ pub(super) async fn verify(
             .flat_map(|topic| topic.check_partitions(find_reported_losses)),
     );
     let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
-    let mut verification = verifier.run(verifier.plan(&status.topics), progress).await;
+    let (mut verification, doubts) = verifier.run(verifier.plan(&status.topics), progress).await;
+    verification.outcome.notes.extend(describe_doubts(&doubts));
     verification.outcome.problems.extend(problems);
     verification.outcome.topics = names_of(&status.topics);
     Ok(verification)
 }
 
-/// Compares the read-only partitions in `scope` with their idle source.
+/// Compares the read-only partitions in the request's scope with their idle source.
 pub(super) async fn prove_records(
     destination: &Destination,
     source: &Client,
     status: &MirrorStatus,
-    scope: ComparisonScope,
+    request: &CutoverRequest,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<RecordProof> {
+    let scope = request.comparison;
     let source_topics = SourceTopics::read(source, &status.mirror.definition, &Selection::default()).await?;
     let mut verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
     verifier.inconclusive = FindingKind::Unknown;
@@ -106,25 +117,37 @@ pub(super) async fn prove_records(
     jobs.retain(|job| scope == ComparisonScope::All || job.comparison.compaction != Compaction::Never);
     let mut proof = RecordProof::default();
     if scope == ComparisonScope::None {
-        proof.uncompared.extend(jobs.into_iter().map(|job| job.partition));
+        proof
+            .uncompared
+            .extend(jobs.into_iter().map(|job| (job.partition, Doubt::Skipped)));
         return Ok(proof);
     }
     let with_holes = jobs.iter().filter(|job| job.has_holes);
     let with_holes: Vec<TopicPartition> = with_holes.map(|job| job.partition.clone()).collect();
-    proof.has_read_records = !jobs.is_empty();
-    proof.problems = verifier.run(jobs, progress).await.outcome.problems;
-    // A missed tombstone can apply to a copied record that the source has deleted by now.
-    let source_starts = list(source, &with_holes, EARLIEST_TIMESTAMP)
-        .await
-        .map_err(OperationError::Source)?;
-    for partition in with_holes {
-        let starts = (
-            source_starts.get(&partition, "source"),
-            verifier.mirror.offsets(&partition),
-        );
-        if !matches!(starts, (Ok(start), Ok(copy)) if start <= copy.start) {
-            proof.uncompared.insert(partition);
-        }
+    // The source's log start is checked first to fail early, and again because it can advance during the comparison.
+    let mut expired = verifier.find_expired(&with_holes).await?;
+    if request.accepts_gaps || expired.is_empty() {
+        proof.has_read_records = !jobs.is_empty();
+        let (verification, doubts) = verifier.run(jobs, progress).await;
+        proof.problems = verification.outcome.problems;
+        proof.uncompared = doubts;
+        expired = verifier.find_expired(&with_holes).await?;
+    }
+    for (partition, error) in expired {
+        let problem = match error {
+            Some(finding) => finding,
+            None if request.accepts_gaps => {
+                proof.uncompared.insert(partition, Doubt::ExpiredOnSource);
+                continue;
+            }
+            None => {
+                let reason = Doubt::ExpiredOnSource.describe();
+                Finding::new(FindingKind::Gap, format!("{reason}. A promotion needs --accept-gaps"))
+            }
+        };
+        proof
+            .problems
+            .push(problem.for_partition(&partition.topic, partition.partition.0));
     }
     Ok(proof)
 }
@@ -142,7 +165,32 @@ pub(super) async fn verify_ends(
         let Range { start, end } = job.comparison.remaining();
         job.comparison.select(start.max(end.saturating_sub(1))..end);
     }
-    Ok(verifier.run(jobs, &mut |_, _| {}).await.outcome.problems)
+    let (verification, _) = verifier.run(jobs, &mut |_, _| {}).await;
+    Ok(verification.outcome.problems)
+}
+
+pub(super) fn describe_doubts(doubts: &BTreeMap<TopicPartition, Doubt>) -> Vec<Finding> {
+    let notes = doubts.iter().map(|(partition, doubt)| {
+        Finding::new(FindingKind::NotCompared, doubt.describe()).for_partition(&partition.topic, partition.partition.0)
+    });
+    notes.collect()
+}
+
+impl Doubt {
+    fn describe(self) -> String {
+        let reason = match self {
+            Self::Skipped => "the comparison was skipped",
+            Self::ExpiredOnSource => "it may lack compacted records, and the source no longer has its first offsets",
+            Self::EarlierPromotion => "its promotion did not rule that out",
+            Self::UnprovenCommit { offset } => {
+                return format!(
+                    "every key has the same value as on the source, but replaced records such as offset {offset} may \
+                     have been aborted there; they are visible until the copy is compacted"
+                );
+            }
+        };
+        format!("the copy may show deleted keys or aborted records, because {reason}")
+    }
 }
 
 impl<'a> Verifier<'a> {
@@ -252,7 +300,27 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
-    async fn run(&self, jobs: Vec<Job>, progress: &mut dyn FnMut(u64, u64)) -> Verification {
+    /// Returns the partitions whose copy starts before the source, so that a missed tombstone can apply to a record that
+    /// cannot be compared. A partition whose offsets are unknown is returned with the error.
+    async fn find_expired(&self, partitions: &[TopicPartition]) -> Result<Vec<(TopicPartition, Option<Finding>)>> {
+        let starts = list(self.source.client, partitions, EARLIEST_TIMESTAMP)
+            .await
+            .map_err(OperationError::Source)?;
+        let mut expired = Vec::new();
+        for partition in partitions {
+            match (starts.get(partition, "source"), self.mirror.offsets(partition)) {
+                (Ok(start), Ok(copy)) if start <= copy.start => {}
+                (start, copy) => expired.push((partition.clone(), start.and(copy).err())),
+            }
+        }
+        Ok(expired)
+    }
+
+    async fn run(
+        &self,
+        jobs: Vec<Job>,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> (Verification, BTreeMap<TopicPartition, Doubt>) {
         let total = jobs.iter().map(Job::remaining_count).fold(0, u64::saturating_add);
         let progress = RefCell::new(progress);
         let advance = &|offsets| (progress.borrow_mut())(offsets, total);
@@ -262,9 +330,13 @@ impl<'a> Verifier<'a> {
             job
         });
         let mut verification = Verification::default();
+        let mut doubts = BTreeMap::new();
         let mut finished = comparisons.buffered(CONCURRENT_PARTITIONS_MAX);
         while let Some(job) = finished.next().await {
             verification.compared_records += job.comparison.equal_records;
+            if let Some(offset) = job.find_unproven_commit() {
+                doubts.insert(job.partition.clone(), Doubt::UnprovenCommit { offset });
+            }
             for finding in job.findings {
                 let outcome = &mut verification.outcome;
                 let findings = if finding.kind == FindingKind::NotCompared {
@@ -275,7 +347,7 @@ impl<'a> Verifier<'a> {
                 findings.push(finding.for_partition(&job.partition.topic, job.partition.partition.0));
             }
         }
-        verification
+        (verification, doubts)
     }
 
     /// Compares a partition up to its first difference.
@@ -430,6 +502,14 @@ impl Job {
             );
             self.findings.push(Finding::new(FindingKind::NotCompared, message));
         }
+    }
+
+    /// Returns `None` unless the comparison has finished without a difference. A copy without holes has missed no marker.
+    fn find_unproven_commit(&self) -> Option<i64> {
+        let is_equal = self.remaining_count() == 0 && self.comparison.find_unexplained().is_none();
+        self.comparison
+            .find_unproven_commit()
+            .filter(|_| self.has_holes && is_equal)
     }
 
     fn remaining_count(&self) -> u64 {
