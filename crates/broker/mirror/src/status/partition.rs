@@ -103,6 +103,10 @@ impl PartitionStatus {
                 .as_deref()
                 .unwrap_or("stop the source's producers, and wait for the mirror");
             Finding::new(FindingKind::Lag, format!("{}; {remedy}", ends()))
+        } else if report.open_transactions > 0 && report.has_holes && source.last_stable_offset == end {
+            let message = "a transaction is open only in the copy, which has missed its marker. Run failover to abort it, \
+                           or delete the topic and run resume with --topics to copy it again";
+            Finding::new(FindingKind::Difference, message)
         } else if report.open_transactions > 0 || source.last_stable_offset < end {
             Finding::new(
                 FindingKind::OpenTransaction,

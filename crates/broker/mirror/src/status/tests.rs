@@ -101,3 +101,19 @@ fn a_promotion_needs_equal_ends_and_no_open_transaction() {
     check(PartitionState::Stopped, 10, 10, None);
     check(PartitionState::Stopped, 11, 11, Some(FindingKind::SourceWritten));
 }
+
+#[test]
+fn a_transaction_that_is_open_only_in_a_copy_with_holes_is_a_difference() {
+    let status = assess(|mut report| {
+        report.topics[0].partitions[0].open_transactions = 1;
+        report.topics[0].partitions[0].has_holes = true;
+        Ok(Some(report))
+    });
+    for (last_stable_offset, expected) in [(9, FindingKind::OpenTransaction), (10, FindingKind::Difference)] {
+        let finding = status.topics[0].partitions[0].check_complete(SourceEnd {
+            high_watermark: 10,
+            last_stable_offset,
+        });
+        assert_eq!(finding.map(|finding| finding.kind), Some(expected));
+    }
+}
