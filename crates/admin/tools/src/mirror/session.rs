@@ -39,7 +39,7 @@ impl<'a> Session<'a> {
             options.value("topics")?
         };
         let selection = pattern
-            .map(Selection::matching)
+            .map(|list| Selection::matching(&settings::join_patterns(list)))
             .transpose()
             .map_err(|error| failure!("Invalid --topics: {error}"))?;
         let servers = options.value("bootstrap-server")?.unwrap_or("localhost:9092");

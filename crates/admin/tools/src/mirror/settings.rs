@@ -43,7 +43,7 @@ fn keep_valid<T>(value: Result<Option<T>, Failure>, problems: &mut Vec<Finding>)
 }
 
 fn parse_filter(options: &Options, include: &str, exclude: &str) -> Filter {
-    let patterns = |name: &str| options.values(name).map(str::to_owned).collect();
+    let patterns = |name: &str| options.values(name).map(join_patterns).collect();
     Filter {
         include: if options.has(include) {
             patterns(include)
@@ -52,6 +52,34 @@ fn parse_filter(options: &Options, include: &str, exclude: &str) -> Filter {
         },
         exclude: patterns(exclude),
     }
+}
+
+/// Converts a comma-separated list of patterns, as in MirrorMaker 2, to one pattern. A comma is no separator if it is
+/// escaped, quoted, or part of a quantifier or character class.
+pub(super) fn join_patterns(list: &str) -> String {
+    let mut patterns = Vec::new();
+    let mut start = 0;
+    let mut class_depth = 0_usize;
+    let mut is_quantifier = false;
+    let mut is_quoted = false;
+    let mut characters = list.char_indices();
+    while let Some((index, character)) = characters.next() {
+        match character {
+            _ if is_quoted => is_quoted = !list[index..].starts_with(r"\E"),
+            '\\' => is_quoted = matches!(characters.next(), Some((_, 'Q'))),
+            '[' => class_depth += 1,
+            ']' => class_depth = class_depth.saturating_sub(1),
+            '{' | '}' if class_depth == 0 => is_quantifier = character == '{',
+            ',' if class_depth == 0 && !is_quantifier => {
+                patterns.push(list[start..index].trim());
+                start = index + 1;
+            }
+            _ => {}
+        }
+    }
+    patterns.push(list[start..].trim());
+    patterns.retain(|pattern| !pattern.is_empty());
+    patterns.join("|")
 }
 
 /// Parses an ISO 8601 date or time, milliseconds since the Unix epoch, or an age with the unit s, m, h or d.
@@ -72,6 +100,15 @@ fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn commas_separate_patterns() {
+        assert_eq!(join_patterns("a, b.* ,c,"), "a|b.*|c");
+        for pattern in ["a|b", "a{1,2}", "[{,]", r"a\,b", r"\Qa,[\E", "größe"] {
+            assert_eq!(join_patterns(pattern), pattern);
+            assert_eq!(join_patterns(&format!("{pattern},z")), format!("{pattern}|z"));
+        }
+    }
 
     #[test]
     fn a_start_time_is_a_past_time_or_an_age() {
