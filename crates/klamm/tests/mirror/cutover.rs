@@ -131,6 +131,43 @@ fn a_promotion_reports_the_start_time_of_its_mirror() {
     assert_finding(&promoted["notes"], "not-compared", &["--from"]);
 }
 
+#[test]
+fn the_commands_report_topics_that_are_not_copied() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders", "deleted"]);
+    destination.create_mirror(&source, "empty --topics typo");
+    for line in ["verify empty", "promote empty", "failover empty"] {
+        assert_finding(&destination.mirror(line, 1)["problems"], "setting", &["has no topic"]);
+    }
+
+    destination.create_mirror(&source, "main --topics orders,deleted,taken");
+    destination.node.run_tool("topics --delete --topic deleted");
+    destination.create_topics(&["taken"]);
+    source.create_topics(&["taken"]);
+    wait_until(|| {
+        destination
+            .try_mirror("status main")
+            .1
+            .to_string()
+            .contains("taken already exists")
+    });
+    destination.mirror("status main --topics orders --wait --timeout 120", 0);
+    let reversal = format!(
+        "create back --reverse --topics orders --source {}",
+        destination.node.broker()
+    );
+    assert_finding(
+        &source.mirror(&reversal, 1)["problems"],
+        "topic-exists",
+        &["promote the source's copy"],
+    );
+
+    let failover = destination.mirror("failover main", 0);
+    assert_finding(&failover["notes"], "missing-topic", &["the copy was deleted"]);
+    assert_finding(&failover["notes"], "sync", &["taken already exists"]);
+}
+
 /// Writes five records in a transaction that stays open.
 fn open_transaction(site: &Site, topic: &str) {
     site.call(4, &requests::find_coordinator(1, topic));

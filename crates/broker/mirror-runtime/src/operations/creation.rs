@@ -220,7 +220,7 @@ fn check_repetition(existing: &Mirror, settings: &Definition) -> Outcome {
     let mut outcome = Outcome::default();
     for (setting, _) in comparisons.into_iter().filter(|(_, is_equal)| !is_equal) {
         let message = format!(
-            "the mirror {} already exists with a different {setting}; choose another name",
+            "the mirror {} already exists with a different {setting}; repeat its options, or choose another name",
             existing.name
         );
         outcome.problems.push(Finding::new(FindingKind::Setting, message));

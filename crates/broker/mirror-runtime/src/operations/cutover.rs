@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
 use klamm_mirror::{Cutover, Entry, StoredState, TopicState};
 
-use super::destination::{Destination, check_readable, names_of};
+use super::destination::{Destination, check_has_topics, check_readable, names_of};
 use super::{CutoverRequest, Outcome, Result, Selection, topic_configs};
 
 pub(super) async fn fail_over(destination: &Destination, request: &CutoverRequest) -> Result<Outcome> {
@@ -19,9 +19,16 @@ pub(super) async fn fail_over(destination: &Destination, request: &CutoverReques
     let unreadable = check_readable(&observation.state).err().map(Finding::from);
     let status = &observation.status;
     request.selection.require_match(status.topics.len())?;
+    if let Some(problem) = check_has_topics(&observation.state, &status.mirror)
+        && Box::pin(destination.find_unrecorded_topics(&observation.state))
+            .await?
+            .is_empty()
+    {
+        return Ok(Outcome::rejected(vec![unreadable.unwrap_or(problem)]));
+    }
     topic_configs::check_permission(destination.store.cluster(), &names_of(status.read_only_topics())).await?;
     let mut outcome = Outcome {
-        notes: describe_losses(status),
+        notes: [describe_losses(status), list_unsynced(status)].concat(),
         ..Outcome::default()
     };
     if request.is_dry_run {
@@ -190,6 +197,15 @@ pub(super) fn check_stopped(topic: &TopicStatus) -> Vec<Finding> {
 /// Reports the partitions whose leader has not confirmed the stored state.
 pub(super) fn check_reported(topic: &TopicStatus) -> Vec<Finding> {
     topic.check_partitions(|partition| partition.report.as_ref().err().cloned())
+}
+
+/// Returns the findings about the topics, groups and ACLs that the mirror has not kept current.
+fn list_unsynced(status: &MirrorStatus) -> Vec<Finding> {
+    let findings = status.problems.iter().chain(&status.notes);
+    findings
+        .filter(|finding| matches!(finding.kind, FindingKind::Sync | FindingKind::MissingTopic))
+        .cloned()
+        .collect()
 }
 
 fn describe_losses(status: &MirrorStatus) -> Vec<Finding> {

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use klamm_client::{Client, CurrentBroker, LeaderCache, LeaderCheck, requests};
 use klamm_io::{Monotonic, time};
 use klamm_lifecycle::{Cluster, check_action, no_error};
-use klamm_mirror::status::{Finding, Leader, LocalTopic, MirrorStatus, TopicStatus};
+use klamm_mirror::status::{Finding, FindingKind, Leader, LocalTopic, MirrorStatus, TopicStatus};
 use klamm_mirror::sync::{MARKER_KEY, creation_marker, is_internal_topic};
 use klamm_mirror::{Entry, Mirror, StoredState, TopicEntry, TopicLookup, TopicState};
 use klamm_types::ErrorCode;
@@ -117,7 +117,14 @@ impl Destination {
         for (broker, report) in Box::pin(self.store.reports(&metadata.brokers, BROKER_TIMEOUT)).await {
             reports.insert(broker, report.map_err(|error| error.to_string()));
         }
-        let status = MirrorStatus::assess(&mirror, topics, &reports);
+        let mut status = MirrorStatus::assess(&mirror, topics, &reports);
+        // The metadata sync reports on all topics.
+        let is_selected = |topic: &str| selection.contains(topic).unwrap_or(true);
+        for findings in [&mut status.problems, &mut status.notes] {
+            findings.retain(|finding| finding.topic.as_deref().is_none_or(is_selected));
+        }
+        status.notes.extend(deleted.iter().filter_map(describe_deletion));
+        status.notes.extend(check_has_topics(&state, &mirror));
         Ok(Observation { state, status, deleted })
     }
 
@@ -237,6 +244,19 @@ pub(super) fn check_readable(state: &StoredState) -> Result<()> {
              klamm configs"
         )))
     })
+}
+
+/// Reports a mirror that has never copied a topic, which is the only sign of a wrong pattern or of ACLs that hide all topics.
+pub(super) fn check_has_topics(state: &StoredState, mirror: &Mirror) -> Option<Finding> {
+    let message = "the mirror has no topic; check its --topics and the permission to describe the source's topics";
+    let is_empty = state.topics_of(mirror.id).next().is_none();
+    is_empty.then(|| Finding::new(FindingKind::Setting, message))
+}
+
+fn describe_deletion(entry: &TopicEntry) -> Option<Finding> {
+    let message =
+        "the copy was deleted, so the topic is not mirrored; before a cutover, resume with --topics copies it again";
+    (!entry.state.is_stopped()).then(|| Finding::new(FindingKind::MissingTopic, message).for_topic(&entry.name))
 }
 
 pub(super) fn names_of<'a>(topics: impl IntoIterator<Item = &'a TopicStatus>) -> Vec<String> {

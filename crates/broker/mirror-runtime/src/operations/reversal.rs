@@ -59,7 +59,13 @@ impl Reversal {
                     .promoted_offsets
                     .extend((0..).map(|index| TopicPartition::new(name, index)).zip(offsets)),
                 Err(reason) => {
-                    let message = format!("the topic cannot be reversed, because {reason}; exclude it, or {REMEDY}");
+                    // While the source's topic is only a copy, the local one may be the original that clients use.
+                    let remedy = if source_state.topic(copy.id).rejects_writes() {
+                        "promote the source's copy first"
+                    } else {
+                        REMEDY
+                    };
+                    let message = format!("the topic cannot be reversed, because {reason}; exclude it, or {remedy}");
                     outcome
                         .problems
                         .push(Finding::new(FindingKind::TopicExists, message).for_topic(name));

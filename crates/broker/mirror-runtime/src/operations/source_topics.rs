@@ -10,7 +10,7 @@ use klamm_mirror::sync::is_internal_topic;
 use klamm_protocol::messages::MetadataResponse;
 use klamm_types::{ErrorCode, TopicPartition};
 
-use super::destination::Observation;
+use super::destination::{Observation, check_has_topics};
 use super::{OperationError, Result, Selection};
 
 pub(super) struct SourceTopics {
@@ -96,8 +96,11 @@ impl SourceTopics {
         Ok(Self { leaders, matching })
     }
 
-    /// Reports the matching topics that have no copy.
+    /// Reports the matching topics that have no copy, or that the mirror has no topic at all.
     pub(super) fn find_missing(&self, observation: &Observation) -> Vec<Finding> {
+        if self.matching.is_empty() {
+            return Vec::from_iter(check_has_topics(&observation.state, &observation.status.mirror));
+        }
         let existing = observation.status.topics.iter().map(|topic| &topic.entry);
         let finished = observation.deleted.iter().filter(|entry| entry.state.is_stopped());
         let copied: BTreeSet<&str> = existing.chain(finished).map(|entry| entry.name.as_str()).collect();

@@ -145,6 +145,7 @@ impl Service {
         let log_limiter = LogRateLimiter::new();
         let mut state = MirrorLoop::default();
         let mut failures = 0_u32;
+        let mut known_findings = Vec::new();
         loop {
             let started_at_ms = cluster.wall_ms();
             let mut outcome = Box::pin(state.run_round(self, mirror)).await;
@@ -158,6 +159,7 @@ impl Service {
                 time::sleep(POLL_INTERVAL).await;
                 continue;
             }
+            outcome.carry_over(&mut known_findings);
             outcome.problems.extend(
                 self.barrier_problems
                     .lock()

@@ -43,6 +43,28 @@ impl SyncOutcome {
         self.problems.iter().any(|problem| problem.kind == kind)
     }
 
+    /// Saves the findings in `known`, or adds those as notes if the source was not read. A failover needs them then.
+    pub fn carry_over(&mut self, known: &mut Vec<SyncFinding>) {
+        if !self.has_problem(SyncFindingKind::Source) {
+            *known = self
+                .problems
+                .iter()
+                .chain(&self.notes)
+                .take(REPORTED_MAX)
+                .cloned()
+                .collect();
+            return;
+        }
+        for finding in known.iter() {
+            if !self.problems.contains(finding) && !self.notes.contains(finding) {
+                self.notes.push(SyncFinding {
+                    message: format!("when the source was last read: {}", finding.message),
+                    ..finding.clone()
+                });
+            }
+        }
+    }
+
     pub fn to_report(&self, mirror: MirrorId, synced_at_ms: Option<i64>) -> SyncReport {
         SyncReport {
             mirror,
@@ -114,6 +136,28 @@ const REPORTED_MAX: usize = 100;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn findings_outlast_an_outage_of_the_source() {
+        let exists = SyncFindingKind::TopicExists.finding("exists");
+        let outage = SyncFindingKind::Source.finding("failed");
+        let mut known = Vec::new();
+        for (problems, note_count) in [
+            (vec![exists.clone()], 0),
+            (vec![outage.clone()], 1),
+            (vec![outage.clone(), exists], 0),
+            (vec![outage.clone()], 1),
+            (Vec::new(), 0),
+            (vec![outage], 0),
+        ] {
+            let mut outcome = SyncOutcome {
+                problems,
+                ..Default::default()
+            };
+            outcome.carry_over(&mut known);
+            assert_eq!(outcome.notes.len(), note_count, "{outcome:?}");
+        }
+    }
 
     #[test]
     fn a_report_counts_the_problems_that_it_omits() {
