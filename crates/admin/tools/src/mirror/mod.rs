@@ -73,7 +73,7 @@ pub(crate) const OPTIONS: &[Opt] = &[
     ),
     flag(
         "accept-gaps",
-        "Promote although the source deleted records before they were copied.",
+        "Promote although the source deleted records before they were copied or compared.",
     ),
     text(
         "compare",

@@ -55,7 +55,7 @@ fn summarize(action: &str, name: &str, outcome: &operations::Outcome, is_dry_run
         "pause" => format!("Paused {topics} of mirror {name}."),
         "resume" => format!("Resumed {topics} of mirror {name}."),
         "promote" if outcome.is_proven => format!("Promoted {topics}; no record is missing. {RESTART_ADVICE}"),
-        "promote" => format!("Promoted {topics}; the notes list the records that may be missing. {RESTART_ADVICE}"),
+        "promote" => format!("Promoted {topics}; the notes list what is not proven. {RESTART_ADVICE}"),
         "failover" => format!("The failover is complete for {topics}. {RESTART_ADVICE}"),
         _ => format!("Deleted mirror {name}, and kept {topics}."),
     }
