@@ -132,7 +132,7 @@ impl<'a> MirroredTopic<'a> {
             if status.json["topics"][0]["state"] == "paused" {
                 self.run("resume").await.check()?;
             }
-            if self.topic == Topic::Purged && self.run("verify").await.reports(self.topic.name(), &["difference"]) {
+            if self.topic == Topic::Purged && self.run("verify").await.reports(self.topic.name(), MISSED_REMOVALS) {
                 return self.check_missed_removal(&status).await.map(|()| false);
             }
             self.check_caught_up()
@@ -356,3 +356,4 @@ impl<'a> MirroredTopic<'a> {
 }
 
 const LOSSES: &[&str] = &["gap", "failure"];
+const MISSED_REMOVALS: &[&str] = &["difference", "open-transaction"];

@@ -149,6 +149,12 @@ impl Matcher {
         };
         Ok(matches_any(&self.include)? && !matches_any(&self.exclude)?)
     }
+
+    /// Returns, for each of the filter's `include` patterns, whether it matches any of `names`.
+    pub fn find_used_patterns(&self, names: &[&str]) -> Vec<bool> {
+        let is_used = |pattern: &Pattern| names.iter().any(|name| matches!(pattern.matches(name), Ok(true)));
+        self.include.iter().map(is_used).collect()
+    }
 }
 
 impl fmt::Display for MirrorId {

@@ -154,6 +154,15 @@ impl StoredState {
         entries.filter(move |entry| entry.mirror == mirror)
     }
 
+    /// Returns the last entries of the topics that a mirror has cut over, and that another mirror has since reversed.
+    pub fn former_topics_of(&self, mirror: MirrorId) -> impl Iterator<Item = &TopicEntry> {
+        self.topic_ids().filter_map(move |id| {
+            let mut entries = self.topic_entries(id).map(|(_, entry)| entry);
+            let own = entries.find(|entry| entry.mirror == mirror && entry.state.is_stopped())?;
+            (self.topic(id).entry()?.mirror != mirror).then_some(own)
+        })
+    }
+
     /// Returns the generation with which a reversal mirrors an existing topic.
     pub fn next_generation(&self, topic_id: Uuid) -> u32 {
         let generations = self.topic_entries(topic_id).map(|(_, entry)| entry.generation);

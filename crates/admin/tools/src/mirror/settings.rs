@@ -43,7 +43,13 @@ fn keep_valid<T>(value: Result<Option<T>, Failure>, problems: &mut Vec<Finding>)
 }
 
 fn parse_filter(options: &Options, include: &str, exclude: &str) -> Filter {
-    let patterns = |name: &str| options.values(name).map(join_patterns).collect();
+    let patterns = |name: &str| {
+        options
+            .values(name)
+            .flat_map(split_patterns)
+            .map(str::to_owned)
+            .collect()
+    };
     Filter {
         include: if options.has(include) {
             patterns(include)
@@ -54,9 +60,14 @@ fn parse_filter(options: &Options, include: &str, exclude: &str) -> Filter {
     }
 }
 
-/// Converts a comma-separated list of patterns, as in MirrorMaker 2, to one pattern. A comma is no separator if it is
-/// escaped, quoted, or part of a quantifier or character class.
+/// Converts a comma-separated list of patterns to one pattern.
 pub(super) fn join_patterns(list: &str) -> String {
+    split_patterns(list).join("|")
+}
+
+/// Splits a list of patterns, as in MirrorMaker 2. A comma is no separator if it is escaped, quoted, or part of a quantifier
+/// or character class.
+fn split_patterns(list: &str) -> Vec<&str> {
     let mut patterns = Vec::new();
     let mut start = 0;
     let mut class_depth = 0_usize;
@@ -79,7 +90,7 @@ pub(super) fn join_patterns(list: &str) -> String {
     }
     patterns.push(list[start..].trim());
     patterns.retain(|pattern| !pattern.is_empty());
-    patterns.join("|")
+    patterns
 }
 
 /// Parses an ISO 8601 date or time, milliseconds since the Unix epoch, or an age with the unit s, m, h or d.

@@ -54,7 +54,10 @@ impl Collect for TopicMetrics {
                 ),
                 (&FAILED, count(|report| report.state == PartitionState::Failed)),
                 (&PAUSED, count(|report| report.state == PartitionState::Paused)),
-                (&STALLED, count(|report| report.problem.is_some()) + unavailable),
+                (
+                    &STALLED,
+                    count(|report| report.problem.is_some() || report.has_missed_marker) + unavailable,
+                ),
                 (&GAPS, gaps().count() as u64),
                 (&LOST_OFFSETS, lost.fold(0, u64::saturating_add)),
             ];
@@ -74,7 +77,7 @@ metrics! {
     LAG_SECONDS "klamm_mirror_lag_seconds" "Longest time since a partition was known to have all records of the source";
     FAILED "klamm_mirror_failed_partitions" "Partitions whose copy the source can no longer continue";
     PAUSED "klamm_mirror_paused_partitions" "Partitions whose mirroring is paused";
-    STALLED "klamm_mirror_stalled_partitions" "Partitions that are retrying after an error";
+    STALLED "klamm_mirror_stalled_partitions" "Partitions that are retrying after an error, or lack a transaction marker";
     GAPS "klamm_mirror_gaps" "Places at which the copy lacks records or could not be compared with the source";
     LOST_OFFSETS "klamm_mirror_lost_offsets" "Offsets that the source deleted before they were copied";
     FETCHED_BYTES "klamm_mirror_fetched_bytes_total" "Bytes of record batches fetched from the source";

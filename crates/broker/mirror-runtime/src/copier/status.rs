@@ -42,6 +42,8 @@ pub(super) struct Status {
     pub(super) gaps: BTreeMap<i64, Gap>,
     /// Whether compaction may have removed records at the source before they were copied.
     pub(super) has_holes: bool,
+    /// The source's last stable offset when the copy last had all of its records.
+    pub(super) source_stable_offset: Option<Offset>,
     pub(super) lag: Option<LagTracker>,
     /// The confirmation time of the fetch session in which the partition waits. All its partitions share it, so that idle
     /// ones need no update.
@@ -105,14 +107,18 @@ impl LedPartition {
     pub(super) fn report(&self, now_ms: i64) -> Result<PartitionReport, PartitionError> {
         // Read the status first, so that the offsets of a stopped partition are final.
         let status = self.status.lock().report(now_ms);
+        let source_stable_offset = self.status.lock().source_stable_offset;
         let log = self.leader.log()?;
+        let open = self.mirrored_transactions()?;
+        let has_ended_on_source = |producer: &ActiveProducer| producer.current_txn_start_offset < source_stable_offset;
         Ok(PartitionReport {
             partition: self.key().partition,
             leader_epoch: self.leader.epoch.0,
             log_start_offset: log.start.0,
             high_watermark: log.high_watermark.0,
             log_end_offset: log.end.0,
-            open_transactions: self.mirrored_transactions()?.len() as u32,
+            open_transactions: open.len() as u32,
+            has_missed_marker: status.has_holes && open.iter().any(has_ended_on_source),
             ..status
         })
     }

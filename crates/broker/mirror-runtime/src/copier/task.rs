@@ -137,7 +137,7 @@ impl PartitionTask {
         let failure = status.failure.get_or_insert_with(|| {
             tracing::error!(
                 mirror = %led.mirror_name, partition = %led.leader.partition.name(), reason = message,
-                "mirroring has failed and the copy is kept; fail the topic over, or delete it and copy it again"
+                "mirroring has failed and the copy is kept; `klamm mirror status` shows the remedy"
             );
             Failure {
                 kind,

@@ -123,6 +123,9 @@ impl<'a> Transfer<'a> {
             }
             self.copy
                 .observe_source(self.position.source_end, fetched.requested_at_ms);
+            if !is_lagging {
+                self.copy.led.status.lock().source_stable_offset = find_stable_offset(&fetched);
+            }
             drop((fetched, share));
             Ok(())
         };
@@ -283,6 +286,13 @@ impl<'a> Transfer<'a> {
         }
         self.copy.abort_transactions(&open).await
     }
+}
+
+/// Returns the offset before which no open transaction of the source starts. Kafka raises the last stable offset to the log
+/// start even inside a transaction, and reads it after the high watermark, so only a value between the two proves this.
+fn find_stable_offset(Fetched { data, .. }: &Fetched) -> Option<Offset> {
+    let offset = data.last_stable_offset;
+    (data.log_start_offset < offset && offset <= data.high_watermark).then_some(Offset(offset))
 }
 
 /// The wait of a lagging partition's fetch. It doubles with every empty response.

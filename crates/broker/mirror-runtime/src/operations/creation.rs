@@ -227,7 +227,7 @@ fn check_repetition(existing: &Mirror, settings: &Definition) -> Outcome {
     }
     if existing.is_closed {
         let message = format!(
-            "the mirror {} was promoted or failed over; delete it, or choose another name",
+            "the mirror {} was promoted or failed over; run klamm mirror delete, or choose another name",
             existing.name
         );
         outcome.problems.push(Finding::new(FindingKind::State, message));

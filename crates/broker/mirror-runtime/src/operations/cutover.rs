@@ -239,6 +239,11 @@ fn describe_losses(status: &MirrorStatus) -> Vec<Finding> {
         Finding::new(FindingKind::Source, records),
         Finding::new(FindingKind::Offsets, offsets),
     ];
+    if status.sync_age_ms.is_none() {
+        let message = "it is unknown which topics, groups and ACLs were not synced, because no broker reports a complete \
+                       sync; check that this cluster has those that your clients need";
+        losses.push(Finding::new(FindingKind::Unknown, message));
+    }
     losses.extend(
         status
             .read_only_topics()

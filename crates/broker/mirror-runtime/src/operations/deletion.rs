@@ -3,7 +3,7 @@
 //! A topic without state would keep its barrier and its open transactions, so every topic must first be promoted, failed
 //! over or deleted.
 
-use klamm_mirror::status::{Finding, FindingKind};
+use klamm_mirror::status::{DELETION_REMEDY, Finding, FindingKind};
 use klamm_mirror::{Entry, Record};
 
 use super::destination::{Destination, Observation, names_of};
@@ -50,7 +50,7 @@ pub(super) async fn delete(destination: &Destination) -> Result<Outcome> {
 
 async fn find_read_only_topics(destination: &Destination, observation: &Observation) -> Result<Vec<Finding>> {
     let finding = |topic: &str, message: &str| Finding::new(FindingKind::State, message).for_topic(topic);
-    let message = "the topic is still read-only; first run promote or failover, or delete the topic";
+    let message = &format!("the topic is still read-only; first run promote or failover, or {DELETION_REMEDY}");
     let mut problems: Vec<Finding> = observation
         .status
         .read_only_topics()

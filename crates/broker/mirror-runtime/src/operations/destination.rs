@@ -249,8 +249,11 @@ pub(super) fn check_readable(state: &StoredState) -> Result<()> {
 /// Reports a mirror that has never copied a topic, which is the only sign of a wrong pattern or of ACLs that hide all topics.
 pub(super) fn check_has_topics(state: &StoredState, mirror: &Mirror) -> Option<Finding> {
     let message = "the mirror has no topic; check its --topics and the permission to describe the source's topics";
-    let is_empty = state.topics_of(mirror.id).next().is_none();
-    is_empty.then(|| Finding::new(FindingKind::Setting, message))
+    let mut topics = state.topics_of(mirror.id).chain(state.former_topics_of(mirror.id));
+    topics
+        .next()
+        .is_none()
+        .then(|| Finding::new(FindingKind::Setting, message))
 }
 
 fn describe_deletion(entry: &TopicEntry) -> Option<Finding> {

@@ -103,6 +103,7 @@ impl SourceTopics {
         }
         let existing = observation.status.topics.iter().map(|topic| &topic.entry);
         let finished = observation.deleted.iter().filter(|entry| entry.state.is_stopped());
+        let finished = finished.chain(observation.state.former_topics_of(observation.status.mirror.id));
         let copied: BTreeSet<&str> = existing.chain(finished).map(|entry| entry.name.as_str()).collect();
         let message = "the source's topic has no copy; check klamm mirror status, copy a deleted topic again with resume and \
                        --topics, or select the other topics with --topics";

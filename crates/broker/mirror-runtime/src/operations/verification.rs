@@ -9,7 +9,7 @@ use klamm_client::{Client, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATE
 use klamm_mirror::PartitionState;
 use klamm_mirror::batch::ProducerIdMapping;
 use klamm_mirror::comparison::{Compaction, Comparison, ComparisonError};
-use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, TopicStatus};
+use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, RECOPY_REMEDY, TopicStatus};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::destination::{Destination, names_of};
@@ -388,8 +388,7 @@ impl<'a> Verifier<'a> {
             Some(error) if self.has_reached_both_ends(job).await? => {
                 let message = format!(
                     "{error}, so its key has another value in the mirror, which has missed a record, a tombstone or a \
-                     transaction marker; if a second run confirms this, delete the topic and run resume with --topics to \
-                     copy it again"
+                     transaction marker; if a second run confirms this, {RECOPY_REMEDY}"
                 );
                 return Err(Finding::new(FindingKind::Difference, message));
             }
@@ -518,12 +517,13 @@ impl Job {
     }
 }
 
-/// Returns the gaps and the failure that a leader reports, because the offsets that both logs have do not show them.
+/// Returns the losses that a leader reports, because the offsets that both logs have do not show them.
 fn find_reported_losses(status: &PartitionStatus) -> Vec<Finding> {
     let Ok(report) = &status.report else { return Vec::new() };
     let gaps = report.gaps.iter().filter(|gap| gap.start_offset < gap.end_offset);
     gaps.map(Finding::from)
         .chain(report.failure.iter().map(Finding::from))
+        .chain(status.check_markers())
         .collect()
 }
 

@@ -55,7 +55,7 @@ impl<'a> MirrorSync<'a> {
         self.run(Operation::SyncOnce, topics).await
     }
 
-    /// Names the groups that may still read `topics` at the source. It changes nothing.
+    /// Names the groups that may still read `topics` at the source, and those that a sync would skip. It changes nothing.
     pub async fn check_groups(&self, topics: &[String]) -> SyncOutcome {
         self.run(Operation::CheckGroups, topics).await
     }
@@ -77,9 +77,7 @@ impl<'a> MirrorSync<'a> {
             let mut round = Round::new(self.store, self.mirror, Role::Command(&topics));
             let result = Box::pin(self.run_round(operation, &mut round, &topics, &mut history)).await;
             round.report(result);
-            let has_failed = [SyncFindingKind::Broker, SyncFindingKind::Source]
-                .iter()
-                .any(|kind| round.outcome.has_problem(*kind));
+            let has_failed = round.outcome.is_incomplete();
             let may_retry = has_failed && cluster.now().since(*first_failure.get_or_insert(cluster.now())) < RETRY_TIME;
             rounds += 1;
             if !(may_retry || round.has_changes) {
@@ -116,11 +114,7 @@ impl<'a> MirrorSync<'a> {
             }
             Operation::AddPartitions => Box::pin(topics::add_partitions(round)).await,
             Operation::SyncOnce => Box::pin(sync_once(round, self.source, topics, history)).await,
-            Operation::CheckGroups => {
-                let groups = Box::pin(source_groups::read(round, self.source, BTreeSet::new())).await?;
-                offsets::report_active(round, &groups);
-                Ok(())
-            }
+            Operation::CheckGroups => Box::pin(OffsetSync::dry_run().sync(round, Some(self.source), history)).await,
             Operation::AdoptGroups => Box::pin(offsets::adopt(round, topics, history)).await,
         }
     }

@@ -23,6 +23,7 @@ pub(super) struct OffsetSync {
     deleted: BTreeSet<GroupKey>,
     /// Whether the next round also commits the unchanged offsets, so that they do not expire.
     pub(super) is_renewal_due: bool,
+    is_dry_run: bool,
 }
 
 struct GroupUpdate {
@@ -31,6 +32,14 @@ struct GroupUpdate {
 }
 
 impl OffsetSync {
+    /// Creates a sync that reports its findings about the groups, and changes nothing.
+    pub(super) fn dry_run() -> Self {
+        Self {
+            is_dry_run: true,
+            ..Self::default()
+        }
+    }
+
     /// Syncs the offsets. Without a source it only renews them, because they are needed most after the source is lost.
     pub(super) async fn sync(
         &mut self,
@@ -67,6 +76,9 @@ impl OffsetSync {
                 remove_unchanged(&mut commits, &group.local.offsets);
                 updates.push(GroupUpdate { group, commits });
             }
+        }
+        if self.is_dry_run {
+            return Ok(());
         }
         clamp(round, history.history(), &mut updates).await;
         let writer = match round.role {
@@ -118,7 +130,7 @@ impl OffsetSync {
 }
 
 /// Names the source's groups whose members may be reading the followed topics. A group without offsets may read any topic.
-pub(super) fn report_active(round: &mut Round<'_>, groups: &SourceGroups) {
+fn report_active(round: &mut Round<'_>, groups: &SourceGroups) {
     for group in &groups.active {
         let offsets = groups.offsets.get(group).filter(|offsets| !offsets.is_empty());
         if offsets.is_none_or(|offsets| offsets.keys().any(|partition| round.follows(&partition.topic))) {

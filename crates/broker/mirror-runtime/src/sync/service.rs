@@ -44,6 +44,8 @@ struct Service {
     parts: SyncParts,
     lease: LeaseView,
     barrier_problems: Mutex<BTreeMap<MirrorId, Vec<SyncFinding>>>,
+    /// The findings of each mirror's last complete sync. They are kept for as long as its report has the time of that sync.
+    known_findings: Mutex<BTreeMap<MirrorId, Vec<SyncFinding>>>,
 }
 
 /// The state of one mirror's sync between rounds. Losing it only repeats work.
@@ -69,6 +71,7 @@ pub async fn run_service(parts: SyncParts) {
         parts,
         lease,
         barrier_problems: Mutex::default(),
+        known_findings: Mutex::default(),
     };
     let log_limiter = LogRateLimiter::new();
     let SyncParts {
@@ -101,11 +104,9 @@ impl Service {
     /// Syncs until this broker loses the lease, or a mirror is created, changed or deleted.
     async fn sync_mirrors(&self) {
         let mirrors = self.leased_mirrors();
-        self.parts
-            .reports
-            .0
-            .lock()
-            .retain(|id, _| mirrors.iter().any(|mirror| mirror.id == *id));
+        let is_leased = |id: &MirrorId| mirrors.iter().any(|mirror| mirror.id == *id);
+        self.parts.reports.0.lock().retain(|id, _| is_leased(id));
+        self.known_findings.lock().retain(|id, _| is_leased(id));
         self.barrier_problems.lock().clear();
         let mut loops = Vec::new();
         for mirror in &mirrors {
@@ -145,7 +146,6 @@ impl Service {
         let log_limiter = LogRateLimiter::new();
         let mut state = MirrorLoop::default();
         let mut failures = 0_u32;
-        let mut known_findings = Vec::new();
         loop {
             let started_at_ms = cluster.wall_ms();
             let mut outcome = Box::pin(state.run_round(self, mirror)).await;
@@ -159,7 +159,9 @@ impl Service {
                 time::sleep(POLL_INTERVAL).await;
                 continue;
             }
-            outcome.carry_over(&mut known_findings);
+            if !mirror.definition.is_paused {
+                outcome.carry_over(self.known_findings.lock().entry(mirror.id).or_default());
+            }
             outcome.problems.extend(
                 self.barrier_problems
                     .lock()
@@ -182,7 +184,7 @@ impl Service {
             metrics.rounds.add(1);
             metrics.problems.set(outcome.problems.len() as i64);
             metrics.history_bytes.set(state.history.history().size_bytes() as i64);
-            self.publish(mirror.id, &outcome, started_at_ms);
+            self.publish(mirror, &outcome, started_at_ms);
             let finished_at = cluster.now();
             while !state.has_added_topics && cluster.now().since(finished_at) < self.interval() {
                 time::sleep(POLL_INTERVAL.min(self.interval())).await;
@@ -190,16 +192,14 @@ impl Service {
         }
     }
 
-    fn publish(&self, mirror: MirrorId, outcome: &SyncOutcome, started_at_ms: i64) {
+    fn publish(&self, mirror: &Mirror, outcome: &SyncOutcome, started_at_ms: i64) {
         let mut reports = self.parts.reports.0.lock();
-        let is_incomplete =
-            outcome.has_problem(SyncFindingKind::Source) || outcome.has_problem(SyncFindingKind::Broker);
-        let synced_at_ms = if is_incomplete {
-            reports.get(&mirror).and_then(|report| report.synced_at_ms)
+        let synced_at_ms = if outcome.is_incomplete() || mirror.definition.is_paused {
+            reports.get(&mirror.id).and_then(|report| report.synced_at_ms)
         } else {
             Some(started_at_ms)
         };
-        reports.insert(mirror, outcome.to_report(mirror, synced_at_ms));
+        reports.insert(mirror.id, outcome.to_report(mirror.id, synced_at_ms));
     }
 
     async fn maintain_barriers(&self, mirrors: &[Mirror]) {

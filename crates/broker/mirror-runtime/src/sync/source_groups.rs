@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use klamm_client::{Client, ClientError, CoordinatorKey, list_coordinator_groups};
+use klamm_mirror::Matcher;
 use klamm_mirror::sync::{GroupKey, GroupOffsets, SyncFinding, SyncFindingKind};
 
 use super::groups::{fetch_offsets, has_members, key_of};
@@ -106,6 +107,9 @@ async fn list(
             }
         }
     }
+    if !round.outcome.has_problem(SyncFindingKind::Source) {
+        report_unused_patterns(round, &matcher, &by_coordinator);
+    }
     // The probe appears in the source's authorizer log, so the lease holder sends it only for an empty listing.
     if let Some(broker) = responsive
         && (by_coordinator.is_empty() || matches!(round.role, Role::Command(_)))
@@ -120,6 +124,22 @@ async fn list(
         findings.push(SyncFindingKind::Permission.finding(message));
     }
     Ok(by_coordinator)
+}
+
+/// Notes each pattern of `--groups` that selects no group. This is no problem, because the group may be created later.
+fn report_unused_patterns(round: &mut Round<'_>, matcher: &Matcher, by_coordinator: &BTreeMap<i32, Vec<GroupKey>>) {
+    let ids: Vec<&str> = by_coordinator
+        .values()
+        .flatten()
+        .map(|group| group.id.as_str())
+        .collect();
+    let patterns = &round.mirror.definition.groups.include;
+    for (pattern, is_used) in patterns.iter().zip(matcher.find_used_patterns(&ids)) {
+        if !is_used && pattern != ".*" {
+            let message = format!("--groups '{pattern}' selects no group of the source; it must match a whole name");
+            round.outcome.notes.push(SyncFindingKind::Setting.finding(message));
+        }
+    }
 }
 
 /// Reports and removes the groups that several brokers list. One of them is a deposed coordinator with outdated offsets.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::requests::{PARTITIONS_PER_REQUEST_MAX, controller_batches};
 use klamm_client::{Client, ClientError, LeaderCheck, create_topics_request, new_topic};
+use klamm_mirror::status::DELETION_REMEDY;
 use klamm_mirror::sync::{
     SyncFindingKind, TopicConfigs, creation_configs, is_created_by, is_internal_topic, replication_factor,
 };
@@ -173,7 +174,8 @@ async fn plan(round: &mut Round<'_>, mut originals: BTreeMap<String, TopicConfig
                 .push(SyncFindingKind::TopicExists.finding(message).with_topic(name));
         } else {
             let message = format!(
-                "topic {name} already exists in this cluster and is not mirrored; exclude it, or delete it here"
+                "topic {name} already exists in this cluster and is not part of this mirror; exclude it, or, if no \
+                 client or other mirror uses it here, {DELETION_REMEDY}"
             );
             round
                 .outcome
@@ -244,11 +246,12 @@ fn to_creatable(
     })
 }
 
-/// Returns the names of the mirror's topics, including the stopped and the deleted ones.
+/// Returns the names of the mirror's topics, including the stopped, the deleted and the former ones.
 pub(super) fn known_names(round: &Round<'_>) -> BTreeSet<String> {
     round
         .state
         .topics_of(round.mirror.id)
+        .chain(round.state.former_topics_of(round.mirror.id))
         .map(|entry| entry.name.to_string())
         .collect()
 }

@@ -76,13 +76,11 @@ impl From<&Gap> for Finding {
 
 impl From<&Failure> for Finding {
     fn from(failure: &Failure) -> Self {
+        let failover = "run failover with --topics to make it writable";
         let remedy = match failure.kind {
-            FailureKind::SourceDeleted => "run failover with --topics to make it writable, or delete the topic",
-            FailureKind::InvalidBatch | FailureKind::Other => "fix the cause, and run resume",
-            _ => {
-                "run failover with --topics to make it writable, or delete the topic and run resume with --topics to \
-                 copy it again"
-            }
+            FailureKind::SourceDeleted => format!("{failover}, or {DELETION_REMEDY}"),
+            FailureKind::InvalidBatch | FailureKind::Other => "fix the cause, and run resume".to_owned(),
+            _ => format!("{failover}, or {RECOPY_REMEDY}"),
         };
         Self::new(
             FindingKind::Failure,
@@ -113,5 +111,10 @@ pub(super) fn describe_gap(gap: &Gap) -> String {
     }
 }
 
+/// The advice to delete a topic. Even a read-only copy can have records that its source has lost or expired.
+pub const DELETION_REMEDY: &str = "save the records that only this cluster has and then delete the topic";
+/// The advice to replace a copy.
+pub const RECOPY_REMEDY: &str =
+    "save the records that only this cluster has, delete the topic, and run resume with --topics to copy it again";
 pub(super) const HOLES: &str = "the source may have compacted tombstones or transaction markers before they were copied, so \
                                 the copy may show deleted keys or aborted records";

@@ -16,7 +16,7 @@ use self::finding::HOLES;
 use self::partition::ReportIndex;
 use crate::{BrokerReport, Cutover, Mirror, SyncProblem, TopicEntry, TopicState};
 
-pub use finding::{Finding, FindingKind};
+pub use finding::{DELETION_REMEDY, Finding, FindingKind, RECOPY_REMEDY};
 pub use partition::{Leader, PartitionStatus, SourceEnd};
 
 /// The response of each broker: its report, `None` from a broker that runs Apache Kafka, or the request's error.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_types::Uuid;
 
-use super::finding::{HOLES, describe_gap};
+use super::finding::{HOLES, RECOPY_REMEDY, describe_gap};
 use super::{Finding, FindingKind, Lag, Reports, age_ms};
 use crate::{BrokerReport, PartitionReport, PartitionState, TopicEntry, TopicReport};
 
@@ -46,6 +46,7 @@ impl PartitionStatus {
         };
         let mut problems: Vec<Finding> = report.gaps.iter().map(Finding::from).collect();
         problems.extend(report.failure.iter().map(Finding::from));
+        problems.extend(self.check_markers());
         let expects_lag = matches!(
             report.state,
             PartitionState::Validating | PartitionState::Mirroring | PartitionState::Unknown
@@ -57,6 +58,15 @@ impl PartitionStatus {
             ));
         }
         problems
+    }
+
+    /// Reports a transaction that the source has ended, but that is still open in the copy. This is no failure, because a
+    /// restarted source can report the end of a transaction before it serves the marker.
+    pub fn check_markers(&self) -> Option<Finding> {
+        let report = self.report.as_ref().ok()?;
+        report
+            .has_missed_marker
+            .then(|| describe_missed_marker(FindingKind::OpenTransaction))
     }
 
     /// Returns the reason why the partition cannot become writable yet, or `None` once its leader has stopped copying.
@@ -89,9 +99,11 @@ impl PartitionStatus {
         } else if !matches!(report.state, PartitionState::Mirroring | PartitionState::Stopped) {
             unknown(report, "the leader has not validated its log against the source yet")
         } else if report.state == PartitionState::Stopped && report.high_watermark < end {
-            let remedy = "it was written during the promotion. Run failover to accept the loss, or delete the topic and \
-                          run resume with --topics to copy it again";
-            Finding::new(FindingKind::SourceWritten, format!("{}, because {remedy}", ends()))
+            let message = format!(
+                "{}, because it was written during the promotion. Run failover to accept the loss, or {RECOPY_REMEDY}",
+                ends()
+            );
+            Finding::new(FindingKind::SourceWritten, message)
         } else if report.log_end_offset > end {
             Finding::new(
                 FindingKind::Difference,
@@ -104,9 +116,7 @@ impl PartitionStatus {
                 .unwrap_or("stop the source's producers, and wait for the mirror");
             Finding::new(FindingKind::Lag, format!("{}; {remedy}", ends()))
         } else if report.open_transactions > 0 && report.has_holes && source.last_stable_offset == end {
-            let message = "a transaction is open only in the copy, which has missed its marker. Run failover to abort it, \
-                           or delete the topic and run resume with --topics to copy it again";
-            Finding::new(FindingKind::Difference, message)
+            describe_missed_marker(FindingKind::Difference)
         } else if report.open_transactions > 0 || source.last_stable_offset < end {
             Finding::new(
                 FindingKind::OpenTransaction,
@@ -238,6 +248,14 @@ impl<'a> ReportIndex<'a> {
         };
         Err(Finding::new(FindingKind::Unknown, message))
     }
+}
+
+fn describe_missed_marker(kind: FindingKind) -> Finding {
+    let message = format!(
+        "a transaction is open only in the copy, which lacks its marker, and blocks read_committed consumers. If this \
+         persists, run failover with --topics to abort it, or {RECOPY_REMEDY}"
+    );
+    Finding::new(kind, message)
 }
 
 /// Returns the error that the leader is retrying, or else `default`.

@@ -4,7 +4,8 @@ use klamm_types::Uuid;
 
 use super::*;
 use crate::{
-    Definition, Gap, MirrorId, PartitionReport, PartitionState, Progress, SourceLocation, SyncReport, TopicReport,
+    Definition, Failure, FailureKind, Gap, MirrorId, PartitionReport, PartitionState, Progress, SourceLocation,
+    SyncReport, TopicReport,
 };
 
 /// Assesses one partition that has copied all 10 records, after `change` has altered its leader's report.
@@ -75,6 +76,11 @@ fn only_a_current_report_determines_the_lag() {
     );
     check(|report| report.topics[0].revision = 1, Health::Unknown, None);
     check(|report| report.now_ms = 31_000, Health::Unknown, None);
+    check(
+        |report| report.topics[0].partitions[0].has_missed_marker = true,
+        Health::Unknown,
+        Some(0),
+    );
     check(|report| report.syncs.clear(), Health::Unknown, Some(0));
     assert_eq!(assess(|_| Ok(None)).problems[0].kind, FindingKind::KafkaLeader);
     assert_eq!(assess(|_| Err("timed out".to_owned())).lag(), Lag::default());
@@ -115,5 +121,18 @@ fn a_transaction_that_is_open_only_in_a_copy_with_holes_is_a_difference() {
             last_stable_offset,
         });
         assert_eq!(finding.map(|finding| finding.kind), Some(expected));
+    }
+}
+
+#[test]
+fn a_failed_copy_must_be_saved_before_its_deletion() {
+    for kind in [FailureKind::SourceDeleted, FailureKind::SourceTruncated] {
+        let finding = Finding::from(&Failure {
+            kind,
+            message: String::new(),
+            at_ms: 0,
+        });
+        let (before, _) = finding.message.split_once("delete the topic").unwrap();
+        assert!(before.contains("save the records"), "{finding}");
     }
 }

@@ -43,9 +43,14 @@ impl SyncOutcome {
         self.problems.iter().any(|problem| problem.kind == kind)
     }
 
-    /// Saves the findings in `known`, or adds those as notes if the source was not read. A failover needs them then.
+    /// Returns whether a request to either cluster has failed, so that other findings may be missing.
+    pub fn is_incomplete(&self) -> bool {
+        self.has_problem(SyncFindingKind::Source) || self.has_problem(SyncFindingKind::Broker)
+    }
+
+    /// Saves the findings in `known`, or adds those as notes if the sync is incomplete. A failover needs them then.
     pub fn carry_over(&mut self, known: &mut Vec<SyncFinding>) {
-        if !self.has_problem(SyncFindingKind::Source) {
+        if !self.is_incomplete() {
             *known = self
                 .problems
                 .iter()
@@ -58,7 +63,7 @@ impl SyncOutcome {
         for finding in known.iter() {
             if !self.problems.contains(finding) && !self.notes.contains(finding) {
                 self.notes.push(SyncFinding {
-                    message: format!("when the source was last read: {}", finding.message),
+                    message: format!("at the last complete sync: {}", finding.message),
                     ..finding.clone()
                 });
             }
@@ -146,6 +151,7 @@ mod tests {
             (vec![exists.clone()], 0),
             (vec![outage.clone()], 1),
             (vec![outage.clone(), exists], 0),
+            (vec![SyncFindingKind::Broker.finding("failed")], 1),
             (vec![outage.clone()], 1),
             (Vec::new(), 0),
             (vec![outage], 0),
