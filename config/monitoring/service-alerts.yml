@@ -26,7 +26,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions of mirror {{ $labels.mirror }} keep retrying after an error."
+          summary: "{{ $value }} partitions of mirror {{ $labels.mirror }} keep retrying after an error, or lack a transaction marker."
           action: Run klamm mirror status, which shows the error.
       - alert: MirrorPaused
         expr: sum by (job, mirror) (klamm_mirror_paused_partitions) > 0

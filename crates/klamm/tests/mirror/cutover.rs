@@ -165,11 +165,50 @@ fn the_commands_report_topics_that_are_not_copied() {
 
     let failover = destination.mirror("failover main", 0);
     assert_finding(&failover["notes"], "missing-topic", &["the copy was deleted"]);
-    assert_finding(&failover["notes"], "sync", &["taken already exists"]);
+    assert_finding(
+        &failover["notes"],
+        "sync",
+        &["taken already exists", "save the records"],
+    );
+}
+
+#[test]
+fn an_open_mirror_ignores_a_topic_that_a_second_reversal_has_taken() {
+    let east = Site::start_source("");
+    let west = Site::start_destination("");
+    east.create_topics(&["orders"]);
+    east.append("orders", 0..10);
+    west.create_mirror(&east, "main");
+    west.mirror("promote main --topics orders", 0);
+    east.create_mirror(&west, "back --reverse");
+    east.mirror("promote back", 0);
+    west.create_mirror(&east, "again --topics orders --reverse");
+
+    // Repeating `create` runs the same checks as the metadata sync.
+    west.create_mirror(&east, "main");
+    west.mirror("promote main", 0);
+    west.mirror("delete main", 0);
+    west.assert_read_only("orders");
+}
+
+#[test]
+fn a_failover_reports_that_a_restart_has_lost_the_findings_of_the_sync() {
+    let mut source = Site::start_source("");
+    let mut destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    destination.create_mirror(&source, "main");
+    source.node.kill();
+    destination.node.kill();
+    destination.node.start();
+    assert_finding(
+        &destination.mirror("failover main", 0)["notes"],
+        "unknown",
+        &["unknown which topics"],
+    );
 }
 
 /// Writes five records in a transaction that stays open.
-fn open_transaction(site: &Site, topic: &str) {
+pub(super) fn open_transaction(site: &Site, topic: &str) {
     site.call(4, &requests::find_coordinator(1, topic));
     let producer = eventually("the producer has an ID", || {
         Some(site.call(4, &requests::init_transactions(topic, 900_000))).filter(|response| response.error_code == 0)

@@ -7,6 +7,7 @@ use klamm_records::{BatchBuilder, BatchSpec};
 use klamm_testkit::{Process, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
+use super::cutover::open_transaction;
 use super::site::{START_MS, Site, assert_finding};
 
 #[test]
@@ -81,6 +82,37 @@ fn a_copy_with_holes_that_starts_before_its_source_needs_accepted_gaps() {
     let promoted = destination.mirror("promote main --accept-gaps", 0);
     assert_eq!(promoted["proven"], false);
     assert_finding(&promoted["notes"], "not-compared", &["first offsets"]);
+}
+
+#[test]
+fn the_status_reports_a_transaction_whose_marker_was_compacted() {
+    let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
+    let destination = Site::start_destination("");
+    source
+        .node
+        .run_tool("topics --create --topic payments --config internal.segment.bytes=120");
+    open_transaction(&source, "payments");
+    destination.create_mirror(&source, "main");
+    destination.await_end_offset("payments", 5);
+    destination.mirror("pause main", 0);
+    // A new producer aborts the transaction.
+    wait_until(|| {
+        source
+            .call(4, &requests::init_transactions("payments", 900_000))
+            .error_code
+            == 0
+    });
+    // The cleaner removes a marker only after the records of its transaction.
+    for _ in 0..2 {
+        delete_key_and_tombstone(&source, "payments", "delete");
+    }
+    destination.mirror("resume main", 0);
+    wait_until(|| {
+        let (_, status) = destination.try_mirror("status main");
+        status["mirrors"][0]["problems"]
+            .to_string()
+            .contains("open only in the copy")
+    });
 }
 
 #[test]

@@ -39,6 +39,23 @@ fn a_delayed_commit_of_the_sync_cannot_rewind_a_group() {
 }
 
 #[test]
+fn unused_patterns_and_moved_groups_are_noted_before_a_promotion() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    source.commit("orders", 3);
+    let created = destination.create_mirror(&source, "main --groups billing,typo");
+    assert_finding(&created["notes"], "setting", &["'typo' selects no group"]);
+    assert!(!created["notes"].to_string().contains("billing"), "{created}");
+
+    wait_until(|| destination.mirrored_commit("orders") == Some(3));
+    destination.commit("orders", 7);
+    let preview = destination.mirror("promote main --dry-run --timeout 120", 0);
+    assert_finding(&preview["notes"], "offsets", &["billing", "used in this cluster"]);
+}
+
+#[test]
 fn acls_are_copied_in_only_one_direction_at_a_time() {
     let properties =
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS\n";
