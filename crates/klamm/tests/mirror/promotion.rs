@@ -92,8 +92,10 @@ fn the_status_reports_a_transaction_whose_marker_was_compacted() {
         .node
         .run_tool("topics --create --topic payments --config internal.segment.bytes=120");
     open_transaction(&source, "payments");
+    // Validation compares the last copied record, so the source must keep it.
+    write(&source, "payments", "kept", Some("value"));
     destination.create_mirror(&source, "main");
-    destination.await_end_offset("payments", 5);
+    destination.await_end_offset("payments", 6);
     destination.mirror("pause main", 0);
     // A new producer aborts the transaction.
     wait_until(|| {
