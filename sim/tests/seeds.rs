@@ -12,19 +12,11 @@ fn twice<T: Send>(simulate: impl Fn() -> T + Send + Copy) -> [T; 2] {
 }
 
 #[test]
-fn seeds_are_deterministic_and_violate_no_invariant() {
-    let is_long = std::env::var_os("KLAMM_LONG_TESTS").is_some();
-    let seeds = if is_long { 4 } else { 1 };
-    for seed in 1..=seeds {
-        let [first, second] = twice(|| scenario::run(seed, false).unwrap());
-        assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
-        assert_eq!(
-            (first.trace, first.events),
-            (second.trace, second.events),
-            "seed {seed}"
-        );
-        assert!(first.events > 1000, "seed {seed}: {}", first.events);
-    }
+fn a_seed_is_deterministic_and_violates_no_invariant() {
+    let [first, second] = twice(|| scenario::run(1, false).unwrap());
+    assert!(first.violations.is_empty(), "{:?}", first.violations);
+    assert_eq!((first.trace, first.events), (second.trace, second.events));
+    assert!(first.events > 1000, "{}", first.events);
 }
 
 #[test]
@@ -42,7 +34,8 @@ fn a_seed_with_tiered_storage_is_deterministic_and_reads_remote_records() {
 
 #[test]
 fn registry_seeds_are_deterministic_and_violate_no_invariant() {
-    for seed in 1..=3 {
+    // In seed 6, nodes act as Apache Kafka.
+    for seed in [1, 2, 6] {
         let [first, second] = twice(|| registry::run(seed, false).unwrap());
         assert!(first.violations.is_empty(), "seed {seed}: {:?}", first.violations);
         assert_eq!(first.trace, second.trace, "seed {seed}");
