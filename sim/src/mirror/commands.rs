@@ -55,6 +55,12 @@ impl CommandResult {
         self.output.code == Some(1)
     }
 
+    /// Returns whether the command failed only because it cannot prove the outcome of a compacted transaction.
+    pub(super) fn has_only_unproven_transactions(&self) -> bool {
+        let mut problems = self.json["problems"].as_array().into_iter().flatten().peekable();
+        problems.peek().is_some() && problems.all(|problem| problem.to_string().contains("may have another outcome"))
+    }
+
     /// Returns whether the command reports a problem of one of the `kinds` in `topic`.
     pub(super) fn reports(&self, topic: &str, kinds: &[&str]) -> bool {
         self.lists("problems", topic, kinds)

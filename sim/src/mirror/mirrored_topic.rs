@@ -150,7 +150,12 @@ impl<'a> MirroredTopic<'a> {
     pub(super) async fn promote(&mut self) -> Result<bool> {
         let before = eventually("read the source", async || self.source.read().await).await?;
         let is_promoted = eventually("promote", async || {
-            let result = self.run("promote").await;
+            let mut result = self.run("promote").await;
+            // The source can compact a transaction while a fault or a pause keeps it open in the copy.
+            if self.topic.is_compacted() && result.has_only_unproven_transactions() {
+                let options = format!("--topics {} --accept-gaps", self.topic.name());
+                result = self.commands.run("promote", &options).await;
+            }
             if result.output.is_success() {
                 return Ok(true);
             }

@@ -165,7 +165,7 @@ impl Comparison {
         self.keys.find_difference().map(|(offset, log)| only_in(log, offset))
     }
 
-    /// Returns the offset of a record that is committed in the mirror, but whose abort marker the source may have removed.
+    /// Returns an offset of a transaction that may have another outcome in the mirror, if the mirror has missed a marker.
     pub fn find_unproven_commit(&self) -> Option<i64> {
         self.markers.unproven_commit
     }
@@ -184,6 +184,10 @@ impl Comparison {
         match log {
             Log::Source => self.markers.add_batch(&entry.batch_offsets),
             Log::Mirror => self.track_transaction(entry, false),
+        }
+        if log == Log::Source && entry.is_commit.is_some() {
+            let producer_id = self.mapping.map(entry.producer_id);
+            self.markers.add_source_marker(producer_id.0, entry.offset);
         }
         Ok(())
     }
@@ -396,10 +400,15 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_unproven_only_if_an_abort_marker_may_be_missing_before_it() {
+    fn a_commit_is_unproven_only_if_a_marker_may_be_missing() {
         for (source, mirror, expected) in [
             ("..tC", "t.tC", Some(0)),
             ("k....k", "kt.tCk", Some(1)),
+            // The source's new leader still has the marker.
+            (".AtC", "t.tC", Some(1)),
+            ("tAtC", "t.tC", Some(1)),
+            ("kdCxA", "kd.xA", Some(2)),
+            ("tAtC", "..tC", None),
             ("..tC", "tAtC", None),
             ("..tC", "tttC", None),
             ("..tC", ".ttC", None),

@@ -26,6 +26,8 @@ pub struct PartitionHistory {
     pub gaps: Vec<Gap>,
     /// Whether the source may have compacted offsets before they were copied.
     pub has_holes: bool,
+    /// Whether one of these holes may have been the marker of a copied transaction.
+    pub may_lack_marker: bool,
     pub cutover: Option<CutoverPoint>,
 }
 
@@ -59,6 +61,7 @@ impl History {
         let mut history = PartitionHistory {
             progress: self.get(&RecordKey::Progress(key))?,
             has_holes: self.values.contains_key(&RecordKey::Holes(key)),
+            may_lack_marker: self.values.contains_key(&RecordKey::MarkerHole(key)),
             cutover: self.get(&RecordKey::Cutover(key))?,
             ..Default::default()
         };

@@ -4,7 +4,8 @@
 //! their keys, the logs look the same as after the compaction of one committed transaction, so the outcome is unknown.
 //!
 //! A cleaner removes a marker only after all records of its transaction. A transaction is therefore in doubt only if it spans
-//! an offset that neither log has, and the source has none of its records before that offset.
+//! an offset that neither log has, and the source has none of its records before that offset, or if it spans a marker of its
+//! producer that only the source has.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,7 +18,7 @@ pub(crate) struct MissedMarkers {
     next_offset: i64,
     /// The offset after the last one that is in no batch of either log.
     hole_end: i64,
-    /// The first offset of a transaction whose outcome is in doubt.
+    /// An offset of the first transaction whose outcome is in doubt.
     pub(crate) unproven_commit: Option<i64>,
 }
 
@@ -35,6 +36,13 @@ impl MissedMarkers {
         let first = self.open.entry(producer_id).or_insert(Some(offset));
         if is_on_source && *first >= Some(self.hole_end) {
             *first = None;
+        }
+    }
+
+    /// Adds a marker that only the source has. Its leader may have compacted less than the replica that was copied.
+    pub(crate) fn add_source_marker(&mut self, producer_id: i64, offset: i64) {
+        if self.open.contains_key(&producer_id) {
+            self.unproven_commit.get_or_insert(offset);
         }
     }
 

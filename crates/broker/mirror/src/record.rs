@@ -28,6 +28,8 @@ pub enum RecordKey {
     Gap(PartitionKey, i64),
     /// The source may have compacted offsets before they were copied.
     Holes(PartitionKey),
+    /// One of the holes may have been the marker of a copied transaction.
+    MarkerHole(PartitionKey),
     Cutover(PartitionKey),
     /// An object that the metadata sync has written to this cluster.
     Synced(MirrorId, SyncedKind, String),
@@ -129,6 +131,10 @@ impl Record {
         Self::new(RecordKey::Holes(partition), &true)
     }
 
+    pub fn marker_hole(partition: PartitionKey) -> Self {
+        Self::new(RecordKey::MarkerHole(partition), &true)
+    }
+
     pub fn cutover(partition: PartitionKey, point: &CutoverPoint) -> Self {
         Self::new(RecordKey::Cutover(partition), point)
     }
@@ -167,6 +173,7 @@ impl RecordKey {
             | Self::Failure(key, _)
             | Self::Gap(key, _)
             | Self::Holes(key)
+            | Self::MarkerHole(key)
             | Self::Cutover(key) => key.mirror,
             Self::Synced(mirror, ..) => *mirror,
         }
@@ -179,6 +186,7 @@ impl RecordKey {
             | Self::Failure(key, _)
             | Self::Gap(key, _)
             | Self::Holes(key)
+            | Self::MarkerHole(key)
             | Self::Cutover(key) => Some(*key),
             Self::Synced(..) => None,
         }

@@ -53,6 +53,8 @@ pub struct PartitionReport {
     pub gaps: Vec<Gap>,
     /// Whether the source may have compacted offsets before they were copied.
     pub has_holes: bool,
+    /// Whether one of these holes may have been the marker of a copied transaction.
+    pub may_lack_marker: bool,
     /// Whether one of the open transactions has ended on the source, although no marker was left to copy.
     pub has_missed_marker: bool,
 }

@@ -222,6 +222,7 @@ fn records_have_a_stable_encoding() {
     let mut history = History::default();
     for (record, expected) in [
         (Record::source_epoch(key, 50, 7), r#"{"source_epoch":[P,50]}7"#),
+        (Record::marker_hole(key), r#"{"marker_hole":P}true"#),
         (
             Record::progress(key, &progress),
             r#"{"progress":P}{"source_end_offset":9,"seen_at_ms":1,"caught_up_at_ms":null}"#,
@@ -255,6 +256,7 @@ fn records_have_a_stable_encoding() {
         gaps: vec![gap],
         cutover: Some(point),
         has_holes: false,
+        may_lack_marker: true,
     };
     assert_eq!(history.partition(key), Ok(expected));
     assert_eq!(history.synced(MIRROR, SyncedKind::Group, "g"), Ok(Some(6)));

@@ -2,13 +2,14 @@
 
 use std::process::Stdio;
 
-use klamm_builders::requests;
+use klamm_builders::{batches, requests};
+use klamm_protocol::messages::EndTxnRequest;
 use klamm_records::{BatchBuilder, BatchSpec};
-use klamm_testkit::{Process, wait_until};
+use klamm_testkit::{Process, eventually, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
 use super::cutover::open_transaction;
-use super::site::{START_MS, Site, assert_finding};
+use super::site::{START_MS, Site, TIMEOUT_MS, assert_finding};
 
 #[test]
 fn a_tombstone_that_was_compacted_under_temporary_configs_prevents_a_promotion() {
@@ -118,6 +119,44 @@ fn the_status_reports_a_transaction_whose_marker_was_compacted() {
 }
 
 #[test]
+fn a_missed_abort_marker_needs_accepted_gaps_but_a_compacted_commit_does_not() {
+    let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
+    let destination = Site::start_destination("log.cleaner.enable=false\n");
+    let commit = |request: EndTxnRequest| wait_until(|| source.call(5, &request).error_code == 0);
+    let topics = ["aborted", "committed"];
+    for topic in topics {
+        source.node.run_tool(&format!(
+            "topics --create --topic {topic} --config cleanup.policy=compact --config internal.segment.bytes=120"
+        ));
+    }
+    write_transaction(&source, "aborted", &["first"]);
+    commit(write_transaction(&source, "committed", &["first", "second", "second"]));
+    delete_key_and_tombstone(&source, "committed", "compact");
+    destination.create_mirror(&source, "main");
+    destination.mirror("status main --wait --timeout 120", 0);
+    destination.mirror("pause main", 0);
+    // In both topics, only the copy keeps offset 0, and neither log has offset 1.
+    for topic in topics {
+        commit(write_transaction(&source, topic, &["first"]));
+        delete_key_and_tombstone(&source, topic, "compact");
+    }
+    // The cleaner removes a marker only after the records of its transaction.
+    delete_key_and_tombstone(&source, "aborted", "compact");
+    destination.mirror("resume main", 0);
+
+    assert_eq!(destination.mirror("promote main --topics committed", 0)["proven"], true);
+    let rejected = destination.mirror("promote main --topics aborted", 2);
+    assert_finding(
+        &rejected["problems"],
+        "unknown",
+        &["offset 0 may have another outcome", "--accept-gaps"],
+    );
+    let promoted = destination.mirror("promote main --topics aborted --accept-gaps", 0);
+    assert_eq!(promoted["proven"], false);
+    assert_finding(&promoted["notes"], "not-compared", &["aborted records"]);
+}
+
+#[test]
 fn accepted_gaps_and_late_writes_are_reported() {
     let source = Site::start_source("");
     let destination = Site::start_destination("");
@@ -192,6 +231,23 @@ fn delete_key_and_tombstone(source: &Site, topic: &str, policy: &str) {
         })
     });
     configure(policy, 86_400_000);
+}
+
+/// Aborts the topic's open transaction, and writes one batch per key in a new one. Returns the request that commits it.
+fn write_transaction(site: &Site, topic: &str, keys: &[&str]) -> EndTxnRequest {
+    site.call(4, &requests::find_coordinator(1, topic));
+    let producer = eventually("the producer has an ID", || {
+        Some(site.call(4, &requests::init_transactions(topic, 900_000))).filter(|response| response.error_code == 0)
+    });
+    for (sequence, key) in (0..).zip(keys) {
+        let spec = batches::transactional(producer.producer_id, producer.producer_epoch, sequence);
+        let mut batch = BatchBuilder::new(spec);
+        batch.push(Timestamp(START_MS), Some(key.as_bytes()), Some(key.as_bytes()));
+        let mut request = requests::produce(topic, 0, batch.build(), -1, TIMEOUT_MS);
+        request.transactional_id = Some(topic.to_owned());
+        wait_until(|| site.call(12, &request).responses[0].partition_responses[0].error_code == 0);
+    }
+    requests::end_txn(topic, producer.producer_id, producer.producer_epoch, true)
 }
 
 fn write(site: &Site, topic: &str, key: &str, value: Option<&str>) -> i64 {

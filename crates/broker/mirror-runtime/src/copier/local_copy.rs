@@ -90,6 +90,10 @@ impl LocalCopy {
             self.journal.queue(Record::holes(self.led.key()));
         }
         status.has_holes |= history.has_holes;
+        if status.may_lack_marker && !history.may_lack_marker {
+            self.journal.queue(Record::marker_hole(self.led.key()));
+        }
+        status.may_lack_marker |= history.may_lack_marker;
         status.lag = status.lag.or(history.progress.map(LagTracker::new));
         self.failures = history.failures;
         self.source_epochs = history.source_epochs;
@@ -159,6 +163,13 @@ impl LocalCopy {
         self.load_history().await
     }
 
+    /// Stores that the copy may lack a transaction marker, so that a promotion must rule out a wrong outcome.
+    pub(super) async fn store_marker_hole(&mut self) -> Result<()> {
+        self.journal.queue(Record::marker_hole(self.led.key()));
+        self.has_history = false;
+        self.load_history().await
+    }
+
     pub(super) fn clear_failures(&mut self) {
         for revision in std::mem::take(&mut self.failures).into_keys() {
             self.journal
@@ -206,6 +217,9 @@ impl LocalCopy {
         }
         if self.led.status.lock().has_holes {
             self.journal.queue(Record::holes(self.led.key()));
+        }
+        if self.led.status.lock().may_lack_marker {
+            self.journal.queue(Record::marker_hole(self.led.key()));
         }
         self.journal.queue(Record::progress(self.led.key(), progress));
     }

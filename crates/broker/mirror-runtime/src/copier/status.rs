@@ -42,6 +42,8 @@ pub(super) struct Status {
     pub(super) gaps: BTreeMap<i64, Gap>,
     /// Whether compaction may have removed records at the source before they were copied.
     pub(super) has_holes: bool,
+    /// Whether one of these holes may have been the marker of a copied transaction.
+    pub(super) may_lack_marker: bool,
     /// The source's last stable offset when the copy last had all of its records.
     pub(super) source_stable_offset: Option<Offset>,
     pub(super) lag: Option<LagTracker>,
@@ -152,6 +154,7 @@ impl Status {
             problem: self.problem.clone(),
             gaps: self.gaps.values().copied().collect(),
             has_holes: self.has_holes,
+            may_lack_marker: self.may_lack_marker,
             ..PartitionReport::default()
         }
     }

@@ -255,6 +255,7 @@ impl<'a> Supervisor<'a> {
             status.lag = old.current_lag();
             status.gaps = old.gaps.clone();
             status.has_holes = old.has_holes;
+            status.may_lack_marker = old.may_lack_marker;
         }
         let led = Arc::new(LedPartition {
             mirror_name: mirror.name.clone(),

@@ -211,6 +211,12 @@ impl<'a> Transfer<'a> {
         }
         if batches.has_holes {
             self.copy.store_holes().await?;
+            let mut validation = Validation {
+                copy: self.copy,
+                source: self.source,
+                definition: self.definition,
+            };
+            Box::pin(validation.check_open_transactions()).await?;
         }
         self.copy.store_epochs(&batches.epochs, batches.next_offset).await?;
         self.copy.append_source_batches(&batches.bytes).await?;

@@ -97,6 +97,36 @@ impl Validation<'_> {
         ))
     }
 
+    /// Stores a marker hole unless the source still has the first batch of each transaction that is open in the copy. The
+    /// caller has received a response with holes, and has not appended it yet.
+    ///
+    /// A cleaner removes a marker only after all batches of its transaction, so that response cannot lack the marker of a
+    /// batch that the source still has. The same holds for the transactions that start within the response.
+    pub(super) async fn check_open_transactions(&mut self) -> Result<()> {
+        if self.copy.led.status.lock().may_lack_marker {
+            return Ok(());
+        }
+        for producer in self.copy.led.mirrored_transactions()? {
+            if let Some(start) = producer.current_txn_start_offset
+                && !self.has_transactional_batch(start).await?
+            {
+                return self.copy.store_marker_hole().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the source serves a transactional batch that starts at `offset`.
+    async fn has_transactional_batch(&self, offset: Offset) -> Result<bool> {
+        let _turn = self.source.link.validations.acquire().await;
+        let fetched = match self.source.fetch_batch(offset, REMOTE_READ_WAIT_MS).await {
+            Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => return Ok(false),
+            fetched => fetched?,
+        };
+        let header = BatchHeader::parse(fetched_bytes(&fetched.data)).map_err(InvalidBatch::from)?;
+        Ok(header.is_some_and(|header| header.base_offset() == offset && header.is_transactional()))
+    }
+
     async fn judge_last_batch(&self) -> Result<Verdict> {
         let end = self.copy.end;
         let fetched = self.source.fetch_batch(end - 1, REMOTE_READ_WAIT_MS).await?;
@@ -243,6 +273,7 @@ impl Validation<'_> {
             }
             if self.copy.led.entry.generation == 0 {
                 self.copy.store_holes().await?;
+                self.copy.store_marker_hole().await?;
             }
             let written_at_ms = last.map_or(0, |header| header.max_timestamp().0);
             self.copy

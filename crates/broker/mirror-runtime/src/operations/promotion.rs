@@ -312,6 +312,7 @@ impl Promotion<'_> {
             if let Ok(report) = &mut status.report {
                 let is_history_lost = !entry.state.is_active() && stored.progress.is_none();
                 report.has_holes |= stored.has_holes || is_history_lost;
+                report.may_lack_marker |= stored.may_lack_marker || is_history_lost;
             }
             if entry.state.is_stopped() && stored.cutover.is_some_and(|point| point.is_uncompared) {
                 self.uncompared

@@ -67,6 +67,7 @@ struct Job {
     partition: TopicPartition,
     comparison: Comparison,
     has_holes: bool,
+    may_lack_marker: bool,
     findings: Vec<Finding>,
 }
 
@@ -130,7 +131,17 @@ pub(super) async fn prove_records(
         proof.has_read_records = !jobs.is_empty();
         let (verification, doubts) = verifier.run(jobs, progress).await;
         proof.problems = verification.outcome.problems;
-        proof.uncompared = doubts;
+        for (partition, doubt) in doubts {
+            if request.accepts_gaps {
+                proof.uncompared.insert(partition, doubt);
+            } else {
+                let message = format!("{}. Promote with --accept-gaps, or {RECOPY_REMEDY}", doubt.describe());
+                let problem = Finding::new(FindingKind::Unknown, message);
+                proof
+                    .problems
+                    .push(problem.for_partition(&partition.topic, partition.partition.0));
+            }
+        }
         expired = verifier.find_expired(&with_holes).await?;
     }
     for (partition, error) in expired {
@@ -184,8 +195,8 @@ impl Doubt {
             Self::EarlierPromotion => "its promotion did not rule that out",
             Self::UnprovenCommit { offset } => {
                 return format!(
-                    "every key has the same value as on the source, but replaced records such as offset {offset} may \
-                     have been aborted there; they are visible until the copy is compacted"
+                    "the transaction at offset {offset} may have another outcome than on the source, which may have \
+                     compacted its marker before it was copied, so read_committed consumers may receive aborted records"
                 );
             }
         };
@@ -248,6 +259,7 @@ impl<'a> Verifier<'a> {
                     partition: TopicPartition::new(&topic.entry.name, status.partition),
                     comparison: Comparison::new(self.mapping, compaction),
                     has_holes: status.has_holes(),
+                    may_lack_marker: status.report.as_ref().is_ok_and(|report| report.may_lack_marker),
                     findings: Vec::new(),
                 };
                 let result = self.choose_offsets(&mut job, status, topic.entry.state.is_active());
@@ -503,12 +515,13 @@ impl Job {
         }
     }
 
-    /// Returns `None` unless the comparison has finished without a difference. A copy without holes has missed no marker.
+    /// Returns `None` unless the comparison has finished without a difference. Compaction after the copying leaves the
+    /// same logs as a missed marker, so only the leader's check distinguishes them.
     fn find_unproven_commit(&self) -> Option<i64> {
         let is_equal = self.remaining_count() == 0 && self.comparison.find_unexplained().is_none();
         self.comparison
             .find_unproven_commit()
-            .filter(|_| self.has_holes && is_equal)
+            .filter(|_| self.may_lack_marker && is_equal)
     }
 
     fn remaining_count(&self) -> u64 {
