@@ -98,7 +98,7 @@ pub struct Gap {
 }
 
 /// The offsets at which a partition stopped mirroring.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutoverPoint {
     /// The offset after the last copied record.
     pub end_offset: i64,

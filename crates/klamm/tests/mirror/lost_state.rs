@@ -1,6 +1,7 @@
 //! Tests cutovers after a mirror's state was deleted or became unreadable.
 
 use klamm_testkit::wait_until;
+use klamm_types::ErrorCode;
 
 use super::site::{Site, assert_finding};
 
@@ -31,6 +32,27 @@ fn a_promotion_rejects_group_offsets_that_are_no_longer_synced() {
     destination.node.run_tool("consumer-groups --delete --group billing");
     destination.mirror("promote main", 0);
     assert_eq!(destination.mirrored_commit("orders"), Some(7));
+}
+
+#[test]
+fn a_reversed_mirror_still_reports_a_gap_after_losing_its_history() {
+    let mut east = Site::start_source("");
+    let west = Site::start_destination("");
+    east.create_topics(&["orders"]);
+    east.append("orders", 0..10);
+    west.create_mirror(&east, "main");
+    west.mirror("promote main", 0);
+    west.append("orders", 10..20);
+    west.append("orders", 20..30);
+    assert_eq!(west.delete_records("orders", 20), ErrorCode::NONE);
+    east.create_mirror(&west, "back --reverse");
+    east.await_end_offset("orders", 30);
+
+    east.node.run_tool("topics --delete --topic __klamm_mirror");
+    east.node.stop();
+    east.node.start();
+    east.await_end_offset("orders", 30);
+    assert_finding(&east.mirror("promote back", 1)["problems"], "gap", &["--accept-gaps"]);
 }
 
 #[test]

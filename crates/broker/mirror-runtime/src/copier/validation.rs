@@ -258,23 +258,20 @@ impl Validation<'_> {
         }
     }
 
-    /// Derives from the log the state that an interrupted first append, a reversal or a lost history leaves unset.
+    /// Derives from the log the state that an interrupted first append or a lost history leaves unset.
     async fn recover_initial_state(&mut self, source_start: Offset) -> Result<()> {
         let end = self.copy.end;
         if self.copy.lag().is_none() {
             let last = self.read_header(end - 1).await?;
             // A lost history may have had a gap in the offsets that the source no longer has.
-            if self.copy.led.entry.generation == 0
-                && self.copy.last_source_epoch().is_none()
+            if self.copy.last_source_epoch().is_none()
                 && last.is_some_and(|header| header.records_count() != 0)
                 && self.copy.led.leader.log()?.start < source_start
             {
                 self.copy.store_gap(end).await?;
             }
-            if self.copy.led.entry.generation == 0 {
-                self.copy.store_holes().await?;
-                self.copy.store_marker_hole().await?;
-            }
+            self.copy.store_holes().await?;
+            self.copy.store_marker_hole().await?;
             let written_at_ms = last.map_or(0, |header| header.max_timestamp().0);
             self.copy
                 .observe_source(end, written_at_ms.min(self.copy.io.clock.wall().0));

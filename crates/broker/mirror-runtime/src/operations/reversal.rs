@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::{Client, ClientError, IsolationLevel, LATEST_TIMESTAMP, TopicLeaders};
 use klamm_lifecycle::Cluster;
 use klamm_mirror::status::{Finding, FindingKind, TopicStatus, is_reversing};
-use klamm_mirror::{Cutover, Entry, History, Mirror, StoredState, TopicEntry, TopicLookup, TopicState};
+use klamm_mirror::{
+    Cutover, CutoverPoint, Entry, History, Mirror, Progress, Record, StoredState, TopicEntry, TopicLookup, TopicState,
+};
 use klamm_types::{ErrorCode, TopicPartition, Uuid};
 
 use super::destination::{Destination, names_of};
@@ -22,7 +24,7 @@ use crate::sync::MirrorSync;
 pub(super) struct Reversal {
     /// The first entries of the topics that are still writable.
     entries: Vec<TopicEntry>,
-    promoted_offsets: BTreeMap<TopicPartition, i64>,
+    promoted_offsets: BTreeMap<TopicPartition, CutoverPoint>,
 }
 
 impl Reversal {
@@ -137,6 +139,8 @@ impl Reversal {
         let outcome =
             Outcome::from(Box::pin(MirrorSync::new(source, &destination.store, mirror).adopt_groups(&names)).await);
         if outcome.problems.is_empty() {
+            let records = self.build_progress_records(&topics);
+            Box::pin(destination.store.append(&records)).await?;
             destination
                 .set_state(&observation.state, &topics, TopicState::Mirroring)
                 .await?;
@@ -144,9 +148,30 @@ impl Reversal {
         Ok(outcome)
     }
 
+    /// Records that the logs were complete at their promotion. A nonempty log without progress counts as a lost history.
+    fn build_progress_records(&self, topics: &[&TopicStatus]) -> Vec<Record> {
+        let mut records = Vec::new();
+        for topic in topics {
+            for status in &topic.partitions {
+                let partition = TopicPartition::new(&topic.entry.name, status.partition);
+                if let Some(point) = self.promoted_offsets.get(&partition)
+                    && point.end_offset > 0
+                {
+                    let progress = Progress {
+                        source_end_offset: point.end_offset,
+                        seen_at_ms: point.at_ms,
+                        caught_up_at_ms: Some(point.at_ms),
+                    };
+                    records.push(Record::progress(topic.entry.partition_key(status.partition), &progress));
+                }
+            }
+        }
+        records
+    }
+
     /// Checks a local log end. A partition that did not exist at the promotion must be empty.
     fn check_end(&self, partition: &TopicPartition, end: i64) -> Result<(), Finding> {
-        let promoted = self.promoted_offsets.get(partition).copied().unwrap_or(0);
+        let promoted = self.promoted_offsets.get(partition).map_or(0, |point| point.end_offset);
         if end == promoted {
             return Ok(());
         }
@@ -185,7 +210,7 @@ fn find_promoted_offsets(
     history: &History,
     cluster_id: &str,
     topic: &TopicLeaders,
-) -> Result<Vec<i64>, &'static str> {
+) -> Result<Vec<CutoverPoint>, &'static str> {
     let TopicLookup::Mirrored(mirror, entry) = copy else {
         return Err("the source has no mirror that promoted it");
     };
@@ -201,10 +226,10 @@ fn find_promoted_offsets(
                 .partition(entry.partition_key(index))
                 .ok()?
                 .cutover
-                .map_or(0, |point| point.end_offset),
+                .unwrap_or_default(),
         )
     };
-    let offsets: Option<Vec<i64>> = (0..).zip(&topic.leaders).map(offset).collect();
+    let offsets: Option<Vec<CutoverPoint>> = (0..).zip(&topic.leaders).map(offset).collect();
     offsets.ok_or("the promoted offsets are unreadable")
 }
 
