@@ -53,7 +53,7 @@ use crate::replication::experiments::{self, ExperimentOptions};
         KLAMM_COMPAT_BINARY    Test this binary instead of target/release/klamm\n  \
         KLAMM_COMPAT_PREVIOUS  Use this binary as the previous release instead of building it\n  \
         KLAMM_CPU_COUNT        Run clusters with the default thread settings, and Klamm as on a host with this many cores\n  \
-        KLAMM_COMPAT_SLOT      1 to 8: use separate ports and scripts, so that several runs can overlap after --install"
+        KLAMM_COMPAT_SLOT      1 to 8: use separate ports and scripts, so that several runs can overlap"
 )]
 pub(crate) struct Options {
     /// Run fewer rounds in cases that repeat
@@ -82,6 +82,9 @@ pub(crate) struct Options {
     /// List only the cases that run with the values of --against and --kafka
     #[arg(long, requires = "list")]
     runnable: bool,
+    /// List the cases that share a node on one line
+    #[arg(long, requires = "list")]
+    grouped: bool,
     /// Match each filter against whole names
     #[arg(long)]
     exact: bool,

@@ -22,7 +22,10 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
     cases.retain(|case| !options.skip.iter().any(|name| name == case.name));
     if options.list {
         cases.retain(|case| !options.runnable || case.is_runnable(options));
-        cases.iter().for_each(|case| println!("{}", case.name));
+        let separator = if options.grouped { " " } else { "\n" };
+        for names in group_by_node(&cases) {
+            println!("{}", names.join(separator));
+        }
         return Ok(0);
     }
     let omitted = cases.iter().filter(|case| !case.supports_release());
@@ -88,6 +91,14 @@ fn select(filters: &[String], is_exact: bool) -> Result<Vec<&'static Case>> {
     Ok(CASES.iter().filter(is_selected).collect())
 }
 
+/// Returns the names of the cases in order. The cases that run on the same node form one group.
+fn group_by_node(cases: &[&Case]) -> Vec<Vec<&'static str>> {
+    let groups = cases.chunk_by(|first, second| first.shares_node() && second.shares_node());
+    groups
+        .map(|group| group.iter().map(|case| case.name).collect())
+        .collect()
+}
+
 fn install(cases: &[&Case], options: &Options) -> Result<()> {
     let mut tools = BTreeSet::new();
     for implementation in options.against.implementations() {
@@ -142,6 +153,10 @@ impl Case {
         self.supports_release() && implementations.any(|implementation| self.runs_against(*implementation))
     }
 
+    fn shares_node(&self) -> bool {
+        !matches!(self.steps, Steps::Standalone(..))
+    }
+
     fn supports_release(&self) -> bool {
         self.releases.contains(&apache_kafka::release())
     }
@@ -168,6 +183,7 @@ struct ImplementationRun<'a> {
 impl ImplementationRun<'_> {
     fn run(&mut self, case: &Case) -> Result<()> {
         case.tools(self.implementation).try_for_each(Tool::install)?;
+        layout::select_gssapi(case.required_tools.contains(&Tool::Kerberos));
         match case.steps {
             Steps::Scenario => {
                 let scenario = Scenario::read(case.name)?;
@@ -272,6 +288,13 @@ mod tests {
             names(&["sasl", "kcat", "sasl-mixed"]).unwrap(),
             ["kcat", "sasl", "sasl-mixed"]
         );
+    }
+
+    #[test]
+    fn only_the_cases_that_share_a_node_are_grouped() {
+        let filters = ["kcat", "hostile-fetch", "codecs", "tls"].map(str::to_owned);
+        let groups = group_by_node(&select(&filters, true).unwrap());
+        assert_eq!(groups, [vec!["kcat", "hostile-fetch"], vec!["codecs"], vec!["tls"]]);
     }
 
     #[test]

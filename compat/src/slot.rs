@@ -1,9 +1,9 @@
 //! Separates concurrent runs: each value of `KLAMM_COMPAT_SLOT` has its own ports and its own directories of scripts.
 //!
 //! The scripts cannot be shared because they contain the Kafka version and the address of the run's identity provider.
-//! Slots share the installed tools, so run `--install` first. They also share the Kerberos configuration and the fixed
-//! ports of `walk-through`, so only one run at a time can use Kerberos or that case.
+//! File locks protect the resources that slots share.
 
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
@@ -11,6 +11,11 @@ use anyhow::{Context, Result};
 use klamm_testkit::ports;
 
 use crate::layout;
+
+/// The [lock] for ports 9092 to 9095 on the host.
+pub(crate) const DEFAULT_PORTS: &str = "default-ports";
+/// The [lock] for the package managers and the installed tools.
+pub(crate) const INSTALLATION: &str = "installation";
 
 const VARIABLE: &str = "KLAMM_COMPAT_SLOT";
 const SLOT_MAX: u16 = 8;
@@ -43,4 +48,16 @@ pub(crate) fn directory(name: &str) -> PathBuf {
         Some(slot) => layout::cache(&format!("{name}-{slot}")),
         None => layout::cache(name),
     }
+}
+
+/// Waits for exclusive use of a resource, which lasts until the file is dropped. `xtask` locks the same files.
+pub(crate) fn lock(resource: &str) -> Result<File> {
+    let directory = layout::target().join("locks");
+    fs::create_dir_all(&directory)?;
+    let file = File::create(directory.join(resource))?;
+    if file.try_lock().is_err() {
+        eprintln!("compat: waiting for the lock `{resource}`");
+        file.lock().with_context(|| format!("cannot lock `{resource}`"))?;
+    }
+    Ok(file)
 }

@@ -7,15 +7,16 @@ use std::net::{Ipv4Addr, TcpListener};
 use anyhow::{Context, Result};
 
 use crate::case::CaseContext;
-use crate::layout;
 use crate::node::{Node, Properties};
 use crate::program::Program;
 use crate::scenario::{self, Scenario};
+use crate::{layout, slot};
 
 /// The port of the only voter, as recorded in the fixtures' metadata.
 const CONTROLLER_PORT: u16 = 9093;
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
+    let _ports = slot::lock(slot::DEFAULT_PORTS)?;
     for fixture in ["clean", "killed"] {
         let mut node = start_on_fixture(context, fixture)?;
         let name = format!("foreign-groups-{fixture}");
@@ -32,7 +33,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Starts a node on a log directory written by Apache Kafka.
+/// Starts a node on a log directory written by Apache Kafka. The caller must hold the lock [`slot::DEFAULT_PORTS`].
 pub(crate) fn start_on_fixture(context: &CaseContext<'_>, fixture: &str) -> Result<Node> {
     let free = TcpListener::bind((Ipv4Addr::UNSPECIFIED, CONTROLLER_PORT));
     free.with_context(|| format!("port {CONTROLLER_PORT} is in use"))?;

@@ -214,7 +214,7 @@ pub(crate) fn zookeeper(properties: &Path) -> Command {
 
 /// Runs `Facts.java`, which prints information from the jars to stdout.
 pub(crate) fn print_facts(kind: &str) -> Result<()> {
-    install()?;
+    super::Tool::ApacheKafka.install()?;
     let mut command = Command::new("java");
     command.args(SERVER_OPTIONS).args(class_path("tools"));
     let status = command.arg(layout::sources("kafka/Facts.java")).arg(kind).status();

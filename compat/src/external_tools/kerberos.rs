@@ -8,15 +8,16 @@ use anyhow::{Context, Result, ensure};
 use klamm_testkit::{Signal, send_signal};
 
 use super::{install_package, require};
-use crate::layout;
 use crate::node::free_ports;
 use crate::program::Program;
+use crate::{layout, slot};
 
 const REALM: &str = "TEST.KLAMM";
 
-/// Installs Kerberos and rebuilds the binary under test with the `gssapi` feature, which links the Kerberos library and
-/// changes no other behavior.
+/// Installs Kerberos and builds a second binary with the `gssapi` feature, which links the Kerberos library and changes no
+/// other behavior.
 pub(super) fn install() -> Result<()> {
+    let lock = slot::lock(slot::INSTALLATION)?;
     require("krb5kdc", "krb5-kdc")?;
     require("kadmin.local", "krb5-admin-server")?;
     require("krb5-config", "libkrb5-dev")?;
@@ -29,12 +30,16 @@ pub(super) fn install() -> Result<()> {
             "librdkafka has no GSSAPI; install it (Debian: apt-get install {SASL_MODULE})"
         );
     }
+    drop(lock);
     if layout::klamm_override().is_some() {
-        // Skip the rebuild. A user who supplies a different Klamm binary must build that binary with the `gssapi` feature.
+        // Skip the build. A user who supplies a different Klamm binary must build that binary with the `gssapi` feature.
         return Ok(());
     }
     let build = ["build", "--release", "--package", "klamm", "--features", "gssapi"];
+    // Both builds share their compiled crates, but this one must not replace the binary that other slots run.
     Program::new("cargo", &build)
+        .arguments(&["--target-dir", &layout::gssapi_target().display().to_string()])
+        .variable("CARGO_BUILD_BUILD_DIR", layout::target())
         .directory(&layout::project())
         .timeout(BUILD_TIMEOUT)
         .run_checked()?;
@@ -53,7 +58,7 @@ fn has_sasl_module() -> Result<bool> {
 
 /// Returns the path of the realm's `krb5.conf`, which may not exist yet. Both the JVM and the Kerberos library read it.
 pub(crate) fn configuration() -> PathBuf {
-    layout::cache("kerberos/krb5.conf")
+    slot::directory("kerberos").join("krb5.conf")
 }
 
 /// Returns the JVM option that points to [`configuration`].
@@ -61,7 +66,7 @@ pub(super) fn java_option() -> String {
     format!("-Djava.security.krb5.conf={}", configuration().display())
 }
 
-/// A running KDC whose realm starts empty. It is stopped on drop. Only one may run at a time.
+/// A running KDC whose realm starts empty. It is stopped on drop. Only one may run in each slot.
 #[derive(Debug)]
 pub(crate) struct Kerberos {
     directory: PathBuf,

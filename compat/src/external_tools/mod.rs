@@ -63,6 +63,9 @@ pub(crate) enum Tool {
 impl Tool {
     /// Installs the tool unless it is already installed.
     pub(crate) fn install(self) -> Result<()> {
+        // A build of Klamm takes too long to block the cases of other slots.
+        let is_build = matches!(self, Self::Kerberos | Self::PreviousKlamm);
+        let _lock = (!is_build).then(|| slot::lock(slot::INSTALLATION)).transpose()?;
         let installed = match self {
             Self::ApacheKafka => apache_kafka::install(),
             Self::JavaClients => java_clients::install(),

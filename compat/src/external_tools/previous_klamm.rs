@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::install_once;
-use crate::layout;
 use crate::program::Program;
+use crate::{layout, slot};
 
 /// The commit of the previous release, 0.2.0. Update it after each release.
 const COMMIT: &str = "b2b41d51a82c98923a5745f950f91f88b370b1df";
@@ -31,19 +31,23 @@ pub(super) fn install() -> Result<()> {
         ensure!(binary().is_file(), "{BINARY_VARIABLE} does not name a file");
         return Ok(());
     }
+    let _lock = slot::lock("previous-klamm")?;
     install_once(&home().join("installed"), COMMIT, || {
         eprintln!("compat: building the previous release from commit {COMMIT}");
-        let sources = tempfile::tempdir_in(home())?;
-        extract_sources(sources.path())?;
+        // An interrupted build continues in the same directory.
+        let sources = home().join(COMMIT);
+        fs::create_dir_all(&sources)?;
+        extract_sources(&sources)?;
         // A shared target directory would mix up the crates of both releases, which have the same names.
-        let target = sources.path().join("target");
+        let target = sources.join("target");
         Program::new("cargo", &["build", "--quiet", "--locked", "--package", "klamm"])
             .arguments(&PROFILE)
-            .directory(sources.path())
+            .directory(&sources)
             .variable("CARGO_TARGET_DIR", &target)
             .timeout(BUILD_TIMEOUT)
             .run_checked()?;
-        fs::rename(target.join("debug/klamm"), binary()).context("keep the binary")
+        fs::rename(target.join("debug/klamm"), binary()).context("keep the binary")?;
+        fs::remove_dir_all(&sources).context("remove the sources")
     })
 }
 

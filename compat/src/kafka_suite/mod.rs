@@ -34,6 +34,7 @@ pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
     let selection = select(context.options.short, &expected)?;
     if selection.values().flatten().any(|class| class.mode == Mode::Kerberos) {
         Tool::Kerberos.install()?;
+        layout::select_gssapi(true);
     }
     let output = output_directory()?;
     let mut runs = Vec::new();

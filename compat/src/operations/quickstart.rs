@@ -13,13 +13,14 @@ use anyhow::{Context, Result, ensure};
 use klamm_testkit::NodeProcess;
 
 use crate::case::CaseContext;
-use crate::layout;
 use crate::program::Program;
+use crate::{layout, slot};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn check(context: &CaseContext<'_>) -> Result<()> {
+    let _ports = slot::lock(slot::DEFAULT_PORTS)?;
     for port in [9092, 9093] {
         let free = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
         free.with_context(|| format!("port {port} of config/server.properties is in use"))?;

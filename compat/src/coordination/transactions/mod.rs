@@ -9,7 +9,7 @@ use anyhow::Result;
 use crate::case::CaseContext;
 use crate::coordination::fixture_groups;
 use crate::node::{Node, Properties};
-use crate::scenario;
+use crate::{scenario, slot};
 
 pub(crate) use open_transactions::check as check_open_transactions;
 
@@ -25,6 +25,7 @@ pub(crate) fn copies(context: &CaseContext<'_>) -> Result<()> {
 
 /// Checks the transaction that was open in the fixture when Apache Kafka was killed.
 pub(crate) fn foreign(context: &CaseContext<'_>) -> Result<()> {
+    let _ports = slot::lock(slot::DEFAULT_PORTS)?;
     let mut node = fixture_groups::start_on_fixture(context, "killed")?;
     scenario::run("transaction-foreign", &node, context.options.record)?;
     node.stop()
