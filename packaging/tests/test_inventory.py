@@ -30,6 +30,7 @@ def test_the_notices_cover_every_component() -> None:
     notices = (PACKAGES / f"{PREFIX}.licenses.txt").read_text()
     for component in json.loads((PACKAGES / f"{PREFIX}.cdx.json").read_text())["components"]:
         assert f"\n{component['name']} {component['version']}: " in notices
+        assert f"\n{component['name']} {component['version']}\n" in notices, "the component has no license text"
     # The C libraries that crates bundle have their own notices.
     for owner in ["Meta Platforms", "Microsoft Corporation, Daan Leijen", "Amazon.com"]:
         assert owner in notices

@@ -17,6 +17,7 @@ pub(super) struct Dependency {
     pub(super) version: String,
     /// An SPDX expression.
     pub(super) license: String,
+    pub(super) authors: Vec<String>,
     pub(super) repository: Option<String>,
     /// The SHA-256 hash of the published crate. `None` for the standard library.
     pub(super) checksum: Option<String>,
@@ -64,6 +65,7 @@ pub(super) fn find(architecture: Architecture) -> Result<Vec<Dependency>> {
             .map(str::trim)
             .collect::<Vec<_>>()
             .join(" OR "),
+            authors: serde_json::from_value(package["authors"].clone())?,
             repository: package["repository"].as_str().map(str::to_owned),
             checksum: find_checksum(&lock_file, name, version),
             license_files: find_license_files(manifest.parent().unwrap_or(manifest))?,
@@ -102,16 +104,14 @@ fn is_license_file(path: &Path) -> bool {
 
 fn standard_library() -> Result<Dependency> {
     let version = command::output("rustc", &["--version"])?;
-    let sysroot = command::output("rustc", &["--print", "sysroot"])?;
-    let licenses = Path::new(sysroot.trim()).join("share/doc/rust/licenses");
-    let license_files = ["Apache-2.0.txt", "MIT.txt", "Unicode-3.0.txt"].map(|name| licenses.join(name));
     Ok(Dependency {
         name: "rust-std".to_owned(),
         version: version.split(' ').nth(1).unwrap_or_default().to_owned(),
         license: "(MIT OR Apache-2.0) AND Unicode-3.0".to_owned(),
+        authors: vec!["The Rust Project Contributors".to_owned()],
         repository: Some("https://github.com/rust-lang/rust".to_owned()),
         checksum: None,
-        license_files: license_files.into_iter().filter(|path| path.exists()).collect(),
+        license_files: Vec::new(),
     })
 }
 
