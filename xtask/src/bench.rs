@@ -5,7 +5,8 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{command, target, test};
+use crate::variant::{self, Variant};
+use crate::{command, lock};
 
 /// The cargo arguments that select the benchmarks of the authorizer and of the planner.
 const EXAMPLES: [&str; 4] = [
@@ -35,17 +36,21 @@ pub(crate) fn measure(arguments: &[&str]) -> Result<()> {
         command::execute(command::cargo().args(build).args(EXAMPLES))?;
     }
     build_harness()?;
-    command::execute(harness().args(arguments))
+    execute(harness().args(arguments))
+}
+
+/// Runs a command from [`harness`]. All runs use the same ports and directories, so they run one at a time.
+pub(crate) fn execute(harness: &mut Command) -> Result<()> {
+    let _lock = lock::acquire("bench")?;
+    command::execute(harness)
 }
 
 /// Returns a command that runs the binary built by [`build_harness`].
 pub(crate) fn harness() -> Command {
-    command::new(target().join("debug/klamm-bench"))
+    command::new(Variant::Harness.binary("klamm-bench"))
 }
 
-/// Builds the benchmark harness with the same features as the tests, so that their compiled libraries are reused. The
-/// `gray-failures` workload also runs the compatibility harness.
+/// Builds the benchmark harness, and the compatibility harness for the `gray-failures` workload.
 pub(crate) fn build_harness() -> Result<()> {
-    let build = ["build", "--quiet", "--bin", "klamm-bench", "--bin", "klamm-compat"];
-    command::execute(command::cargo().args(build).args(test::TEST_FEATURES))
+    variant::build_harnesses(&["klamm-bench", "klamm-compat"])
 }

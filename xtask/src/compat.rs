@@ -4,7 +4,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{command, target, test};
+use crate::command;
+use crate::variant::{self, Variant};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -34,14 +35,11 @@ pub(crate) fn build_node() -> Result<()> {
     command::run("cargo", &["build", "--release", "--package", "klamm"])
 }
 
-/// Builds the compatibility test harness with the same features as the Rust tests, so that their compiled libraries are
-/// reused.
 pub(crate) fn build_harness() -> Result<()> {
-    let build = ["build", "--quiet", "--bin", "klamm-compat"];
-    command::execute(command::cargo().args(build).args(test::TEST_FEATURES))
+    variant::build_harnesses(&["klamm-compat"])
 }
 
 /// Returns a command that runs the binary built by [`build_harness`].
 pub(crate) fn harness() -> Command {
-    command::new(target().join("debug/klamm-compat"))
+    command::new(Variant::Harness.binary("klamm-compat"))
 }

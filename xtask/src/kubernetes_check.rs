@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::variant::{self, Variant};
 use crate::{command, compat, dist, programs, root, target};
 
 #[derive(clap::Args, Default)]
@@ -41,10 +42,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         fs::remove_dir_all(logs())?;
     }
     fs::create_dir_all(logs())?;
-    command::run("cargo", &["build", "--quiet", "--package", HARNESS])?;
+    variant::build_harnesses(&[HARNESS])?;
     let mut isolated = command::new("unshare");
     isolated.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-    isolated.arg(target().join("debug").join(HARNESS));
+    isolated.arg(Variant::Harness.binary(HARNESS));
     isolated.arg("--logs").arg(logs());
     isolated.arg("--programs").arg(install_programs(options)?);
     if options.packages {

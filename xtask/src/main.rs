@@ -17,6 +17,7 @@ mod dist;
 mod fuzz;
 mod kubernetes_check;
 mod lint;
+mod lock;
 mod optimized;
 mod package_tests;
 mod portability;
@@ -31,6 +32,7 @@ mod system_test;
 mod test;
 mod test_binaries;
 mod tidy;
+mod variant;
 mod workspace;
 
 use std::path::{Path, PathBuf};

@@ -60,7 +60,9 @@ pub(crate) fn run_steps(steps: &mut Steps, expression: &str) -> Result<()> {
         .env("KLAMM_PACKAGES", &packages)
         .env("KLAMM_VERSION", env!("CARGO_PKG_VERSION"));
     tests.env("KLAMM_TEST_HOME", target().join("tools/package-tests"));
-    steps.attempt("package tests", || command::execute(tests.args(["-k", expression])));
+    steps.attempt(&dist::name_test_step("package tests")?, || {
+        command::execute(tests.args(["-k", expression]))
+    });
     for architecture in packaged_architectures().filter(|architecture| !architecture.is_native()) {
         if expression.is_empty() || expression == architecture.name() {
             let name = format!("record and log tests for {}", architecture.name());

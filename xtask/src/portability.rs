@@ -1,9 +1,12 @@
 //! Tests the portable platform variant, and type-checks the node for macOS.
 
+use std::process::Command;
+
 use anyhow::Result;
 
 use crate::steps::Steps;
-use crate::{command, programs, target};
+use crate::variant::Variant;
+use crate::{command, programs, target, test};
 
 const MACOS: &str = "aarch64-apple-darwin";
 /// The compiler from conda-forge for a machine on which rustup cannot add the target.
@@ -11,18 +14,17 @@ const FALLBACK_PACKAGES: [&str; 2] = ["rust=1.94.0", "rust-std-aarch64-apple-dar
 
 pub(crate) fn run_steps(steps: &mut Steps) {
     steps.attempt("type check for macOS", check_for_macos);
-    steps.attempt("tests with the portable platform variant", || {
-        command::run(
-            "cargo",
-            &[
-                "test",
-                "--workspace",
-                "--no-fail-fast",
-                "--features",
-                "klamm-io/portable",
-            ],
-        )
-    });
+    test::attempt_all(
+        steps,
+        cargo_test,
+        &test::variables(&test::FIXED_SEED.to_string(), false),
+    );
+}
+
+fn cargo_test() -> Command {
+    let mut cargo = Variant::Portable.cargo("test");
+    cargo.args(["--features", "klamm-io/portable"]);
+    cargo
 }
 
 fn check_for_macos() -> Result<()> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{command, target};
+use crate::{command, lock, target};
 
 /// Installs packages into the virtual environment `name`, and returns its directory.
 pub(crate) fn install_python_packages(name: &str, packages: &[&str]) -> Result<PathBuf> {
@@ -52,6 +52,7 @@ pub(crate) fn has_rust_target(rust_target: &str) -> Result<bool> {
 
 /// Runs `install` unless `home` already holds exactly these packages.
 pub(crate) fn install_once(home: &Path, packages: &[&str], install: impl FnOnce() -> Result<()>) -> Result<()> {
+    let _lock = lock::acquire("tools")?;
     let stamp = home.join("installed");
     let wanted = packages.join("\n");
     if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
@@ -66,6 +67,7 @@ pub(crate) fn install_once(home: &Path, packages: &[&str], install: impl FnOnce(
 /// otherwise reports which package to install.
 pub(crate) fn require(program: &str, package: &str) -> Result<()> {
     if !command::exists(program) && command::exists("apt-get") && command::output("id", &["-u"])?.trim() == "0" {
+        let _lock = lock::acquire(lock::INSTALLATION)?;
         let noninteractive = [("DEBIAN_FRONTEND", "noninteractive")];
         command::run_with("apt-get", &["update", "-qq"], &noninteractive)?;
         let install = ["install", "-qq", "--no-install-recommends", package];

@@ -2,6 +2,7 @@
 //! builds the packages and tests them, in containers and against a Kubernetes control plane.
 
 use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::{Result, ensure};
@@ -9,8 +10,8 @@ use clap::ValueEnum;
 
 use crate::release_report::{self, ReleaseReport};
 use crate::steps::Steps;
-use crate::system_test::{self, Against};
-use crate::{command, compat, dist, fuzz, kubernetes_check, package_tests, portability, release_seeds, test};
+use crate::system_test::{self, Against, VERSIONS};
+use crate::{command, compat, dist, fuzz, kubernetes_check, lock, package_tests, portability, release_seeds, test};
 
 /// The maximum value of the first seed. The limit prevents an overflow when the simulators derive consecutive seeds from
 /// the first seed.
@@ -54,10 +55,11 @@ pub(crate) struct Options {
     packages: Option<String>,
 }
 
-/// The parts of the check. Each builds what it needs, so they can run separately or on different machines.
+/// The parts of the check. Each builds what it needs, so they can run separately, on different machines, or concurrently
+/// with different values of `KLAMM_COMPAT_SLOT`.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// `cargo xtask test --full` with a fresh seed, and the latency tests with their strict limits, which need an idle machine
+    /// Clippy, the Rust tests with a fresh seed, and the latency tests with their strict limits, which need an idle machine
     Tests,
     /// The cluster simulator and the quorum simulator
     Simulators,
@@ -94,7 +96,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         parts => parts,
     };
     print_seed();
-    Steps::run(|steps| {
+    let result = Steps::run(|steps| {
         let mut failed = Vec::new();
         // The parts are independent, so one run finds the failures of all of them.
         for part in parts {
@@ -110,7 +112,28 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         print_seed();
         ensure!(failed.is_empty(), "these parts stopped early: {}", failed.join(", "));
         Ok(())
-    })
+    });
+    result.and(print_pending_parts())
+}
+
+/// Prints the parts that have not passed for this commit, in this run or any other.
+fn print_pending_parts() -> Result<()> {
+    let Some(report) = release_report::current_path()?.map(ReleaseReport::new) else {
+        eprintln!("== no part counts as passed, because there are uncommitted changes");
+        return Ok(());
+    };
+    let mut pending = Vec::new();
+    for part in Part::value_variants() {
+        if !report.pending_seeds(&part.name(), test::FIXED_SEED)?.is_empty() {
+            pending.push(part.name());
+        }
+    }
+    if pending.is_empty() {
+        eprintln!("== every part has passed for this commit");
+    } else {
+        eprintln!("== parts that have not passed for this commit: {}", pending.join(","));
+    }
+    Ok(())
 }
 
 impl Part {
@@ -121,6 +144,9 @@ impl Part {
 
     fn run_and_record(self, steps: &mut Steps, seed: u64, resumes: bool) -> Result<()> {
         let name = self.name();
+        // These parts share test binaries and their logs, and a long debug build would make `cargo xtask dev` in a test time out.
+        let runs_rust_tests = matches!(self, Self::Tests | Self::System | Self::Portable);
+        let _lock = lock::acquire(if runs_rust_tests { "rust-tests" } else { name.as_str() })?;
         let variable = OVERRIDES
             .into_iter()
             .find(|variable| std::env::var_os(variable).is_some());
@@ -149,9 +175,8 @@ impl Part {
             eprintln!("== part {name} with seed {seed}; report: {}", path.display());
             report.record_start(&name, seed)?;
             let first_step = steps.outcomes().len();
-            // The packages are assembled again, so earlier tests may have covered different files.
-            let journal = report.journal(&name, seed, resumes && self != Self::Packages)?;
-            steps.set_journal(Some(Box::new(journal)));
+            let journal = report.journal(&name, seed, resumes)?;
+            steps.set_journal(Some(Arc::new(journal)));
             let result = self.run(steps, seed, resumes);
             steps.set_journal(None);
             if release_report::current_path()?.as_ref() == Some(&path) {
@@ -169,9 +194,9 @@ impl Part {
             Self::Tests => run_tests(steps, seed),
             Self::Simulators => release_seeds::run_steps(steps, seed),
             Self::System => system_test::run_for_release(steps),
-            Self::Compat => system_test::run_all_cases(steps, Against::Klamm),
-            Self::Reference => system_test::run_all_cases(steps, Against::Kafka),
-            Self::Matrix => run_with_older_kafka(steps),
+            Self::Compat => system_test::run_all_cases(steps, Against::Klamm, &VERSIONS),
+            Self::Reference => system_test::run_all_cases(steps, Against::Kafka, &VERSIONS),
+            Self::Matrix => system_test::run_all_cases(steps, Against::Klamm, &OLDER_KAFKA_VERSIONS),
             Self::Upgrade => run_rolling_upgrade(steps),
             Self::Threads => run_with_many_threads(steps),
             Self::Soak => run_soak_cases(steps, seed),
@@ -186,28 +211,15 @@ impl Part {
 }
 
 fn run_tests(steps: &mut Steps, seed: u64) -> Result<()> {
-    let options = test::Options {
-        build_optimized: false,
-        full: true,
-        simulate: true,
-    };
-    test::run_steps(steps, &options, seed)?;
-    // These tests run again one at a time, because the first run shares the cores with other tests and a build.
+    test::static_checks(steps)?;
+    test::clippy(steps)?;
+    test::attempt_all(steps, test::cargo_test, &test::variables(&seed.to_string(), true));
+    // These tests run again one at a time, because the first run shares the cores with other tests.
     steps.attempt("tests with strict latency limits", || {
         let mut cargo = command::cargo();
         cargo.args(["test", "--workspace", "--test", "klamm", "--", "--test-threads=1"]);
         command::execute(cargo.args(LATENCY_TESTS).env("KLAMM_STRICT_LATENCY", "1"))
     });
-    Ok(())
-}
-
-fn run_with_older_kafka(steps: &mut Steps) -> Result<()> {
-    build_for_cases(steps)?;
-    for version in OLDER_KAFKA_VERSIONS {
-        steps.attempt(&format!("compat: migration from Apache Kafka {version}"), || {
-            command::execute(compat::harness().args(["--against", "klamm", "--kafka", version]))
-        });
-    }
     Ok(())
 }
 
@@ -248,7 +260,7 @@ fn build_for_cases(steps: &mut Steps) -> Result<()> {
 fn build_and_test_packages(steps: &mut Steps, resumes: bool) -> Result<()> {
     dist::run_steps(steps, &dist::Options::for_release_check(resumes))?;
     steps.attempt(
-        "Helm chart and Strimzi layer on Kubernetes",
+        &dist::name_test_step("Helm chart and Strimzi layer on Kubernetes")?,
         kubernetes_check::run_with_packages,
     );
     package_tests::run_steps(steps, "")

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 use crate::steps::Steps;
-use crate::{command, raft_sim, release_report, sim, target};
+use crate::{command, raft_sim, release_report, sim, target, test};
 
 const SEEDS: u64 = 2000;
 /// The simulator checks the coverage itself from 200 seeds on, so a step must have fewer.
@@ -23,6 +23,9 @@ pub(crate) fn run_steps(steps: &mut Steps, seed: u64) -> Result<()> {
         None => target().join("xtask/seeds"),
     };
     fs::create_dir_all(&directory)?;
+    steps.attempt("cluster simulator, the 200 fixed seeds", || {
+        command::execute(sim::command().args(test::SIMULATOR_SEEDS))
+    });
     for run in [Some("mirror"), Some("registry"), None] {
         let name = run.unwrap_or("cluster");
         let mut outputs = Vec::new();

@@ -1,12 +1,13 @@
 //! Runs the steps of a task, prints the duration of each, and ends with the line `N passed, M failed, K skipped`.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 /// Remembers the results of independent steps across runs.
-pub(crate) trait Journal {
+pub(crate) trait Journal: Send + Sync {
     /// Returns whether the step need not run again.
     fn has_passed(&self, step: &str) -> bool;
     fn record(&self, step: &str, has_passed: bool) -> Result<()>;
@@ -17,7 +18,7 @@ pub(crate) trait Journal {
 pub(crate) struct Steps {
     outcomes: Vec<Outcome>,
     skipped: Vec<String>,
-    journal: Option<Box<dyn Journal>>,
+    journal: Option<Arc<dyn Journal>>,
 }
 
 pub(crate) struct Outcome {
@@ -62,8 +63,13 @@ impl Steps {
     }
 
     /// Sets the journal for the following [attempts](Self::attempt). Required steps always run, because others use their output.
-    pub(crate) fn set_journal(&mut self, journal: Option<Box<dyn Journal>>) {
+    pub(crate) fn set_journal(&mut self, journal: Option<Arc<dyn Journal>>) {
         self.journal = journal;
+    }
+
+    /// Returns the journal, for a step that records its own progress.
+    pub(crate) fn journal(&self) -> Option<Arc<dyn Journal>> {
+        self.journal.clone()
     }
 
     /// Counts a step that this run omits.
@@ -137,7 +143,7 @@ mod tests {
     fn a_journal_skips_only_the_attempts_that_have_passed() {
         let (journal, recorded) = channel::<String>();
         let mut steps = Steps::default();
-        steps.set_journal(Some(Box::new(journal)));
+        steps.set_journal(Some(Arc::new(journal)));
         assert_eq!(steps.require("old build", || Ok(7)).unwrap(), 7);
         steps.attempt("old case", || panic!("the step ran again"));
         steps.attempt("first", || Err(anyhow!("injected")));

@@ -4,6 +4,8 @@
 //! time. As a result, clippy, the tests and the simulator share their build scripts, and the tests and the simulator also
 //! share all compiled dependencies.
 
+use std::process::Command;
+
 use anyhow::Result;
 
 use crate::background::Background;
@@ -14,47 +16,43 @@ use crate::{codegen, command, optimized, root, sim, test_binaries, tidy};
 /// target can use dev-dependencies, and the example named here is the smallest target that can.
 pub(crate) const TEST_FEATURES: [&str; 3] = ["--workspace", "--example", "checks"];
 
-/// The seed of the property tests, and the first seed of the cluster and Raft simulators. Every run except a release check
-/// uses this seed.
+/// The seed of the property tests, and the first seed of the Raft simulator. Every run except a release check uses this seed.
 pub(crate) const FIXED_SEED: u64 = 1;
+/// The cluster simulator's seeds. They are fixed, because not every range of 200 reaches all the required states.
+pub(crate) const SIMULATOR_SEEDS: [&str; 2] = ["--seed=1", "--seeds=200"];
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Also run clippy and 200 seeds of the cluster simulator, which compile the tree twice more, and set KLAMM_LONG_TESTS
     #[arg(long)]
-    pub(crate) full: bool,
+    full: bool,
     /// Also run the simulator's seeds, without clippy
     #[arg(long)]
-    pub(crate) simulate: bool,
+    simulate: bool,
     /// Build the optimized node for `system-test` while the tests run
     #[arg(long)]
-    pub(crate) build_optimized: bool,
+    build_optimized: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    Steps::run(|steps| run_steps(steps, options, FIXED_SEED))
+    Steps::run(|steps| run_steps(steps, options))
 }
 
 /// Runs the steps from the cheapest to the most expensive, and stops at the first failure.
-pub(crate) fn run_steps(steps: &mut Steps, options: &Options, seed: u64) -> Result<()> {
+fn run_steps(steps: &mut Steps, options: &Options) -> Result<()> {
     static_checks(steps)?;
     if options.full {
         clippy(steps)?;
     }
-    let binaries = steps.require("build the tests", test_binaries::build)?;
+    let binaries = steps.require("build the tests", || test_binaries::build(cargo_test()))?;
     // The doctests need cargo's lock, so they precede the optimized build.
-    steps.require("doctests", doctests)?;
+    steps.require("doctests", || doctests(cargo_test()))?;
     let simulates = options.full || options.simulate;
     let build = (simulates || options.build_optimized)
         .then(optimized::start_build)
         .transpose()?;
     steps.require("tests", || {
-        let seed = seed.to_string();
-        let mut variables = vec![("PROPTEST_RNG_SEED", seed.as_str()), ("KLAMM_RAFT_FIRST_SEED", &seed)];
-        if options.full {
-            variables.push(("KLAMM_LONG_TESTS", "1"));
-        }
-        test_binaries::run(&binaries, &variables)
+        test_binaries::run(binaries, &variables(&FIXED_SEED.to_string(), options.full), None)
     })?;
     if let Some(build) = build {
         steps.require("finish the optimized build", || {
@@ -68,9 +66,32 @@ pub(crate) fn run_steps(steps: &mut Steps, options: &Options, seed: u64) -> Resu
     Ok(())
 }
 
-fn doctests() -> Result<()> {
+/// Runs the doctests and the test binaries of a `cargo test` command, as steps that a release check can resume.
+pub(crate) fn attempt_all(steps: &mut Steps, cargo_test: fn() -> Command, variables: &[(&str, &str)]) {
+    let journal = steps.journal();
+    steps.attempt("tests", || {
+        test_binaries::run(test_binaries::build(cargo_test())?, variables, journal.as_deref())
+    });
+    steps.attempt("doctests", || doctests(cargo_test()));
+}
+
+pub(crate) fn cargo_test() -> Command {
     let mut cargo = command::cargo();
-    cargo.args(["test", "--quiet", "--workspace", "--doc"]);
+    cargo.arg("test");
+    cargo
+}
+
+/// Returns the environment variables of the test binaries.
+pub(crate) fn variables(seed: &str, is_full: bool) -> Vec<(&str, &str)> {
+    let mut variables = vec![("PROPTEST_RNG_SEED", seed), ("KLAMM_RAFT_FIRST_SEED", seed)];
+    if is_full {
+        variables.push(("KLAMM_LONG_TESTS", "1"));
+    }
+    variables
+}
+
+fn doctests(mut cargo: Command) -> Result<()> {
+    cargo.args(["--quiet", "--workspace", "--doc"]);
     command::execute(cargo.env("RUSTDOC", root().join("xtask/rustdoc-if-needed.sh")))
 }
 
@@ -89,9 +110,9 @@ pub(crate) fn clippy(steps: &mut Steps) -> Result<()> {
 }
 
 /// Starts the built simulator in the background. The simulator runs in virtual time, so sharing the CPU with the tests cannot
-/// change its result. The seeds are fixed, because not every range of 200 reaches all the required states.
+/// change its result.
 pub(crate) fn start_simulator() -> Result<Background> {
     let mut simulator = Background::command(optimized::path(optimized::SIMULATOR));
-    simulator.args(["--seed", &FIXED_SEED.to_string(), "--seeds", "200"]);
+    simulator.args(SIMULATOR_SEEDS);
     Background::start("simulator", simulator.envs([sim::KEEP_FREED_MEMORY]))
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::background::Background;
 use crate::command;
+use crate::steps::Journal;
 
 const CONCURRENT_BINARIES: usize = 3;
 
@@ -20,10 +21,10 @@ pub(crate) struct TestBinary {
     package_directory: PathBuf,
 }
 
-/// Builds the test binaries. Returns the process tests first, because they take longest, and then the largest binaries.
-pub(crate) fn build() -> Result<Vec<TestBinary>> {
-    let mut cargo = command::cargo();
-    cargo.args(["test", "--workspace", "--no-run"]);
+/// Builds the binaries of a `cargo test` command. Returns the process tests first, because they take longest, and then the
+/// largest binaries.
+pub(crate) fn build(mut cargo: Command) -> Result<Vec<TestBinary>> {
+    cargo.args(["--workspace", "--no-run"]);
     cargo.arg("--message-format=json-render-diagnostics");
     let messages = command::capture(cargo.stderr(Stdio::inherit()))?;
     let mut binaries: Vec<TestBinary> = messages.lines().filter_map(TestBinary::parse).collect();
@@ -35,12 +36,18 @@ pub(crate) fn build() -> Result<Vec<TestBinary>> {
     Ok(binaries)
 }
 
-/// Runs every binary, even after a failure. Prints each one's output when it exits, and finally the number of tests.
-pub(crate) fn run(binaries: &[TestBinary], variables: &[(&str, &str)]) -> Result<()> {
+/// Runs every binary that has not passed according to the journal, even after a failure. Prints each one's output when it exits,
+/// and finally the number of tests.
+pub(crate) fn run(
+    mut binaries: Vec<TestBinary>,
+    variables: &[(&str, &str)],
+    journal: Option<&dyn Journal>,
+) -> Result<()> {
+    binaries.retain(|binary| !journal.is_some_and(|journal| journal.has_passed(&binary.file_name())));
     let next = AtomicUsize::new(0);
     let work = || {
         std::iter::from_fn(|| binaries.get(next.fetch_add(1, Ordering::Relaxed)))
-            .map(|binary| (binary.name.as_str(), binary.run(variables)))
+            .map(|binary| (binary.name.as_str(), binary.run(variables, journal)))
             .collect::<Vec<_>>()
     };
     let outcomes: Vec<_> = std::thread::scope(|scope| {
@@ -96,8 +103,13 @@ impl TestBinary {
         self.name == "klamm-test"
     }
 
+    /// Returns the executable's name, which is unique because it includes cargo's hash of the package and its features.
+    fn file_name(&self) -> String {
+        self.executable.file_name().unwrap_or_default().display().to_string()
+    }
+
     /// Returns whether the binary succeeded, and its [counts](parse_counts).
-    fn run(&self, variables: &[(&str, &str)]) -> Result<(bool, [usize; 3])> {
+    fn run(&self, variables: &[(&str, &str)], journal: Option<&dyn Journal>) -> Result<(bool, [usize; 3])> {
         // The timeouts of real nodes must not expire because other tests occupy the cores.
         let niceness = if self.has_process_tests() { "0" } else { "5" };
         let mut test = command::new("nice");
@@ -109,10 +121,13 @@ impl TestBinary {
             let cores = std::thread::available_parallelism()?.get();
             test.arg(format!("--test-threads={}", cores + 2));
         }
-        let log_name = self.executable.file_name().unwrap_or_default().to_string_lossy();
-        let (status, output) = Background::start(&log_name, &mut test)?.wait()?;
+        let (status, output) = Background::start(&self.file_name(), &mut test)?.wait()?;
         eprint!("-- {}{output}", self.name);
-        let counts = parse_counts(&output).with_context(|| format!("no test result, {status}"))?;
+        let counts = parse_counts(&output);
+        if let Some(journal) = journal {
+            journal.record(&self.file_name(), status.success() && counts.is_some())?;
+        }
+        let counts = counts.with_context(|| format!("no test result, {status}"))?;
         Ok((status.success(), counts))
     }
 }
@@ -127,6 +142,19 @@ fn parse_counts(output: &str) -> Option<[usize; 3]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_binaries_that_have_not_passed_run_again() {
+        let binaries = ["old-missing-test", "new-missing-test"].map(|name| TestBinary {
+            name: name.to_owned(),
+            executable: crate::target().join(name),
+            package_directory: crate::root(),
+        });
+        // The tests of `steps` implement a journal for the sender, in which the steps named `old…` have passed.
+        let (journal, recorded) = std::sync::mpsc::channel::<String>();
+        assert!(run(binaries.into(), &[], Some(&journal)).is_err());
+        assert_eq!(recorded.try_iter().collect::<Vec<_>>(), ["new-missing-test: false"]);
+    }
 
     #[test]
     fn the_counts_come_from_the_last_summary() {

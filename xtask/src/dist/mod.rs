@@ -92,6 +92,12 @@ pub(crate) fn directory() -> PathBuf {
     target().join("dist")
 }
 
+/// Returns the name of a step that tests the packages. It includes their hash, so that a result never counts for other files.
+pub(crate) fn name_test_step(title: &str) -> Result<String> {
+    let hash = files::sha256(&directory().join(CHECKSUMS))?;
+    Ok(format!("{title} ({CHECKSUMS} {hash:.16})"))
+}
+
 /// Returns the file name of the packaged Helm chart.
 pub(crate) fn chart_name() -> String {
     format!("klamm-{VERSION}.tgz")

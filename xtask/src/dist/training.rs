@@ -59,7 +59,7 @@ fn train(toolchain: &Toolchain, commit: &str, staging: &Path) -> Result<PathBuf>
     let mut benchmark = bench::harness();
     benchmark.args(["--short", "--only", WORKLOADS]);
     benchmark.env("KLAMM_BINARY", instrumented);
-    command::execute(benchmark.env("LLVM_PROFILE_FILE", counters.join(COUNTER_FILE)))?;
+    bench::execute(benchmark.env("LLVM_PROFILE_FILE", counters.join(COUNTER_FILE)))?;
 
     // A sparse profile omits the functions that never ran, so they are compiled as usual instead of for size.
     let profile = staging.join("klamm.profdata");

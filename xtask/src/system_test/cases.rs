@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use self::Group::{Applications, Builds, Safety, Security, Storage, Suite};
 use crate::background::Background;
 use crate::steps::Steps;
 use crate::{command, compat, optimized};
 
-pub(super) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
+pub(crate) const VERSIONS: [&str; 2] = [DEFAULT, NEWEST];
 const DEFAULT: &str = "4.3.1";
 const NEWEST: &str = "4.4.0";
 const KAFKA_3: &str = "3.9.1";
@@ -112,8 +112,6 @@ const KERBEROS: &str = "kerberos";
 
 const KAFKA_SUITE: &str = "kafka-suite";
 const DAMAGE: &str = "damage";
-/// The harness lists the cases that share one node first, and this case is the last of them.
-const LAST_ON_SHARED_NODE: &str = "share-confluent-kafka";
 
 /// Long cases whose result against Klamm does not depend on the selected version of Apache Kafka. The Kafka suite chooses its
 /// own versions, and the others start no JVM.
@@ -165,8 +163,7 @@ pub(super) struct Selection<'a> {
 }
 
 impl Selection<'_> {
-    /// Installs the tools that the cases need. This is done in advance, because concurrently running cases must not install
-    /// anything.
+    /// Installs the tools that the cases need. This is done in advance, so that an installation does not slow a running case.
     pub(super) fn install(&self) -> Result<()> {
         for version in [KAFKA_3, NEWEST, DEFAULT] {
             let mut cases = [self.select(CONCURRENT), self.select(SERIAL)].concat();
@@ -279,7 +276,7 @@ fn run_slot(slot: &str, cases: &[Case], next: &AtomicUsize) -> Vec<&'static str>
     failed
 }
 
-/// Runs the full form of every case.
+/// Runs the full form of every case. The cases that share a node are one step, because their time limits assume a warm JVM.
 pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Result<()> {
     let skipped = match (against, version) {
         (Against::Klamm, NEWEST) => VERSION_INDEPENDENT,
@@ -288,8 +285,14 @@ pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Res
         _ => &[],
     };
     let selection = ["--against", against.name(), "--kafka", version];
-    let catalog = command::capture(compat::harness().args(selection).args(["--list", "--runnable"]))?;
-    for names in divide_into_steps(catalog.lines().filter(|name| !skipped.contains(name)).collect())? {
+    let catalog = command::capture(
+        compat::harness()
+            .args(selection)
+            .args(["--list", "--runnable", "--grouped"]),
+    )?;
+    ensure!(!catalog.is_empty(), "no case runs with Apache Kafka {version}");
+    for line in catalog.lines().filter(|line| !skipped.contains(line)) {
+        let names: Vec<&str> = line.split(' ').collect();
         let title = if let [name] = names[..] {
             name
         } else {
@@ -304,18 +307,6 @@ pub(super) fn run_all(steps: &mut Steps, against: Against, version: &str) -> Res
         });
     }
     Ok(())
-}
-
-/// Gives each case its own step, except for those that share a node, whose time limits assume a warm JVM.
-fn divide_into_steps(mut names: Vec<&str>) -> Result<Vec<Vec<&str>>> {
-    let last = names.iter().position(|name| *name == LAST_ON_SHARED_NODE);
-    let last = last.with_context(|| format!("the harness does not list {LAST_ON_SHARED_NODE}"))?;
-    let mut standalone = names.split_off(last + 1);
-    // These cases come last, because they replace the binary under test with one that has the `gssapi` feature.
-    standalone.sort_by_key(|name| name.contains(KERBEROS) || *name == KAFKA_SUITE);
-    let mut steps = vec![names];
-    steps.extend(standalone.into_iter().map(|name| vec![name]));
-    Ok(steps)
 }
 
 pub(super) fn kerberos(binary: &Path) -> Command {
@@ -354,14 +345,6 @@ mod tests {
             };
             assert_eq!(runs.count(), expected, "{case:?}");
         }
-    }
-
-    #[test]
-    fn the_shared_node_is_one_step_and_the_gssapi_binary_comes_last() {
-        let steps = divide_into_steps(vec!["kcat", LAST_ON_SHARED_NODE, KERBEROS, KAFKA_SUITE, "tls"]).unwrap();
-        assert_eq!(steps[0], ["kcat", LAST_ON_SHARED_NODE]);
-        assert_eq!(steps[1..], [["tls"], [KERBEROS], [KAFKA_SUITE]]);
-        assert!(divide_into_steps(Vec::new()).is_err());
     }
 
     #[test]

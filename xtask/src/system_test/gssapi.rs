@@ -6,22 +6,22 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{command, target};
+use crate::command;
+use crate::variant::Variant;
 
 /// The crates that only bindgen uses. bindgen runs only once, so optimizing these crates would cost more time than it
 /// saves.
 const BINDGEN_CRATES: [&str; 6] = ["bindgen", "cexpr", "clang-sys", "itertools", "nom", "prettyplease"];
 
-/// Returns the path of the debug node binary. The binary has the `gssapi` feature only after [`check`] and until the next
-/// cargo command.
+/// Returns the path of the node that [`check`] builds.
 pub(super) fn binary() -> PathBuf {
-    target().join("debug/klamm")
+    Variant::Gssapi.binary("klamm")
 }
 
 /// Runs the integration tests that exist only with the feature.
 pub(super) fn check() -> Result<()> {
-    let mut cargo = command::cargo();
-    select(cargo.arg("test")).args(["--test", "klamm", "--", "kerberos::"]);
+    let mut cargo = Variant::Gssapi.cargo("test");
+    select(&mut cargo).args(["--test", "klamm", "--", "kerberos::"]);
     command::execute(&mut cargo)
 }
 

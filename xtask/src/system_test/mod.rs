@@ -12,10 +12,10 @@ use std::path::Path;
 use anyhow::Result;
 use clap::ValueEnum;
 
-pub(crate) use self::cases::Against;
+pub(crate) use self::cases::{Against, VERSIONS};
 use self::cases::{Group, Selection};
 use crate::steps::Steps;
-use crate::{bench, command, compat, fuzz, lint, optimized, target, test};
+use crate::{bench, command, compat, fuzz, lint, lock, optimized, target, test};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -58,7 +58,8 @@ fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, simul
     selection.run(steps);
     selection.run_remaining(steps)?;
     if groups.contains(&Group::Builds) {
-        check_other_builds(steps);
+        steps.attempt("fuzz targets", fuzz::check);
+        check_gssapi(steps);
     } else {
         steps.skip("fuzz targets and gssapi");
     }
@@ -68,7 +69,7 @@ fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, simul
     Ok(())
 }
 
-/// Checks the release binary. A release check runs the cases with [`run_all_cases`].
+/// Checks the release binary. Other parts of a release check run the cases and build the fuzz targets.
 pub(crate) fn run_for_release(steps: &mut Steps) -> Result<()> {
     steps.require("build the node", compat::build_node)?;
     steps.require("build the compat harness", compat::build_harness)?;
@@ -77,7 +78,7 @@ pub(crate) fn run_for_release(steps: &mut Steps) -> Result<()> {
         Selection { groups, commits: None }.install()
     })?;
     run_common_checks(steps, &target().join("release/klamm"));
-    check_other_builds(steps);
+    check_gssapi(steps);
     steps.attempt("bench --short", || bench::measure(&["--short"]));
     Ok(())
 }
@@ -89,8 +90,7 @@ fn run_common_checks(steps: &mut Steps, node: &Path) {
     steps.attempt("other hosts, kernels and file systems", || hosts(node));
 }
 
-fn check_other_builds(steps: &mut Steps) {
-    steps.attempt("fuzz targets", fuzz::check);
+fn check_gssapi(steps: &mut Steps) {
     steps.attempt("gssapi", || {
         // The build needs the Kerberos headers and libclang, which the case installs.
         command::execute(cases::kerberos(&gssapi::binary()).arg("--install"))?;
@@ -99,12 +99,11 @@ fn check_other_builds(steps: &mut Steps) {
     });
 }
 
-/// Runs the full form of every compatibility case, with each version of Apache Kafka.
-pub(crate) fn run_all_cases(steps: &mut Steps, against: Against) -> Result<()> {
+/// Runs the full form of every compatibility case, with each of these versions of Apache Kafka.
+pub(crate) fn run_all_cases(steps: &mut Steps, against: Against, versions: &[&str]) -> Result<()> {
+    steps.require("build the node", compat::build_node)?;
     steps.require("build the compat harness", compat::build_harness)?;
-    for version in cases::VERSIONS {
-        // Build the node each time, because the Kerberos cases leave a release binary with the `gssapi` feature.
-        steps.require("build the node", compat::build_node)?;
+    for version in versions {
         cases::run_all(steps, against, version)?;
     }
     Ok(())
@@ -122,6 +121,9 @@ fn hosts(node: &Path) -> Result<()> {
 /// them. `cargo xtask test` runs the same test with the debug binary in place of cargo.
 fn documents() -> Result<()> {
     let test = "documentation::every_command_works_as_written";
-    let arguments = ["test", "--workspace", "--test", "klamm", "--", "--exact", test];
+    let selection = ["test", "--workspace", "--test", "klamm"];
+    command::execute(command::cargo().args(selection).arg("--no-run"))?;
+    let _ports = lock::acquire(lock::DEFAULT_PORTS)?;
+    let arguments = [&selection[..], &["--", "--exact", test]].concat();
     command::run_with("cargo", &arguments, &[("KLAMM_TEST_CARGO", "real")])
 }
