@@ -60,6 +60,27 @@ fn a_mirror_is_paused_promoted_reversed_and_deleted() {
 }
 
 #[test]
+fn a_reversal_reports_the_expired_records_of_a_partition_that_was_promoted_empty() {
+    let east = Site::start_source("");
+    let west = Site::start_destination("");
+    east.create_topics(&["orders", "emptied"]);
+    west.create_mirror(&east, "main");
+    west.mirror("promote main", 0);
+    for topic in ["orders", "emptied"] {
+        west.append(topic, 0..10);
+        assert_eq!(west.delete_records(topic, 10), ErrorCode::NONE);
+    }
+    west.append("orders", 10..20);
+    east.create_mirror(&west, "back --reverse");
+    east.await_end_offset("orders", 20);
+    east.await_end_offset("emptied", 10);
+    let rejected = east.mirror("promote back", 1);
+    for topic in ["orders", "emptied"] {
+        assert_finding(&rejected["problems"], "gap", &[topic, "0 to 9"]);
+    }
+}
+
+#[test]
 fn producers_and_groups_continue_at_the_offsets_of_the_source() {
     let source = Site::start_source("");
     let destination = Site::start_destination("");

@@ -57,7 +57,9 @@ impl Validation<'_> {
             .copy
             .lag()
             .is_some_and(|lag| lag.progress().caught_up_at_ms.is_some());
-        let is_initial = end == Offset::ZERO && !was_complete;
+        // A reversed topic was complete at its promotion, including its empty partitions and those that were added later.
+        let is_reversed = self.copy.led.entry.generation > 0;
+        let is_initial = end == Offset::ZERO && !was_complete && !is_reversed;
         let wanted = if is_initial { self.find_start().await? } else { end };
         let next = wanted.max(source_start);
         let source_end = source_end.max(next);
