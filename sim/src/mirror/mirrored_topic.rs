@@ -139,7 +139,10 @@ impl<'a> MirroredTopic<'a> {
                 .await
                 .with_context(|| status.output.to_string())?;
             status.check()?;
-            self.run("verify").await.check()?;
+            let verified = self.run("verify").await;
+            if !(self.topic.is_compacted() && verified.has_only_unproven_transactions()) {
+                verified.check()?;
+            }
             self.world.counters.hit(Coverage::MirrorCaughtUp);
             Ok(true)
         })

@@ -145,12 +145,14 @@ fn a_missed_abort_marker_needs_accepted_gaps_but_a_compacted_commit_does_not() {
     destination.mirror("resume main", 0);
 
     assert_eq!(destination.mirror("promote main --topics committed", 0)["proven"], true);
-    let rejected = destination.mirror("promote main --topics aborted", 2);
-    assert_finding(
-        &rejected["problems"],
-        "unknown",
-        &["offset 0 may have another outcome", "--accept-gaps"],
-    );
+    destination.mirror("verify main --topics committed", 0);
+    for line in ["promote main --topics aborted", "verify main --topics aborted"] {
+        assert_finding(
+            &destination.mirror(line, 2)["problems"],
+            "unknown",
+            &["offset 0 may have another outcome", "--accept-gaps"],
+        );
+    }
     let promoted = destination.mirror("promote main --topics aborted --accept-gaps", 0);
     assert_eq!(promoted["proven"], false);
     assert_finding(&promoted["notes"], "not-compared", &["aborted records"]);

@@ -313,6 +313,7 @@ impl Promotion<'_> {
                 let is_history_lost = !entry.state.is_active() && stored.progress.is_none();
                 report.has_holes |= stored.has_holes || is_history_lost;
                 report.may_lack_marker |= stored.may_lack_marker || is_history_lost;
+                report.progress = report.progress.or(stored.progress);
             }
             if entry.state.is_stopped() && stored.cutover.is_some_and(|point| point.is_uncompared) {
                 self.uncompared

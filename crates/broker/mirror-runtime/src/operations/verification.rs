@@ -96,7 +96,7 @@ pub(super) async fn verify(
     );
     let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
     let (mut verification, doubts) = verifier.run(verifier.plan(&status.topics), progress).await;
-    verification.outcome.notes.extend(describe_doubts(&doubts));
+    verification.outcome.problems.extend(reject_doubts(&doubts));
     verification.outcome.problems.extend(problems);
     verification.outcome.topics = names_of(&status.topics);
     Ok(verification)
@@ -131,16 +131,10 @@ pub(super) async fn prove_records(
         proof.has_read_records = !jobs.is_empty();
         let (verification, doubts) = verifier.run(jobs, progress).await;
         proof.problems = verification.outcome.problems;
-        for (partition, doubt) in doubts {
-            if request.accepts_gaps {
-                proof.uncompared.insert(partition, doubt);
-            } else {
-                let message = format!("{}. Promote with --accept-gaps, or {RECOPY_REMEDY}", doubt.describe());
-                let problem = Finding::new(FindingKind::Unknown, message);
-                proof
-                    .problems
-                    .push(problem.for_partition(&partition.topic, partition.partition.0));
-            }
+        if request.accepts_gaps {
+            proof.uncompared = doubts;
+        } else {
+            proof.problems.extend(reject_doubts(&doubts));
         }
         expired = verifier.find_expired(&with_holes).await?;
     }
@@ -185,6 +179,14 @@ pub(super) fn describe_doubts(doubts: &BTreeMap<TopicPartition, Doubt>) -> Vec<F
         Finding::new(FindingKind::NotCompared, doubt.describe()).for_partition(&partition.topic, partition.partition.0)
     });
     notes.collect()
+}
+
+fn reject_doubts(doubts: &BTreeMap<TopicPartition, Doubt>) -> Vec<Finding> {
+    let problems = doubts.iter().map(|(partition, doubt)| {
+        let message = format!("{}. Promote with --accept-gaps, or {RECOPY_REMEDY}", doubt.describe());
+        Finding::new(FindingKind::Unknown, message).for_partition(&partition.topic, partition.partition.0)
+    });
+    problems.collect()
 }
 
 impl Doubt {
@@ -255,11 +257,13 @@ impl<'a> Verifier<'a> {
                 } else {
                     Compaction::Never
                 };
+                // A leader that reports no progress has not loaded its history, or has lost it.
+                let report = status.report.as_ref().ok().filter(|report| report.progress.is_some());
                 let mut job = Job {
                     partition: TopicPartition::new(&topic.entry.name, status.partition),
                     comparison: Comparison::new(self.mapping, compaction),
                     has_holes: status.has_holes(),
-                    may_lack_marker: status.report.as_ref().is_ok_and(|report| report.may_lack_marker),
+                    may_lack_marker: report.is_none_or(|report| report.may_lack_marker),
                     findings: Vec::new(),
                 };
                 let result = self.choose_offsets(&mut job, status, topic.entry.state.is_active());
@@ -515,13 +519,16 @@ impl Job {
         }
     }
 
-    /// Returns `None` unless the comparison has finished without a difference. Compaction after the copying leaves the
-    /// same logs as a missed marker, so only the leader's check distinguishes them.
+    /// Returns `None` if the comparison has found another problem. Compaction after the copying leaves the same logs
+    /// as a missed marker, so only the leader's check distinguishes them.
     fn find_unproven_commit(&self) -> Option<i64> {
-        let is_equal = self.remaining_count() == 0 && self.comparison.find_unexplained().is_none();
+        let has_only_notes = self
+            .findings
+            .iter()
+            .all(|finding| finding.kind == FindingKind::NotCompared);
         self.comparison
             .find_unproven_commit()
-            .filter(|_| self.may_lack_marker && is_equal)
+            .filter(|_| self.may_lack_marker && has_only_notes)
     }
 
     fn remaining_count(&self) -> u64 {
