@@ -1,6 +1,6 @@
 //! Collects the evidence that a source leader's log continues the local copy, and finds the offset to fetch from.
 
-use futures_util::future::try_join;
+use futures_util::future::{try_join, try_join_all};
 use klamm_client::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use klamm_client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, fetched_bytes};
 use klamm_mirror::batch::InvalidBatch;
@@ -108,12 +108,15 @@ impl Validation<'_> {
         if self.copy.led.status.lock().may_lack_marker {
             return Ok(());
         }
+        let mut checks = Vec::new();
         for producer in self.copy.led.mirrored_transactions()? {
-            if let Some(start) = producer.current_txn_start_offset
-                && !self.has_transactional_batch(start).await?
-            {
-                return self.copy.store_marker_hole().await;
+            if let Some(start) = producer.current_txn_start_offset {
+                checks.push(self.has_transactional_batch(start));
             }
+        }
+        let found = try_join_all(checks).await?;
+        if found.contains(&false) {
+            self.copy.store_marker_hole().await?;
         }
         Ok(())
     }
