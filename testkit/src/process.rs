@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 
 use crate::runner::command_line;
 use crate::waiting::retry_with_backoff;
@@ -93,8 +93,16 @@ impl Drop for Process {
     }
 }
 
+/// Signals a child. After SIGSTOP, waits until all its threads have stopped, because they keep running until one of them
+/// handles the signal.
 pub fn send_signal(child: &Child, signal: Signal) -> Result<()> {
-    kill_process(Pid::from_child(child), signal).with_context(|| format!("send signal {}", signal.as_raw()))
+    let pid = Pid::from_child(child);
+    kill_process(pid, signal).with_context(|| format!("send signal {}", signal.as_raw()))?;
+    if signal == Signal::STOP {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(pid), options).context("wait for the process to stop")?;
+    }
+    Ok(())
 }
 
 /// Signals a child and its descendants, as a terminal does. The child must have been started in its own process group.

@@ -44,9 +44,10 @@ fn kill_leader_with_unreplicated_records(cluster: &mut ReplicatedCluster, partit
     others.clone().try_for_each(|index| cluster.nodes[index].freeze())?;
     let mut connection = cluster.nodes[leader].connect()?;
     let mut end = 0;
-    // Write several batches, because the first batch may still reach a frozen follower in the response to a pending fetch.
+    // Write more than `replica.fetch.max.bytes`, because a frozen follower still receives the response to its pending fetch.
     for _ in 0..5 {
-        end = produce_to_leader(&mut connection, TOPIC, partition, batch()?)?.0 + 1;
+        let batch = batches::keyless(Timestamp(now_ms()?), &vec![0; 400_000]);
+        end = produce_to_leader(&mut connection, TOPIC, partition, batch)?.0 + 1;
     }
     cluster.nodes[leader].kill()?;
     others.clone().try_for_each(|index| cluster.nodes[index].resume())?;
@@ -74,10 +75,7 @@ fn append_to_all_partitions(cluster: &ReplicatedCluster) -> Result<()> {
 /// Appends a batch and waits until all in-sync replicas have it.
 fn append(cluster: &ReplicatedCluster, partition: i32) -> Result<()> {
     let leader = cluster.leader(TOPIC, partition.into())?;
-    produce(&mut leader.connect()?, TOPIC, partition, batch()?)?;
+    let batch = batches::keyless(Timestamp(now_ms()?), b"value");
+    produce(&mut leader.connect()?, TOPIC, partition, batch)?;
     Ok(())
-}
-
-fn batch() -> Result<Vec<u8>> {
-    Ok(batches::keyless(Timestamp(now_ms()?), b"value"))
 }
