@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use klamm_builders::{batches, requests};
 use klamm_protocol::messages::EndTxnRequest;
-use klamm_records::{BatchBuilder, BatchSpec};
+use klamm_records::{BatchBuilder, BatchHeader, BatchSpec};
 use klamm_testkit::{Process, eventually, wait_until};
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -131,17 +131,18 @@ fn a_missed_abort_marker_needs_accepted_gaps_but_a_compacted_commit_does_not() {
     }
     write_transaction(&source, "aborted", &["first"]);
     commit(write_transaction(&source, "committed", &["first", "second", "second"]));
-    delete_key_and_tombstone(&source, "committed", "compact");
+    await_removal(&source, "committed", 1);
     destination.create_mirror(&source, "main");
     destination.mirror("status main --wait --timeout 120", 0);
     destination.mirror("pause main", 0);
     // In both topics, only the copy keeps offset 0, and neither log has offset 1.
     for topic in topics {
+        configure_cleanup(&source, topic, "compact", 0);
         commit(write_transaction(&source, topic, &["first"]));
-        delete_key_and_tombstone(&source, topic, "compact");
+        await_removal(&source, topic, 0);
+        await_removal(&source, topic, 1);
+        configure_cleanup(&source, topic, "compact", DAY_MS);
     }
-    // The cleaner removes a marker only after the records of its transaction.
-    delete_key_and_tombstone(&source, "aborted", "compact");
     destination.mirror("resume main", 0);
 
     assert_eq!(destination.mirror("promote main --topics committed", 0)["proven"], true);
@@ -209,30 +210,35 @@ fn a_dry_run_names_a_group_that_still_consumes_from_the_source() {
 
 /// Deletes a key, compacts its tombstone, and restores the topic's configs.
 fn delete_key_and_tombstone(source: &Site, topic: &str, policy: &str) {
-    let configure = |policy: &str, retention_ms: u32| {
-        let retention = format!("delete.retention.ms={retention_ms}");
-        source.node.run_tool(&format!(
-            "configs --alter --topic {topic} --add-config cleanup.policy={policy},{retention}"
-        ));
-        wait_until(|| {
-            source
-                .node
-                .run_tool(&format!("configs --describe --topic {topic}"))
-                .contains(&format!("{retention} "))
-        });
-    };
-    let offset = write(source, topic, DELETED, None);
-    configure("compact", 0);
+    // The configs come first, because the first cleaning of a batch fixes its delete horizon.
+    configure_cleanup(source, topic, "compact", 0);
+    await_removal(source, topic, write(source, topic, DELETED, None));
+    configure_cleanup(source, topic, policy, DAY_MS);
+}
+
+fn configure_cleanup(source: &Site, topic: &str, policy: &str, retention_ms: u32) {
+    let retention = format!("delete.retention.ms={retention_ms}");
+    source.node.run_tool(&format!(
+        "configs --alter --topic {topic} --add-config cleanup.policy={policy},{retention}"
+    ));
+    wait_until(|| {
+        source
+            .node
+            .run_tool(&format!("configs --describe --topic {topic}"))
+            .contains(&format!("{retention} "))
+    });
+}
+
+/// Waits until the cleaner has removed the batch at `offset`.
+fn await_removal(source: &Site, topic: &str, offset: i64) {
     wait_until(|| {
         // Each batch rolls a segment, which starts another cleaning.
         write(source, topic, "filler", Some("value"));
         let response = source.call(12, &requests::fetch(topic, 0, offset, 1 << 20));
         let records = response.responses[0].partitions[0].records.as_ref();
-        records.is_some_and(|records| {
-            !records.bytes().is_empty() && !String::from_utf8_lossy(records.bytes()).contains(DELETED)
-        })
+        let first = records.and_then(|records| BatchHeader::parse(records.bytes()).unwrap());
+        first.is_some_and(|header| header.base_offset().0 > offset)
     });
-    configure(policy, 86_400_000);
 }
 
 /// Aborts the topic's open transaction, and writes one batch per key in a new one. Returns the request that commits it.
@@ -258,4 +264,5 @@ fn write(site: &Site, topic: &str, key: &str, value: Option<&str>) -> i64 {
     site.produce(topic, batch.build()).unwrap()
 }
 
+const DAY_MS: u32 = 86_400_000;
 const DELETED: &str = "deleted";
