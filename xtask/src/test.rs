@@ -21,6 +21,9 @@ pub(crate) const FIXED_SEED: u64 = 1;
 /// The cluster simulator's seeds. They are fixed, because not every range of 200 reaches all the required states.
 pub(crate) const SIMULATOR_SEEDS: [&str; 2] = ["--seed=1", "--seeds=200"];
 
+/// These targets include the simulator's binary, because the simulator's own tests enable the feature that it needs.
+const CLIPPY: [&str; 6] = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
+
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Also run clippy and 200 seeds of the cluster simulator, which compile the tree twice more, and set KLAMM_LONG_TESTS
@@ -103,10 +106,12 @@ pub(crate) fn static_checks(steps: &mut Steps) -> Result<()> {
 }
 
 pub(crate) fn clippy(steps: &mut Steps) -> Result<()> {
-    // Clippy also checks the simulator's binary, because the simulator's own tests enable the feature that the binary
-    // needs.
-    let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
-    steps.require("clippy", || command::run("cargo", &clippy))
+    steps.require("clippy", || command::run("cargo", &CLIPPY))
+}
+
+/// Starts clippy in the background. It holds cargo's lock, so other builds wait for it.
+pub(crate) fn start_clippy() -> Result<Background> {
+    Background::start("clippy", Background::command("cargo").args(CLIPPY))
 }
 
 /// Starts the built simulator in the background. The simulator runs in virtual time, so sharing the CPU with the tests cannot

@@ -28,6 +28,9 @@ pub(crate) struct Options {
     /// Also run 200 seeds of the cluster simulator, at the lowest priority
     #[arg(long)]
     simulate: bool,
+    /// Also run clippy, at the lowest priority
+    #[arg(long)]
+    clippy: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -39,7 +42,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     } else {
         options.only.clone()
     };
-    Steps::run(|steps| run_groups(steps, &groups, commits, options.simulate))
+    Steps::run(|steps| run_groups(steps, &groups, commits, options))
 }
 
 fn count_commits() -> Result<usize> {
@@ -48,15 +51,20 @@ fn count_commits() -> Result<usize> {
 }
 
 /// Runs the short form of the cases in `groups`, against Klamm only.
-fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, simulates: bool) -> Result<()> {
+fn run_groups(steps: &mut Steps, groups: &[Group], commits: Option<usize>, options: &Options) -> Result<()> {
     let selection = Selection { groups, commits };
     steps.require("build the node", optimized::build)?;
-    let simulator = simulates.then(test::start_simulator).transpose()?;
+    let simulator = options.simulate.then(test::start_simulator).transpose()?;
     steps.require("build the compat harness", compat::build_harness)?;
     steps.require("install Apache Kafka, clients and tools", || selection.install())?;
     run_common_checks(steps, &optimized::path(optimized::NODE));
+    // The cases mostly wait, and none of them runs cargo.
+    let clippy = options.clippy.then(test::start_clippy).transpose()?;
     selection.run(steps);
     selection.run_remaining(steps)?;
+    if let Some(clippy) = clippy {
+        steps.attempt("wait for clippy", || clippy.finish());
+    }
     if groups.contains(&Group::Builds) {
         steps.attempt("fuzz targets", fuzz::check);
         check_gssapi(steps);
