@@ -56,6 +56,34 @@ fn a_reversed_mirror_still_reports_a_gap_after_losing_its_history() {
 }
 
 #[test]
+fn a_verification_does_not_pass_after_the_record_of_a_gap_is_lost() {
+    let source = Site::start_source("");
+    let mut destination = Site::start_destination("");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    destination.create_mirror(&source, "main");
+    destination.await_end_offset("orders", 10);
+    destination.mirror("pause main", 0);
+    source.append("orders", 10..20);
+    source.append("orders", 20..30);
+    assert_eq!(source.delete_records("orders", 20), ErrorCode::NONE);
+    destination.mirror("resume main", 0);
+    destination.await_end_offset("orders", 30);
+
+    destination.node.run_tool("topics --delete --topic __klamm_mirror");
+    destination.node.stop();
+    destination.node.start();
+    source.append("orders", 30..40);
+    destination.await_end_offset("orders", 40);
+    match destination.try_mirror("verify main") {
+        (Some(2), output) => assert_finding(&output["problems"], "unknown", &["may have a gap", "offset 20"]),
+        // The leader has stored the gap again if its periodic write fell between the deletion and the stop.
+        (Some(1), output) => assert_finding(&output["problems"], "gap", &["10 to 19"]),
+        result => panic!("{result:?}"),
+    }
+}
+
+#[test]
 fn unreadable_state_does_not_block_the_failover_of_other_topics() {
     let source = Site::start_source("");
     let destination = Site::start_destination("");

@@ -95,6 +95,9 @@ pub(super) async fn verify(
             .flat_map(|topic| topic.check_partitions(find_reported_losses)),
     );
     let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
+    for topic in &status.topics {
+        problems.extend(topic.check_partitions(|partition| verifier.check_history(topic, partition)));
+    }
     let (mut verification, doubts) = verifier.run(verifier.plan(&status.topics), progress).await;
     verification.outcome.problems.extend(reject_doubts(&doubts));
     verification.outcome.problems.extend(problems);
@@ -272,6 +275,25 @@ impl<'a> Verifier<'a> {
             }
         }
         jobs
+    }
+
+    /// Reports a partition that may have an unrecorded gap in the offsets that the source has deleted.
+    fn check_history(&self, topic: &TopicStatus, status: &PartitionStatus) -> Option<Finding> {
+        let partition = TopicPartition::new(&topic.entry.name, status.partition);
+        // `choose_offsets` reports the error.
+        let start = self.source.offsets(&partition).ok()?.start;
+        let reason = match &status.report {
+            Err(finding) => finding.message.as_str(),
+            Ok(report) if report.progress.is_none() => {
+                "the leader has no history of the partition; resume the mirror if it is paused, and repeat the command"
+            }
+            Ok(report) if report.gaps.iter().any(|gap| gap.start_offset == gap.end_offset) => {
+                "its continuity is unproven; klamm mirror status shows the remedy"
+            }
+            Ok(_) => return None,
+        };
+        let message = format!("the copy may have a gap before the source's start at offset {start}, because {reason}");
+        (start > 0).then(|| Finding::new(FindingKind::Unknown, message))
     }
 
     /// Selects the offsets that both logs have. `is_active` is whether the topic's cutover has not started.
