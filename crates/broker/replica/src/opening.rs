@@ -500,7 +500,8 @@ impl Opening {
                 .map(|directory| path(directory).display().to_string())
                 .collect();
             tracing::error!(target: "kafka.log.LogManager", "Duplicate log directories for {} are found in {}. Each \
-                holds records, and the metadata does not identify the newest: stop the broker and remove all but one",
+                holds records, and the metadata does not identify the newest: stop the broker, move all but one out \
+                of log.dirs, and keep them until you have checked the records",
                 self.name, paths.join(" and "));
             return Err(self.into_outcome(Err(OpenError::Failed)));
         };

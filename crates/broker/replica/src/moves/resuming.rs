@@ -140,7 +140,8 @@ impl DirectoryMoves {
             ),
             [] => Ok(destination.clone()),
             _ => Err(
-                "several log directories hold a possible source of the move. Remove the partition from all but one"
+                "several log directories hold a possible source of the move. Stop the broker, move all but one copy \
+                 out of log.dirs, and keep them until you have checked the records"
                     .to_owned(),
             ),
         }
