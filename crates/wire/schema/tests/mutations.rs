@@ -26,6 +26,13 @@ fn protobuf() {
     check(SchemaType::Protobuf);
 }
 
+#[test]
+fn an_avro_default_may_exceed_the_precision_of_its_decimal() {
+    let field = r#"{"name":"d","type":{"type":"bytes","logicalType":"decimal","precision":1},"default":"zz"}"#;
+    let schema = format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#);
+    assert!(check_input(SchemaType::Avro, format!("{schema}\n\n{{}}").as_bytes()));
+}
+
 fn check(schema_type: SchemaType) {
     let name = schema_type.name().to_lowercase();
     let seed = std::fs::read(format!(

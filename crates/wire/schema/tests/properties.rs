@@ -70,7 +70,12 @@ fn check_round_trip(schema: &Schema, json: &str) {
     let record = encoded.with_prefix(1);
     assert_eq!(schema.validate(&Envelope::parse(None, &record).unwrap()), Ok(()));
     if let Some(decoded) = decode(schema, &record) {
-        let record = schema.encode(&decoded, None).unwrap().with_prefix(1);
+        let has_default = || schema.stored_text().is_ok_and(|text| text.contains("\"default\""));
+        let record = match schema.encode(&decoded, None) {
+            // An Avro default is written even if it exceeds its decimal's precision, whereas such a value is rejected.
+            Err(error) if error.to_string().contains("decimal number with precision") && has_default() => return,
+            encoded => encoded.unwrap().with_prefix(1),
+        };
         assert_eq!(decode(schema, &record), Some(decoded));
     }
 }
