@@ -22,6 +22,8 @@ pub(super) struct Pod {
     next_probe_at: Instant,
     /// The number of consecutive failures of the liveness probe.
     liveness_failures: u64,
+    /// The number of consecutive failures of the readiness probe.
+    readiness_failures: u64,
 }
 
 pub(super) enum Stage {
@@ -85,6 +87,7 @@ impl Pod {
             stage: Stage::Starting,
             next_probe_at: Instant::now(),
             liveness_failures: 0,
+            readiness_failures: 0,
         })
     }
 
@@ -102,17 +105,26 @@ impl Pod {
             self.stage = Stage::Running;
         }
         if matches!(self.stage, Stage::Running) {
-            let threshold = self.container()["livenessProbe"]["failureThreshold"].as_u64();
+            let threshold = self.failure_threshold("livenessProbe");
             match self.run_probe("livenessProbe") {
                 Ok(()) => self.liveness_failures = 0,
-                Err(_) if self.liveness_failures + 1 < threshold.unwrap_or(1) => self.liveness_failures += 1,
+                Err(_) if self.liveness_failures + 1 < threshold => self.liveness_failures += 1,
                 Err(error) => return Err(error),
             }
             self.probe_failure = self.run_probe("readinessProbe").err().map(|error| error.to_string());
-            self.is_ready = self.probe_failure.is_none();
+            if self.probe_failure.is_some() {
+                self.readiness_failures += 1;
+                self.is_ready &= self.readiness_failures < self.failure_threshold("readinessProbe");
+            } else {
+                (self.is_ready, self.readiness_failures) = (true, 0);
+            }
         }
         self.next_probe_at = Instant::now() + Duration::from_secs(if self.is_ready { 5 } else { 1 });
         Ok(())
+    }
+
+    fn failure_threshold(&self, probe: &str) -> u64 {
+        self.container()[probe]["failureThreshold"].as_u64().unwrap_or(1)
     }
 
     fn run_probe(&self, name: &str) -> Result<()> {
