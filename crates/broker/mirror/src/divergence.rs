@@ -7,6 +7,7 @@
 use klamm_records::{Batch, DecompressionLimits};
 use klamm_types::{LeaderEpoch, Offset};
 
+use crate::TopicEntry;
 use crate::batch::{InvalidBatch, ProducerIdMapping};
 use crate::record::Progress;
 
@@ -158,6 +159,14 @@ impl LagTracker {
 /// Returns whether the source's OffsetForLeaderEpoch result for `epoch` shows that this epoch lasted at least until `end`.
 pub fn epoch_reaches((found, found_end): (LeaderEpoch, Offset), epoch: LeaderEpoch, end: Offset) -> bool {
     found == epoch && found_end >= end
+}
+
+/// Returns whether a copy that ends at `end` may still start at any offset, so that the earlier offsets are no gap.
+pub fn is_initial_copy(entry: &TopicEntry, end: i64, progress: Option<Progress>) -> bool {
+    let was_complete = progress.is_some_and(|progress| progress.caught_up_at_ms.is_some());
+    // A reversed topic was complete at its promotion, including its empty partitions and those that were added later.
+    let is_reversed = entry.generation > 0;
+    end == 0 && !was_complete && !is_reversed
 }
 
 #[cfg(test)]

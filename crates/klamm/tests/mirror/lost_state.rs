@@ -56,7 +56,7 @@ fn a_reversed_mirror_still_reports_a_gap_after_losing_its_history() {
 }
 
 #[test]
-fn a_verification_does_not_pass_after_the_record_of_a_gap_is_lost() {
+fn a_verification_fails_before_a_gap_is_recorded_and_after_its_record_is_lost() {
     let source = Site::start_source("");
     let mut destination = Site::start_destination("");
     source.create_topics(&["orders"]);
@@ -67,20 +67,39 @@ fn a_verification_does_not_pass_after_the_record_of_a_gap_is_lost() {
     source.append("orders", 10..20);
     source.append("orders", 20..30);
     assert_eq!(source.delete_records("orders", 20), ErrorCode::NONE);
+    assert_finding(&destination.mirror("verify main", 1)["problems"], "gap", &["10 to 19"]);
     destination.mirror("resume main", 0);
     destination.await_end_offset("orders", 30);
 
+    // After its restart, a paused leader has nothing to store, so the deleted history stays lost.
+    destination.mirror("pause main", 0);
+    destination.node.stop();
+    destination.node.start();
+    wait_until(|| destination.try_mirror("status main").1.to_string().contains("10 to 19"));
     destination.node.run_tool("topics --delete --topic __klamm_mirror");
     destination.node.stop();
     destination.node.start();
+    wait_until(|| {
+        destination
+            .try_mirror("status main")
+            .1
+            .to_string()
+            .contains("no history")
+    });
+    assert_finding(
+        &destination.mirror("verify main", 2)["problems"],
+        "unknown",
+        &["no history", "offset 20"],
+    );
+
+    destination.mirror("resume main", 0);
     source.append("orders", 30..40);
     destination.await_end_offset("orders", 40);
-    match destination.try_mirror("verify main") {
-        (Some(2), output) => assert_finding(&output["problems"], "unknown", &["may have a gap", "offset 20"]),
-        // The leader has stored the gap again if its periodic write fell between the deletion and the stop.
-        (Some(1), output) => assert_finding(&output["problems"], "gap", &["10 to 19"]),
-        result => panic!("{result:?}"),
-    }
+    assert_finding(
+        &destination.mirror("verify main", 2)["problems"],
+        "unknown",
+        &["unproven", "offset 20"],
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use futures_util::future::{try_join, try_join_all};
 use klamm_client::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use klamm_client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, fetched_bytes};
 use klamm_mirror::batch::InvalidBatch;
-use klamm_mirror::divergence::{Evidence, Verdict, epoch_reaches};
+use klamm_mirror::divergence::{Evidence, Verdict, epoch_reaches, is_initial_copy};
 use klamm_mirror::{Definition, FailureKind};
 use klamm_records::{Batch, BatchHeader};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
@@ -53,13 +53,8 @@ impl Validation<'_> {
         if end > Offset::ZERO {
             self.recover_initial_state(source_start).await?;
         }
-        let was_complete = self
-            .copy
-            .lag()
-            .is_some_and(|lag| lag.progress().caught_up_at_ms.is_some());
-        // A reversed topic was complete at its promotion, including its empty partitions and those that were added later.
-        let is_reversed = self.copy.led.entry.generation > 0;
-        let is_initial = end == Offset::ZERO && !was_complete && !is_reversed;
+        let progress = self.copy.lag().map(|lag| lag.progress());
+        let is_initial = is_initial_copy(&self.copy.led.entry, end.0, progress);
         let wanted = if is_initial { self.find_start().await? } else { end };
         let next = wanted.max(source_start);
         let source_end = source_end.max(next);

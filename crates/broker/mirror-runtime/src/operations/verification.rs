@@ -1,7 +1,7 @@
 //! Reads both clusters and compares the offsets that both still have. Every other offset is reported as not compared.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures_util::{StreamExt, stream};
@@ -9,7 +9,9 @@ use klamm_client::{Client, ClientError, EARLIEST_TIMESTAMP, IsolationLevel, LATE
 use klamm_mirror::PartitionState;
 use klamm_mirror::batch::ProducerIdMapping;
 use klamm_mirror::comparison::{Compaction, Comparison, ComparisonError};
-use klamm_mirror::status::{Finding, FindingKind, MirrorStatus, PartitionStatus, RECOPY_REMEDY, TopicStatus};
+use klamm_mirror::status::{
+    Finding, FindingKind, ListedOffsets, MirrorStatus, PartitionStatus, RECOPY_REMEDY, TopicStatus, find_losses,
+};
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::destination::{Destination, names_of};
@@ -49,6 +51,8 @@ struct Verifier<'a> {
     cleanup_policies: BTreeMap<String, String>,
     /// The source's offsets at the mirror's start time, if it has one.
     start_offsets: Option<Offsets>,
+    /// The partitions that were already being copied when the offsets were listed.
+    started: BTreeSet<TopicPartition>,
     /// The kind of finding for a comparison that ends without a verdict, which is a problem only in a promotion.
     inconclusive: FindingKind,
 }
@@ -77,26 +81,19 @@ pub(super) async fn verify(
     selection: &Selection,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Verification> {
+    let earlier = destination.observe(selection).await?;
+    let verifier = Box::pin(Verifier::new(destination, source, &earlier.status, selection)).await?;
+    // Only the reports that are read after the offsets have all gaps and holes up to those offsets.
     let observation = destination.observe(selection).await?;
     let status = &observation.status;
     let source_topics = SourceTopics::read(source, &status.mirror.definition, selection).await?;
     let mut problems = source_topics.find_missing(&observation);
     selection.require_match(status.topics.len() + problems.len())?;
-    problems.extend(
-        status
-            .topics
-            .iter()
-            .filter_map(|topic| source_topics.check_topic(topic)),
-    );
-    problems.extend(
-        status
-            .topics
-            .iter()
-            .flat_map(|topic| topic.check_partitions(find_reported_losses)),
-    );
-    let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
     for topic in &status.topics {
-        problems.extend(topic.check_partitions(|partition| verifier.check_history(topic, partition)));
+        problems.extend(source_topics.check_topic(topic));
+        problems.extend(topic.check_partitions(|partition| {
+            find_losses(&topic.entry, partition, verifier.listed_offsets(topic, partition))
+        }));
     }
     let (mut verification, doubts) = verifier.run(verifier.plan(&status.topics), progress).await;
     verification.outcome.problems.extend(reject_doubts(&doubts));
@@ -114,8 +111,7 @@ pub(super) async fn prove_records(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<RecordProof> {
     let scope = request.comparison;
-    let source_topics = SourceTopics::read(source, &status.mirror.definition, &Selection::default()).await?;
-    let mut verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
+    let mut verifier = Box::pin(Verifier::new(destination, source, status, &Selection::default())).await?;
     verifier.inconclusive = FindingKind::Unknown;
     let mut jobs = verifier.plan(status.read_only_topics());
     jobs.retain(|job| scope == ComparisonScope::All || job.comparison.compaction != Compaction::Never);
@@ -166,8 +162,7 @@ pub(super) async fn verify_ends(
     source: &Client,
     status: &MirrorStatus,
 ) -> Result<Vec<Finding>> {
-    let source_topics = SourceTopics::read(source, &status.mirror.definition, &Selection::default()).await?;
-    let verifier = Box::pin(Verifier::new(destination, source, source_topics.leaders, status)).await?;
+    let verifier = Box::pin(Verifier::new(destination, source, status, &Selection::default())).await?;
     let mut jobs = verifier.plan(status.read_only_topics());
     for job in &mut jobs {
         let Range { start, end } = job.comparison.remaining();
@@ -213,10 +208,11 @@ impl<'a> Verifier<'a> {
     async fn new(
         destination: &'a Destination,
         source: &'a Client,
-        source_leaders: LeaderCache,
         status: &MirrorStatus,
+        selection: &Selection,
     ) -> Result<Self> {
         let definition = &status.mirror.definition;
+        let source_leaders = SourceTopics::read(source, definition, selection).await?.leaders;
         let names: Vec<&str> = status.topics.iter().map(|topic| topic.entry.name.as_str()).collect();
         let cleanup_policies = topic_configs::describe(destination.store.cluster(), &names, "cleanup.policy").await?;
         let local = destination.describe(names).await?;
@@ -243,6 +239,7 @@ impl<'a> Verifier<'a> {
             mapping,
             cleanup_policies,
             start_offsets,
+            started: find_started(&status.topics),
             inconclusive: FindingKind::NotCompared,
         })
     }
@@ -269,7 +266,7 @@ impl<'a> Verifier<'a> {
                     may_lack_marker: report.is_none_or(|report| report.may_lack_marker),
                     findings: Vec::new(),
                 };
-                let result = self.choose_offsets(&mut job, status, topic.entry.state.is_active());
+                let result = self.choose_offsets(&mut job, topic.entry.state.is_active());
                 job.findings.extend(result.err());
                 jobs.push(job);
             }
@@ -277,27 +274,17 @@ impl<'a> Verifier<'a> {
         jobs
     }
 
-    /// Reports a partition that may have an unrecorded gap in the offsets that the source has deleted.
-    fn check_history(&self, topic: &TopicStatus, status: &PartitionStatus) -> Option<Finding> {
+    /// Returns `None` after an error, which `choose_offsets` reports.
+    fn listed_offsets(&self, topic: &TopicStatus, status: &PartitionStatus) -> Option<ListedOffsets> {
         let partition = TopicPartition::new(&topic.entry.name, status.partition);
-        // `choose_offsets` reports the error.
-        let start = self.source.offsets(&partition).ok()?.start;
-        let reason = match &status.report {
-            Err(finding) => finding.message.as_str(),
-            Ok(report) if report.progress.is_none() => {
-                "the leader has no history of the partition; resume the mirror if it is paused, and repeat the command"
-            }
-            Ok(report) if report.gaps.iter().any(|gap| gap.start_offset == gap.end_offset) => {
-                "its continuity is unproven; klamm mirror status shows the remedy"
-            }
-            Ok(_) => return None,
-        };
-        let message = format!("the copy may have a gap before the source's start at offset {start}, because {reason}");
-        (start > 0).then(|| Finding::new(FindingKind::Unknown, message))
+        Some(ListedOffsets {
+            copy_end: self.mirror.offsets(&partition).ok()?.end,
+            source_start: self.source.offsets(&partition).ok()?.start,
+        })
     }
 
     /// Selects the offsets that both logs have. `is_active` is whether the topic's cutover has not started.
-    fn choose_offsets(&self, job: &mut Job, status: &PartitionStatus, is_active: bool) -> Result<(), Finding> {
+    fn choose_offsets(&self, job: &mut Job, is_active: bool) -> Result<(), Finding> {
         let source = self.source.offsets(&job.partition)?;
         let mirror = self.mirror.offsets(&job.partition)?;
         let end = source.end.min(mirror.end);
@@ -312,11 +299,7 @@ impl<'a> Verifier<'a> {
                 .filter(|offset| *offset >= 0)
                 .unwrap_or(end);
             // The copy starts earlier for records without timestamps. Its log start shows that once the leader has set it.
-            if status
-                .report
-                .as_ref()
-                .is_ok_and(|report| report.state == PartitionState::Mirroring)
-            {
+            if self.started.contains(&job.partition) {
                 first = first.min(mirror.start);
             }
             job.skip(start..first, "they precede the mirror's start time");
@@ -325,7 +308,7 @@ impl<'a> Verifier<'a> {
         job.skip(start..mirror.start.min(end), "the mirror no longer has them");
         job.comparison.select(start.max(mirror.start)..end);
         if is_active && mirror.end <= source.end {
-            job.skip(end..source.end, "they are not copied yet");
+            job.skip(end.max(source.start)..source.end, "they are not copied yet");
         } else if !is_active && source.end <= mirror.end {
             job.skip(end..mirror.end, "they were written after the cutover");
         } else {
@@ -559,14 +542,14 @@ impl Job {
     }
 }
 
-/// Returns the losses that a leader reports, because the offsets that both logs have do not show them.
-fn find_reported_losses(status: &PartitionStatus) -> Vec<Finding> {
-    let Ok(report) = &status.report else { return Vec::new() };
-    let gaps = report.gaps.iter().filter(|gap| gap.start_offset < gap.end_offset);
-    gaps.map(Finding::from)
-        .chain(report.failure.iter().map(Finding::from))
-        .chain(status.check_markers())
-        .collect()
+fn find_started(topics: &[TopicStatus]) -> BTreeSet<TopicPartition> {
+    let mut started = BTreeSet::new();
+    for topic in topics {
+        let reports = topic.partitions.iter().flat_map(|status| &status.report);
+        let mirroring = reports.filter(|report| report.state == PartitionState::Mirroring);
+        started.extend(mirroring.map(|report| TopicPartition::new(&topic.entry.name, report.partition)));
+    }
+    started
 }
 
 async fn list(client: &Client, partitions: &[TopicPartition], timestamp: i64) -> Result<Offsets, ClientError> {

@@ -116,5 +116,7 @@ pub const DELETION_REMEDY: &str = "save the records that only this cluster has a
 /// The advice to replace a copy.
 pub const RECOPY_REMEDY: &str =
     "save the records that only this cluster has, delete the topic, and run resume with --topics to copy it again";
+pub(super) const NO_HISTORY: &str =
+    "the leader has no history of the partition; resume the mirror if it is paused, and repeat the command";
 pub(super) const HOLES: &str = "the source may have compacted tombstones or transaction markers before they were copied, so \
                                 the copy may show deleted keys or aborted records";

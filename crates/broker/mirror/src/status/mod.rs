@@ -4,6 +4,7 @@
 //! without recent contact with the source, the lag is unknown, and so is every total that includes it.
 
 mod finding;
+mod losses;
 mod partition;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use self::partition::ReportIndex;
 use crate::{BrokerReport, Cutover, Mirror, SyncProblem, TopicEntry, TopicState};
 
 pub use finding::{DELETION_REMEDY, Finding, FindingKind, RECOPY_REMEDY};
+pub use losses::{ListedOffsets, find_losses};
 pub use partition::{Leader, PartitionStatus, SourceEnd};
 
 /// The response of each broker: its report, `None` from a broker that runs Apache Kafka, or the request's error.

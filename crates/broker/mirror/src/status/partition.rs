@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_types::Uuid;
 
-use super::finding::{HOLES, RECOPY_REMEDY, describe_gap};
+use super::finding::{HOLES, NO_HISTORY, RECOPY_REMEDY, describe_gap};
 use super::{Finding, FindingKind, Lag, Reports, age_ms};
 use crate::{BrokerReport, PartitionReport, PartitionState, TopicEntry, TopicReport};
 
@@ -56,13 +56,18 @@ impl PartitionStatus {
                 report,
                 "the lag is unknown, because the leader has no recent response from the source",
             ));
+        } else if report.state == PartitionState::Paused && report.progress.is_none() && report.log_end_offset > 0 {
+            problems.push(unknown(
+                report,
+                &format!("the copy may have a gap, because {NO_HISTORY}"),
+            ));
         }
         problems
     }
 
     /// Reports a transaction that the source has ended, but that is still open in the copy. This is no failure, because a
     /// restarted source can report the end of a transaction before it serves the marker.
-    pub fn check_markers(&self) -> Option<Finding> {
+    pub(super) fn check_markers(&self) -> Option<Finding> {
         let report = self.report.as_ref().ok()?;
         report
             .has_missed_marker

@@ -125,6 +125,31 @@ fn a_transaction_that_is_open_only_in_a_copy_with_holes_is_a_difference() {
 }
 
 #[test]
+fn a_source_that_starts_after_a_started_copy_is_a_loss() {
+    use FindingKind::{Gap, Unknown};
+    use PartitionState::{Mirroring, Paused, Validating};
+
+    let check = |state, copy_end, caught_up_at_ms, source_start, expected: &[FindingKind]| {
+        let status = assess(|mut report| {
+            let partition = &mut report.topics[0].partitions[0];
+            (partition.state, partition.log_end_offset) = (state, copy_end);
+            partition.progress.as_mut().unwrap().caught_up_at_ms = caught_up_at_ms;
+            Ok(Some(report))
+        });
+        let topic = &status.topics[0];
+        let offsets = ListedOffsets { copy_end, source_start };
+        let losses = find_losses(&topic.entry, &topic.partitions[0], Some(offsets));
+        assert_eq!(losses.iter().map(|loss| loss.kind).collect::<Vec<_>>(), expected);
+    };
+    check(Paused, 10, None, 10, &[]);
+    check(Paused, 10, None, 11, &[Gap]);
+    check(Validating, 10, None, 11, &[Unknown]);
+    check(Mirroring, 10, None, 11, &[Unknown]);
+    check(Paused, 0, None, 11, &[]);
+    check(Paused, 0, Some(0), 11, &[Gap]);
+}
+
+#[test]
 fn a_failed_copy_must_be_saved_before_its_deletion() {
     for kind in [FailureKind::SourceDeleted, FailureKind::SourceTruncated] {
         let finding = Finding::from(&Failure {
