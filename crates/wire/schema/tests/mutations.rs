@@ -28,9 +28,17 @@ fn protobuf() {
 
 #[test]
 fn an_avro_default_may_exceed_the_precision_of_its_decimal() {
-    let field = r#"{"name":"d","type":{"type":"bytes","logicalType":"decimal","precision":1},"default":"zz"}"#;
-    let schema = format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#);
-    assert!(check_input(SchemaType::Avro, format!("{schema}\n\n{{}}").as_bytes()));
+    let decimal = r#"{"type":"bytes","logicalType":"decimal","precision":1}"#;
+    let record = |name: &str, field_type: &str| {
+        format!(r#"{{"type":"record","name":"{name}","fields":[{{"name":"d","type":{field_type},"default":"zz"}}]}}"#)
+    };
+    for lines in [
+        [&record("R", decimal), "", "{}"],
+        [&record("R", &format!(r#"[{decimal},"int"]"#)), "", "{}"],
+        [r#"{"type":"array","items":"other"}"#, &record("other", decimal), "[{}]"],
+    ] {
+        assert!(check_input(SchemaType::Avro, lines.join("\n").as_bytes()));
+    }
 }
 
 fn check(schema_type: SchemaType) {

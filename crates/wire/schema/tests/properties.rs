@@ -10,10 +10,7 @@ pub(crate) fn check_input(schema_type: SchemaType, input: &[u8]) -> bool {
     let [text, other, json] =
         [(); 3].map(|()| String::from_utf8_lossy(lines.next().unwrap_or_default()).replace('\r', "\n"));
     let payload = lines.next().unwrap_or_default();
-    let references = Vec::from_iter(text.contains("other").then_some(ResolvedReference {
-        name: "other",
-        text: &other,
-    }));
+    let references = references_of(&text, &other);
     let parse = |text: &str, strictness| Schema::parse(schema_type, text, &references, strictness);
     let strict = parse(&text, Strictness::Strict);
     let is_valid = strict.is_ok();
@@ -35,7 +32,9 @@ pub(crate) fn check_input(schema_type: SchemaType, input: &[u8]) -> bool {
             parse(text, Strictness::Strict).unwrap_or_else(|error| panic!("{error}: {text}"))
         });
         for json in [&*json].into_iter().chain(decoded.as_deref()) {
-            check_round_trip(&schema, json);
+            check_round_trip(&schema, json, |record| {
+                schema_type == SchemaType::Avro && may_have_decimal_default([&text, &other], json, record)
+            });
         }
     }
     is_valid
@@ -65,19 +64,40 @@ fn check_printed(
 }
 
 /// Checks that an encoded value is valid, and that its decoded form does not change when it is encoded again.
-fn check_round_trip(schema: &Schema, json: &str) {
+fn check_round_trip(schema: &Schema, json: &str, may_be_rejected: impl Fn(&[u8]) -> bool) {
     let Ok(encoded) = schema.encode(json, None) else { return };
     let record = encoded.with_prefix(1);
     assert_eq!(schema.validate(&Envelope::parse(None, &record).unwrap()), Ok(()));
     if let Some(decoded) = decode(schema, &record) {
-        let has_default = || schema.stored_text().is_ok_and(|text| text.contains("\"default\""));
         let record = match schema.encode(&decoded, None) {
-            // An Avro default is written even if it exceeds its decimal's precision, whereas such a value is rejected.
-            Err(error) if error.to_string().contains("decimal number with precision") && has_default() => return,
+            Err(_) if may_be_rejected(&record) => return,
             encoded => encoded.unwrap().with_prefix(1),
         };
         assert_eq!(decode(schema, &record), Some(decoded));
     }
+}
+
+/// Returns whether an Avro schema or its reference has a decimal, and encoding `json` as `record` took a default. A default is
+/// written even if it exceeds its decimal's precision, whereas such a value is rejected.
+fn may_have_decimal_default(texts: [&str; 2], json: &str, record: &[u8]) -> bool {
+    let [text, other] = texts.map(|text| text.replace("\"default\"", "\"ignored\""));
+    let schema = Schema::parse(
+        SchemaType::Avro,
+        &text,
+        &references_of(&text, &other),
+        Strictness::Lenient,
+    );
+    let without_defaults = schema
+        .ok()
+        .and_then(|schema| Some(schema.encode(json, None).ok()?.with_prefix(1)));
+    texts.iter().any(|text| text.contains("decimal")) && without_defaults.as_deref() != Some(record)
+}
+
+fn references_of<'a>(text: &str, other: &'a str) -> Vec<ResolvedReference<'a>> {
+    Vec::from_iter(text.contains("other").then_some(ResolvedReference {
+        name: "other",
+        text: other,
+    }))
 }
 
 fn decode(schema: &Schema, record: &[u8]) -> Option<String> {
