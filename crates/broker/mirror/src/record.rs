@@ -104,7 +104,7 @@ pub struct CutoverPoint {
     pub end_offset: i64,
     /// The source's last known high watermark.
     pub source_end_offset: Option<i64>,
-    /// Whether the promotion did not rule out a missed tombstone or marker.
+    /// Whether the promotion did not rule out a missed tombstone or marker, or records that only the source still had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_uncompared: bool,
     pub at_ms: i64,

@@ -57,25 +57,40 @@ fn a_reversed_mirror_still_reports_a_gap_after_losing_its_history() {
 
 #[test]
 fn a_verification_fails_before_a_gap_is_recorded_and_after_its_record_is_lost() {
+    check_verification_of_gap(10, 30);
+}
+
+#[test]
+fn a_verification_fails_after_the_record_of_a_gap_at_the_log_end_is_lost() {
+    check_verification_of_gap(10, 20);
+    check_verification_of_gap(0, 20);
+}
+
+/// Loses offsets `copied` to 19 of a source that ends at `end`, and then the history of the copy.
+fn check_verification_of_gap(copied: i64, end: i64) {
     let source = Site::start_source("");
     let mut destination = Site::start_destination("");
     source.create_topics(&["orders"]);
-    source.append("orders", 0..10);
+    if copied > 0 {
+        source.append("orders", 0..copied);
+    }
     destination.create_mirror(&source, "main");
-    destination.await_end_offset("orders", 10);
+    destination.mirror("status main --wait --timeout 120", 0);
     destination.mirror("pause main", 0);
-    source.append("orders", 10..20);
-    source.append("orders", 20..30);
+    for start in (copied..end).step_by(10) {
+        source.append("orders", start..start + 10);
+    }
     assert_eq!(source.delete_records("orders", 20), ErrorCode::NONE);
-    assert_finding(&destination.mirror("verify main", 1)["problems"], "gap", &["10 to 19"]);
+    let gap = format!("offsets {copied} to 19");
+    assert_finding(&destination.mirror("verify main", 1)["problems"], "gap", &[&gap]);
     destination.mirror("resume main", 0);
-    destination.await_end_offset("orders", 30);
+    destination.await_end_offset("orders", end);
 
     // After its restart, a paused leader has nothing to store, so the deleted history stays lost.
     destination.mirror("pause main", 0);
     destination.node.stop();
     destination.node.start();
-    wait_until(|| destination.try_mirror("status main").1.to_string().contains("10 to 19"));
+    wait_until(|| destination.try_mirror("status main").1.to_string().contains(&gap));
     destination.node.run_tool("topics --delete --topic __klamm_mirror");
     destination.node.stop();
     destination.node.start();
@@ -93,8 +108,8 @@ fn a_verification_fails_before_a_gap_is_recorded_and_after_its_record_is_lost() 
     );
 
     destination.mirror("resume main", 0);
-    source.append("orders", 30..40);
-    destination.await_end_offset("orders", 40);
+    source.append("orders", end..end + 10);
+    destination.await_end_offset("orders", end + 10);
     assert_finding(
         &destination.mirror("verify main", 2)["problems"],
         "unknown",

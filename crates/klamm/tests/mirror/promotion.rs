@@ -76,6 +76,11 @@ fn a_copy_with_holes_that_starts_before_its_source_needs_accepted_gaps() {
 
     assert_eq!(source.delete_records("windows", 1), ErrorCode::NONE);
     assert_finding(
+        &destination.mirror("verify main", 0)["notes"],
+        "not-compared",
+        &["deleted keys"],
+    );
+    assert_finding(
         &destination.mirror("promote main", 1)["problems"],
         "gap",
         &["first offsets", "--accept-gaps"],
@@ -83,6 +88,62 @@ fn a_copy_with_holes_that_starts_before_its_source_needs_accepted_gaps() {
     let promoted = destination.mirror("promote main --accept-gaps", 0);
     assert_eq!(promoted["proven"], false);
     assert_finding(&promoted["notes"], "not-compared", &["first offsets"]);
+}
+
+#[test]
+fn a_promotion_notes_the_records_that_have_expired_only_in_the_copy() {
+    let source = Site::start_source("");
+    let destination = Site::start_destination("log.retention.check.interval.ms=50\nlog.initial.task.delay.ms=0\n");
+    source.create_topics(&["orders"]);
+    source.append("orders", 0..10);
+    destination.create_mirror(&source, "main");
+    destination.mirror("status main --wait --timeout 120", 0);
+    destination.mirror("pause main", 0);
+    wait_until(|| {
+        // A sync that started before the pause can revert the change.
+        destination
+            .node
+            .run_tool("configs --alter --topic orders --add-config retention.ms=1");
+        let (_, output) = destination.try_mirror("verify main");
+        output.to_string().contains("the mirror no longer has them")
+    });
+    destination.mirror("resume main", 0);
+    for note in ["offsets 0 to 9", "lacks old records"] {
+        let promoted = destination.mirror("promote main", 0);
+        assert_eq!(promoted["proven"], false);
+        assert_finding(&promoted["notes"], "not-compared", &[note]);
+    }
+}
+
+#[test]
+fn a_pause_does_not_hide_a_failure() {
+    let source = Site::start_source("log.cleaner.backoff.ms=20\nlog.cleaner.min.cleanable.ratio=0\n");
+    let mut destination = Site::start_destination("");
+    source.create_topics(&["deleted"]);
+    source
+        .node
+        .run_tool("topics --create --topic compacted --config internal.segment.bytes=120");
+    configure_cleanup(&source, "compacted", "compact", 0);
+    write(&source, "compacted", "kept", Some("value"));
+    destination.create_mirror(&source, "main");
+    destination.mirror("status main --wait --timeout 120", 0);
+    destination.mirror("pause main", 0);
+    await_removal(&source, "compacted", write(&source, "compacted", DELETED, None));
+    source.node.run_tool("topics --delete --topic deleted");
+    destination.mirror("resume main", 0);
+    let has_failed = |site: &Site, topic: &str| {
+        let (_, status) = site.try_mirror(&format!("status main --topics {topic}"));
+        status["mirrors"][0]["topics"][0]["state"] == "failed"
+    };
+    wait_until(|| has_failed(&destination, "compacted") && has_failed(&destination, "deleted"));
+
+    destination.mirror("pause main", 0);
+    assert!(has_failed(&destination, "compacted") && has_failed(&destination, "deleted"));
+    destination.node.stop();
+    destination.node.start();
+    wait_until(|| has_failed(&destination, "compacted"));
+    let verified = destination.mirror("verify main --topics compacted", 1);
+    assert_finding(&verified["problems"], "failure", &["delete.retention.ms"]);
 }
 
 #[test]

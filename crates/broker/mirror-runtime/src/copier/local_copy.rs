@@ -111,6 +111,10 @@ impl LocalCopy {
 
     /// Stores the epochs of the batches that will extend the log to `next`, and removes stored ones that contradict them.
     pub(super) async fn store_epochs(&mut self, epochs: &[(LeaderEpoch, Offset)], next: Offset) -> Result<()> {
+        // The queued progress is stored before the first append, so that a log without any progress has lost its history.
+        if self.end == Offset::ZERO && next > Offset::ZERO {
+            self.has_history = false;
+        }
         let key = self.led.key();
         let current = epochs.last().map_or(i32::MAX, |(epoch, _)| epoch.0);
         let later = self
@@ -168,6 +172,13 @@ impl LocalCopy {
         self.journal.queue(Record::marker_hole(self.led.key()));
         self.has_history = false;
         self.load_history().await
+    }
+
+    /// Returns the latest stored failure that holds until a validation refutes it.
+    pub(super) fn lasting_failure(&self) -> Option<&Failure> {
+        self.failures
+            .values()
+            .rfind(|failure| failure.kind != FailureKind::InvalidBatch)
     }
 
     pub(super) fn clear_failures(&mut self) {

@@ -251,8 +251,12 @@ impl<'a> Supervisor<'a> {
             {
                 return previous;
             }
+            // Only `resume` and a cutover reset a failure.
+            let keeps_failure = entry.state == TopicState::Paused
+                || (old.entry.revision, old.entry.state) == (entry.revision, entry.state);
             let old = old.status.lock();
             status.lag = old.current_lag();
+            status.failure = old.failure.clone().filter(|_| keeps_failure);
             status.gaps = old.gaps.clone();
             status.has_holes = old.has_holes;
             status.may_lack_marker = old.may_lack_marker;

@@ -66,6 +66,9 @@ impl PartitionTask {
             TopicState::Paused => {
                 self.copy.load_history().await?;
                 self.copy.store_progress();
+                if let Some(failure) = self.copy.lasting_failure() {
+                    self.copy.led.status.lock().failure = Some(failure.clone());
+                }
                 Ok(())
             }
             TopicState::Stopping(_) | TopicState::Stopped(_) => Box::pin(self.stop()).await,

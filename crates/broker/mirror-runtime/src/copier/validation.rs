@@ -192,9 +192,7 @@ impl Validation<'_> {
 
     /// Repeats an earlier failure when there is no evidence, so that `resume` cannot hide it once the evidence has expired.
     fn check_earlier_failure(&self) -> Result<()> {
-        let mut failures = self.copy.failures.values();
-        let failure = failures.rfind(|failure| failure.kind != FailureKind::InvalidBatch);
-        failure.map_or(Ok(()), |failure| {
+        self.copy.lasting_failure().map_or(Ok(()), |failure| {
             Err(Interruption::Fail(failure.kind, failure.message.clone()))
         })
     }
@@ -264,10 +262,7 @@ impl Validation<'_> {
         if self.copy.lag().is_none() {
             let last = self.read_header(end - 1).await?;
             // A lost history may have had a gap in the offsets that the source no longer has.
-            if self.copy.last_source_epoch().is_none()
-                && last.is_some_and(|header| header.records_count() != 0)
-                && self.copy.led.leader.log()?.start < source_start
-            {
+            if self.copy.last_source_epoch().is_none() && self.copy.led.leader.log()?.start < source_start {
                 self.copy.store_gap(end).await?;
             }
             self.copy.store_holes().await?;
@@ -281,7 +276,10 @@ impl Validation<'_> {
         } else {
             source_start
         };
+        // If the history is lost, only the log start distinguishes this gap from the start of a new copy.
+        let starts_with_gap = self.copy.led.status.lock().gaps.contains_key(&0);
         if limit > Offset::ZERO
+            && !starts_with_gap
             && self.copy.led.leader.log()?.start == Offset::ZERO
             && let Some(first) = self.read_header(Offset::ZERO).await?
             && first.magic() == 2

@@ -7,6 +7,7 @@ mod creation;
 mod cutover;
 mod deletion;
 mod destination;
+mod doubt;
 mod outcome;
 mod partition_reader;
 mod pausing;

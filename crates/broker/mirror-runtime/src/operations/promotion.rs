@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join;
-use klamm_client::{Client, IsolationLevel, LATEST_TIMESTAMP};
+use klamm_client::{Client, EARLIEST_TIMESTAMP, IsolationLevel, LATEST_TIMESTAMP};
 use klamm_io::time;
 use klamm_mirror::status::{Finding, FindingKind, PartitionStatus, SourceEnd, TopicStatus};
 use klamm_mirror::{Cutover, CutoverPoint, Entry, History, Record, TopicState};
 use klamm_types::TopicPartition;
 
 use super::destination::{Destination, Observation, names_of};
+use super::doubt::{Doubt, describe_doubts};
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
-use super::verification::Doubt;
 use super::{CutoverRequest, OperationError, Outcome, Result, cutover, reversal, topic_configs, verification};
 use crate::store::HistoryReader;
 use crate::sync::MirrorSync;
@@ -30,7 +30,7 @@ struct Promotion<'a> {
     request: &'a CutoverRequest,
     history: HistoryReader,
     progress: &'a mut dyn FnMut(u64, u64),
-    /// The partitions for which this promotion or an earlier one has not ruled out a missed tombstone or marker.
+    /// The partitions that this promotion or an earlier one has not proven to equal the source.
     uncompared: BTreeMap<TopicPartition, Doubt>,
 }
 
@@ -74,9 +74,7 @@ pub(super) async fn promote(
     } else if outcome.problems.is_empty() {
         outcome.topics = proof.promoted_topics();
     }
-    proof
-        .exceptions
-        .extend(verification::describe_doubts(&promotion.uncompared));
+    proof.exceptions.extend(describe_doubts(&promotion.uncompared));
     outcome.is_proven = outcome.problems.is_empty() && proof.exceptions.is_empty();
     outcome.notes.extend(proof.notes);
     outcome.notes.splice(..0, proof.exceptions);
@@ -120,7 +118,33 @@ impl Promotion<'_> {
                 .await?;
         proof.problems = records.problems;
         self.uncompared.extend(records.uncompared);
+        // A start time is already an exception.
+        if proof.problems.is_empty() && status.mirror.definition.start_time_ms.is_none() {
+            proof.problems = Box::pin(self.compare_starts(partitions_of(status.read_only_topics()))).await?;
+        }
         Ok(records.has_read_records)
+    }
+
+    /// Collects the partitions whose copy has expired records that the source still has. Returns the failed lookups.
+    async fn compare_starts(&mut self, partitions: Vec<TopicPartition>) -> Result<Vec<Finding>> {
+        let list = |client| Offsets::list(client, &partitions, EARLIEST_TIMESTAMP, IsolationLevel::ReadUncommitted);
+        let copies = list(&self.destination.client).await?;
+        let sources = list(self.source).await.map_err(OperationError::Source)?;
+        let mut problems = Vec::new();
+        for partition in partitions {
+            match (sources.get(&partition, "source"), copies.get(&partition, "destination")) {
+                (Ok(start), Ok(end)) if start < end => {
+                    self.uncompared
+                        .entry(partition)
+                        .or_insert(Doubt::ExpiredOnMirror { start, end });
+                }
+                (Ok(_), Ok(_)) => {}
+                (Err(error), _) | (_, Err(error)) => {
+                    problems.push(error.for_partition(&partition.topic, partition.partition.0));
+                }
+            }
+        }
+        Ok(problems)
     }
 
     /// Stops the copying, and proves the topics again.

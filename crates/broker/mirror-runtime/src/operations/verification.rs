@@ -15,6 +15,7 @@ use klamm_mirror::status::{
 use klamm_types::{ErrorCode, TopicPartition};
 
 use super::destination::{Destination, names_of};
+use super::doubt::{Doubt, reject_doubts};
 use super::partition_reader::PartitionReader;
 use super::source_topics::{Offsets, SourceTopics, partitions_of};
 use super::{ComparisonScope, CutoverRequest, OperationError, Outcome, Result, Selection, topic_configs};
@@ -30,18 +31,9 @@ pub struct Verification {
 #[derive(Default)]
 pub(super) struct RecordProof {
     pub(super) problems: Vec<Finding>,
-    /// The partitions for which a missed tombstone or marker is not ruled out.
+    /// The partitions that are not proven to equal the source.
     pub(super) uncompared: BTreeMap<TopicPartition, Doubt>,
     pub(super) has_read_records: bool,
-}
-
-/// The reason why a missed tombstone or marker is not ruled out.
-#[derive(Clone, Copy)]
-pub(super) enum Doubt {
-    Skipped,
-    ExpiredOnSource,
-    UnprovenCommit { offset: i64 },
-    EarlierPromotion,
 }
 
 struct Verifier<'a> {
@@ -114,8 +106,8 @@ pub(super) async fn prove_records(
     let mut verifier = Box::pin(Verifier::new(destination, source, status, &Selection::default())).await?;
     verifier.inconclusive = FindingKind::Unknown;
     let mut jobs = verifier.plan(status.read_only_topics());
-    jobs.retain(|job| scope == ComparisonScope::All || job.comparison.compaction != Compaction::Never);
     let mut proof = RecordProof::default();
+    jobs.retain(|job| scope == ComparisonScope::All || job.comparison.compaction != Compaction::Never);
     if scope == ComparisonScope::None {
         proof
             .uncompared
@@ -170,38 +162,6 @@ pub(super) async fn verify_ends(
     }
     let (verification, _) = verifier.run(jobs, &mut |_, _| {}).await;
     Ok(verification.outcome.problems)
-}
-
-pub(super) fn describe_doubts(doubts: &BTreeMap<TopicPartition, Doubt>) -> Vec<Finding> {
-    let notes = doubts.iter().map(|(partition, doubt)| {
-        Finding::new(FindingKind::NotCompared, doubt.describe()).for_partition(&partition.topic, partition.partition.0)
-    });
-    notes.collect()
-}
-
-fn reject_doubts(doubts: &BTreeMap<TopicPartition, Doubt>) -> Vec<Finding> {
-    let problems = doubts.iter().map(|(partition, doubt)| {
-        let message = format!("{}. Promote with --accept-gaps, or {RECOPY_REMEDY}", doubt.describe());
-        Finding::new(FindingKind::Unknown, message).for_partition(&partition.topic, partition.partition.0)
-    });
-    problems.collect()
-}
-
-impl Doubt {
-    fn describe(self) -> String {
-        let reason = match self {
-            Self::Skipped => "the comparison was skipped",
-            Self::ExpiredOnSource => "it may lack compacted records, and the source no longer has its first offsets",
-            Self::EarlierPromotion => "its promotion did not rule that out",
-            Self::UnprovenCommit { offset } => {
-                return format!(
-                    "the transaction at offset {offset} may have another outcome than on the source, which may have \
-                     compacted its marker before it was copied, so read_committed consumers may receive aborted records"
-                );
-            }
-        };
-        format!("the copy may show deleted keys or aborted records, because {reason}")
-    }
 }
 
 impl<'a> Verifier<'a> {
@@ -290,6 +250,12 @@ impl<'a> Verifier<'a> {
         let end = source.end.min(mirror.end);
         let mut start = source.start;
         job.skip(mirror.start..start.min(end), "the source no longer has them");
+        if job.has_holes && mirror.start < start {
+            job.findings.push(Finding::new(
+                FindingKind::NotCompared,
+                Doubt::ExpiredOnSource.describe(),
+            ));
+        }
         let policy = self.cleanup_policies.get(job.partition.topic.as_str());
         let is_compact_only = policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete"));
         if let Some(offsets) = self.start_offsets.as_ref().filter(|_| !is_compact_only)

@@ -57,7 +57,9 @@ impl ListedOffsets {
             return None;
         }
         // A leader that is copying may have fetched the records before their deletion.
-        if report.state != PartitionState::Paused || report.log_end_offset >= self.source_start {
+        if !matches!(report.state, PartitionState::Paused | PartitionState::Failed)
+            || report.log_end_offset >= self.source_start
+        {
             let reason = format!(
                 "it ended at offset {}; check klamm mirror status, and repeat the command",
                 self.copy_end

@@ -162,7 +162,7 @@ impl PartitionStatus {
         losses.extend(report.has_holes.then(|| Finding::new(FindingKind::NotCompared, HOLES)));
         let missing = format!("the records from offset {} on may be missing", report.high_watermark);
         match report.lag_records() {
-            Some(0) if report.state != PartitionState::Paused => {}
+            Some(0) if !matches!(report.state, PartitionState::Paused | PartitionState::Failed) => {}
             Some(0) | None => losses.push(Finding::new(
                 FindingKind::Unknown,
                 format!("{missing}; the lag is unknown"),
