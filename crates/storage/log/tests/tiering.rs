@@ -84,6 +84,62 @@ fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start_offset
     );
 }
 
+/// Checks that a retry of the batch at `offset` in a filled log appends nothing.
+#[track_caller]
+fn assert_deduplicated(fixture: &mut Fixture, offset: i32) {
+    fixture.append(&mut batch(7, 0, offset, NOW, false)).unwrap();
+    assert_eq!(fixture.log.log_end_offset(), Offset(i64::from(offset) + 2));
+}
+
+#[test]
+fn the_producers_survive_a_power_loss_during_local_retention() {
+    for operations in 0.. {
+        let mut fixture = filled();
+        // The segment is already flushed, so no flush follows this roll and syncs its snapshot.
+        fixture.log.roll().unwrap();
+        fixture.log.update_config(retained_for_a_second().config.into());
+        fixture.clock.advance(std::time::Duration::from_secs(2));
+        LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(14));
+        fixture.disk.inject(Fault::power_off_after(operations));
+        let is_complete = fixture.log.delete_old_segments().is_ok() && fixture.disk.is_on();
+        fixture.disk.lose_power();
+        fixture.disk.clear_faults();
+        fixture.reopen(OpenState::default());
+        assert_deduplicated(&mut fixture, 12);
+        if is_complete {
+            assert_eq!(starts(&fixture), (0, 14));
+            return;
+        }
+    }
+}
+
+#[test]
+fn local_retention_rebuilds_a_missing_or_corrupt_producer_snapshot() {
+    let mut fixture = filled();
+    let snapshot = fixture.disk.read(&file(12, "snapshot")).unwrap();
+    fixture.log.roll().unwrap();
+    fixture.disk.flip_bits(&file(8, "snapshot"), 12, 1).unwrap();
+    fixture.disk.remove_file(&file(12, "snapshot")).unwrap();
+    fixture.reopen(crate::simulated::after_crash(Offset(14)));
+    fixture.log.set_high_watermark(Offset(12));
+    LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(12));
+    // The plan does not run, so the users of the snapshot must complete it.
+    assert_eq!(fixture.log.start_retention().unwrap().segments_count, 3);
+    assert_eq!(RemoteState::at_first_segment(&fixture.log).unwrap().producers, snapshot);
+    fixture.log.truncate_to(Offset(12), LeaderEnd(Offset(12))).unwrap();
+    assert_deduplicated(&mut fixture, 10);
+}
+
+#[test]
+fn local_retention_deletes_a_corrupt_segment_without_deriving_a_snapshot_from_it() {
+    let mut fixture = filled();
+    fixture.disk.flip_bits(&file(0, "log"), 50, 1).unwrap();
+    fixture.disk.remove_file(&file(4, "snapshot")).unwrap();
+    delete_uploaded(&mut fixture, 4);
+    assert!(fixture.disk.read(&file(0, "log")).is_err());
+    assert!(fixture.disk.read(&file(4, "snapshot")).is_err());
+}
+
 #[test]
 fn an_upload_that_precedes_a_truncation_does_not_allow_a_deletion() {
     let mut fixture = filled();

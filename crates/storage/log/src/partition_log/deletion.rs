@@ -7,6 +7,7 @@ use klamm_types::{Offset, Uuid};
 
 use super::PartitionLog;
 use super::pending_deletions::{DueFiles, RetentionPlan};
+use super::sealed_producers::UploadedSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirKind, marked_dir_name};
 use crate::removal::{LogStartReason, SegmentReason};
@@ -77,7 +78,25 @@ impl PartitionLog {
     /// Records the outcome of the plan and schedules the renamed files for removal.
     pub fn finish_retention(&mut self, outcome: Result<()>) -> Result<()> {
         self.deletions.schedule_renamed(&self.dir, &self.config);
+        self.track_rebuilt_snapshot();
         self.health.fail_on_disk_error(outcome)
+    }
+
+    /// Performs the pending renames. They may rebuild a producer snapshot, so they must precede a change of the snapshots.
+    pub(super) fn complete_retention(&mut self) -> Result<()> {
+        if let Some(deletions) = self.deletions.allocated() {
+            deletions.complete_renames(&self.dir)?;
+            self.track_rebuilt_snapshot();
+        }
+        Ok(())
+    }
+
+    /// Tracks the producer snapshot that local retention has rebuilt, if the local log still starts at it.
+    fn track_rebuilt_snapshot(&mut self) {
+        let first = self.segments.first_offset();
+        if self.deletions.take_rebuilt_snapshot() == Some(first) {
+            self.snapshots.track(first);
+        }
     }
 
     /// Returns whether the log start offset must be checkpointed. The segment file names are not enough, because the topic
@@ -271,11 +290,17 @@ impl RetentionPass<'_> {
         if log.config.copying().is_none() {
             log.increment_log_start_offset(start, LogStartReason::Retention)?;
         }
+        let ends = log.segments.iter().skip(1).map(Segment::base_offset);
+        let deleted = log.segments.sealed().iter().cloned().zip(ends).take(count);
+        let uploaded = deleted
+            .filter(|(_, end)| *end > log.log_start_offset)
+            .map(|(segment, end)| UploadedSegment { segment, end })
+            .collect();
         let removed = log.segments.remove_first(count);
         for base_offset in &removed {
             log.snapshots.untrack(*base_offset);
         }
-        log.deletions.queue_renames(removed);
+        log.deletions.queue_renames(removed, uploaded);
         Ok(count)
     }
 }

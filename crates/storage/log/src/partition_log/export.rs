@@ -7,12 +7,11 @@ use klamm_io::FileHandle;
 use klamm_records::{BATCH_OVERHEAD_BYTES, Batch, BatchHeader};
 use klamm_types::{Offset, Timestamp};
 
-use super::recovery::replay;
+use super::sealed_producers::replay_producers;
 use super::tiering::LogView;
 use crate::error::{DiskContext, LogError, Result};
 use crate::index_builder::IndexBuilder;
 use crate::leader_epochs::{self, EpochEntry};
-use crate::producer_state::{ProducerStates, Producers};
 use crate::scrubbing::SequenceChecker;
 use crate::segment::Segment;
 use crate::segment_indexes::SegmentIndexes;
@@ -162,32 +161,11 @@ impl SegmentExport {
     /// the newest valid snapshot.
     fn producer_snapshot(&self) -> Result<Vec<u8>> {
         let LogView { dir, sealed, .. } = &self.log;
-        let mut entries = producer_snapshot::read_if_valid(dir, self.next_offset)?;
-        if let Some(entries) = entries {
-            return Ok(producer_snapshot::encode(&entries));
-        }
-        let mut replayed = Vec::new();
-        for segment in sealed
-            .iter()
-            .rev()
-            .filter(|segment| segment.base_offset() < self.next_offset)
-        {
-            replayed.push(segment);
-            entries = producer_snapshot::read_if_valid(dir, segment.base_offset())?;
-            if entries.is_some() {
-                break;
-            }
-        }
-        let mut producers = ProducerStates::new(Offset::ZERO);
-        let entries = entries.unwrap_or_default();
-        let now = dir.env.clock.wall();
-        producers.load(Offset::ZERO, &entries, &Producers::default(), now, i64::MAX);
-        for segment in replayed.into_iter().rev() {
-            segment.for_each_batch(dir, 0..segment.size(), |_, batch| {
-                replay(&mut producers, batch).map(|_| true)
-            })?;
-        }
-        Ok(producer_snapshot::encode(&producers.to_snapshot()))
+        let entries = match producer_snapshot::read_if_valid(dir, self.next_offset)? {
+            Some(entries) => entries,
+            None => replay_producers(dir, &sealed[..self.log.index_of(self.next_offset)])?,
+        };
+        Ok(producer_snapshot::encode(&entries))
     }
 
     fn corrupt(&self, reason: impl std::fmt::Display) -> LogError {

@@ -38,6 +38,7 @@ mod read;
 mod reconciliation;
 mod recovery;
 mod replicated;
+mod sealed_producers;
 mod segments;
 mod tiering;
 mod topic_id;
