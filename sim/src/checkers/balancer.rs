@@ -70,12 +70,16 @@ pub async fn check_convergence(world: &World, cluster: &Cluster, io: Io) {
             time::sleep(PAUSE).await;
             Box::pin(find_unfinished_work(&mut operator)).await
         };
-        match time::timeout(deadline.limit.saturating_sub(elapsed()), poll).await {
+        let polled_at = elapsed();
+        match time::timeout(deadline.end().saturating_sub(polled_at), poll).await {
             Ok(Ok(Some(report))) => {
                 deadline.update(
                     elapsed(),
                     report.moves.iter().map(|ongoing| ongoing.remaining_bytes).sum(),
                 );
+                if lacks_only_elections(&report) {
+                    deadline.wait_for_elections(elapsed().saturating_sub(polled_at));
+                }
                 reason = format!("{report:?}");
             }
             Ok(Ok(None)) => match find_leftover(cluster) {
@@ -102,6 +106,8 @@ pub async fn check_convergence(world: &World, cluster: &Cluster, io: Io) {
 /// only a few kilobytes per second on the producers.
 struct ConvergenceDeadline {
     limit: Duration,
+    /// The time during which only elections remained. It does not count toward `limit`.
+    election_wait: Duration,
     remaining_bytes: u64,
 }
 
@@ -109,16 +115,34 @@ impl ConvergenceDeadline {
     fn new() -> Self {
         Self {
             limit: CONVERGENCE_LIMIT,
+            election_wait: Duration::ZERO,
             remaining_bytes: 0,
         }
     }
 
+    fn end(&self) -> Duration {
+        self.limit + self.election_wait
+    }
+
+    fn wait_for_elections(&mut self, duration: Duration) {
+        self.election_wait = (self.election_wait + duration).min(ELECTION_WAIT_MAX);
+    }
+
     fn update(&mut self, elapsed: Duration, remaining_bytes: u64) {
         if remaining_bytes < self.remaining_bytes {
-            self.limit = (elapsed + EXTENSION).clamp(CONVERGENCE_LIMIT, EXTENDED_LIMIT_MAX);
+            self.limit =
+                (elapsed.saturating_sub(self.election_wait) + EXTENSION).clamp(CONVERGENCE_LIMIT, EXTENDED_LIMIT_MAX);
         }
         self.remaining_bytes = remaining_bytes;
     }
+}
+
+/// Returns whether only preferred leader elections remain, which the balancer leaves to the controller.
+fn lacks_only_elections(report: &Report) -> bool {
+    let mut planned = report.plan.moves.iter();
+    report.state() == "unbalanced"
+        && report.moves.is_empty()
+        && planned.all(|planned| planned.from == planned.to && planned.copies.is_empty())
 }
 
 async fn find_unfinished_work(operator: &mut Operator) -> Result<Option<Report>, ClientError> {
@@ -170,6 +194,9 @@ fn find_leftover(cluster: &Cluster) -> Option<String> {
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(180);
 const EXTENSION: Duration = Duration::from_secs(30);
 const EXTENDED_LIMIT_MAX: Duration = Duration::from_secs(600);
+/// Automatic leader rebalancing skips a broker for 16 minutes after its third incident. The 64 minutes after a fourth
+/// exceed the limit of a run.
+const ELECTION_WAIT_MAX: Duration = Duration::from_mins(16);
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -177,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_progress_extends_the_deadline() {
+    fn progress_extends_the_deadline() {
         let mut deadline = ConvergenceDeadline::new();
         let polls = [(10, 900), (20, 800), (160, 800), (170, 850), (175, 700), (590, 600)];
         let limits = polls.map(|(seconds, remaining_bytes)| {
@@ -185,5 +212,15 @@ mod tests {
             deadline.limit.as_secs()
         });
         assert_eq!(limits, [180, 180, 180, 180, 205, 600]);
+    }
+
+    #[test]
+    fn the_wait_for_elections_has_its_own_limit() {
+        let mut deadline = ConvergenceDeadline::new();
+        let ends = [60, 3_600].map(|seconds| {
+            deadline.wait_for_elections(Duration::from_secs(seconds));
+            deadline.end().as_secs()
+        });
+        assert_eq!(ends, [240, 1_140]);
     }
 }
