@@ -135,7 +135,7 @@ fn pending_renames_spare_the_files_of_a_fully_truncated_log() {
         ..log.config().clone()
     };
     log.update_config(Arc::new(config));
-    let plan = log.start_retention().unwrap();
+    let plan = log.start_retention(None).unwrap();
     assert!(plan.segments_count > 1);
     assert!(log.has_explicit_log_start(), "the deleted segments may reappear");
     // The new segment reuses the name of a segment with a pending rename.
@@ -238,7 +238,7 @@ fn late_retention_does_not_affect_a_recreated_log() {
     };
     let (mut log, disk, clock) = new_log(dir, NOW, config);
     (0..5).for_each(|at| append(&mut log, at));
-    let plan = log.start_retention().unwrap();
+    let plan = log.start_retention(None).unwrap();
     assert!(plan.segments_count > 1);
     log.mark_deleted(Uuid([1; 16])).unwrap();
     let next = PartitionLog::open(env(&disk, &clock), dir, Arc::default(), OpenState::default());

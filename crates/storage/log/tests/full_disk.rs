@@ -409,7 +409,7 @@ fn log_with_pending_renames() -> (PartitionLog, SimDisk, SimClock) {
     let (mut log, disk, clock) = log_with_batches(12);
     log.set_high_watermark(Offset(4));
     log.increment_log_start_offset(Offset(4), DeleteRecords).unwrap();
-    assert_eq!(log.start_retention().unwrap().segments_count, 1);
+    assert_eq!(log.start_retention(None).unwrap().segments_count, 1);
     (log, disk, clock)
 }
 

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use klamm_io::Disk;
-use klamm_io::sim::Fault;
+use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{
     EpochEntry, LogConfig, LogError, LogView, OpenState, RemoteState, Result, SegmentExport, SegmentIndexes,
-    TieringConfig,
+    SnapshotSync, TieringConfig,
 };
 use klamm_types::{LeaderEpoch, Offset};
 
@@ -122,22 +122,96 @@ fn local_retention_rebuilds_a_missing_or_corrupt_producer_snapshot() {
     fixture.disk.remove_file(&file(12, "snapshot")).unwrap();
     fixture.reopen(crate::simulated::after_crash(Offset(14)));
     fixture.log.set_high_watermark(Offset(12));
-    LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(12));
-    // The plan does not run, so the users of the snapshot must complete it.
-    assert_eq!(fixture.log.start_retention().unwrap().segments_count, 3);
+    delete_uploaded(&mut fixture, 12);
     assert_eq!(RemoteState::at_first_segment(&fixture.log).unwrap().producers, snapshot);
     fixture.log.truncate_to(Offset(12), LeaderEnd(Offset(12))).unwrap();
     assert_deduplicated(&mut fixture, 10);
 }
 
-#[test]
-fn local_retention_deletes_a_corrupt_segment_without_deriving_a_snapshot_from_it() {
+/// Returns a filled log that is uploaded up to offset 12, and lacks the producer snapshot at offset 8.
+fn with_missing_snapshot() -> Fixture {
     let mut fixture = filled();
-    fixture.disk.flip_bits(&file(0, "log"), 50, 1).unwrap();
-    fixture.disk.remove_file(&file(4, "snapshot")).unwrap();
-    delete_uploaded(&mut fixture, 4);
-    assert!(fixture.disk.read(&file(0, "log")).is_err());
-    assert!(fixture.disk.read(&file(4, "snapshot")).is_err());
+    fixture.disk.remove_file(&file(8, "snapshot")).unwrap();
+    fixture.reopen(crate::simulated::after_crash(Offset(14)));
+    fixture.log.set_high_watermark(Offset(14));
+    LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(12));
+    fixture
+}
+
+#[test]
+fn local_retention_waits_for_the_repair_of_a_segment_whose_snapshot_is_missing() {
+    let mut fixture = with_missing_snapshot();
+    fixture.disk.flip_bits(&file(4, "log"), 50, 1).unwrap();
+    let outcome = fixture.log.delete_old_segments();
+    assert_eq!(starts(&fixture), (0, 4));
+    assert!(outcome.unwrap_err().corrupt_segment().is_some());
+    fixture.disk.flip_bits(&file(4, "log"), 50, 1).unwrap();
+    assert_eq!(fixture.log.delete_old_segments().unwrap(), 2);
+}
+
+#[test]
+fn local_retention_waits_for_the_space_to_rebuild_a_snapshot() {
+    let mut fixture = with_missing_snapshot();
+    fixture.disk.set_capacity(Some(0));
+    let outcome = fixture.log.delete_old_segments();
+    assert_eq!(starts(&fixture), (0, 4));
+    assert!(outcome.unwrap_err().is_out_of_space());
+    fixture.disk.set_capacity(None);
+    assert_eq!(fixture.log.delete_old_segments().unwrap(), 2);
+}
+
+#[test]
+fn a_rebuilt_snapshot_is_not_overwritten_by_another_round_or_at_shutdown() {
+    let mut fixture = filled();
+    let full_disk = || Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path(".snapshot");
+    fixture.disk.inject(full_disk());
+    fixture.log.roll().unwrap();
+    fixture.disk.clear_faults();
+    fixture.log.update_config(retained_for_a_second().config.into());
+    fixture.clock.advance(std::time::Duration::from_secs(2));
+    LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(14));
+    assert!(fixture.disk.read(&file(14, "snapshot")).is_err());
+    let mut snapshots = SnapshotSync::start(&fixture.log).unwrap().unwrap();
+    let outcome = snapshots.run(|rebuilt| {
+        rebuilt.store(&mut fixture.log)?;
+        // From here on, another write would destroy the file.
+        fixture.disk.inject(full_disk());
+        rebuilt.store(&mut fixture.log)
+    });
+    outcome.unwrap();
+    assert_eq!(fixture.log.delete_old_segments().unwrap(), 4);
+    fixture.log.close().unwrap();
+    fixture.disk.clear_faults();
+    fixture.reopen(OpenState::default());
+    assert_deduplicated(&mut fixture, 12);
+}
+
+#[test]
+fn a_rebuilt_snapshot_does_not_outlive_a_truncation() {
+    let mut fixture = with_missing_snapshot();
+    let mut snapshots = SnapshotSync::start(&fixture.log).unwrap().unwrap();
+    let outcome = snapshots.run(|rebuilt| {
+        fixture.log.truncate_to(Offset(6), LeaderEnd(Offset(6))).unwrap();
+        rebuilt.store(&mut fixture.log)
+    });
+    snapshots.finish(&mut fixture.log, outcome).unwrap();
+    assert!(fixture.disk.read(&file(8, "snapshot")).is_err());
+    assert_eq!(fixture.log.start_retention(Some(&snapshots)).unwrap().segments_count, 1);
+}
+
+#[test]
+fn a_snapshot_sync_does_not_cover_segments_that_were_rewritten_after_it() {
+    let mut fixture = with_missing_snapshot();
+    let mut snapshots = SnapshotSync::start(&fixture.log).unwrap().unwrap();
+    snapshots.run(|rebuilt| rebuilt.store(&mut fixture.log)).unwrap();
+    fixture.log.truncate_to(Offset(6), LeaderEnd(Offset(6))).unwrap();
+    for sequence in (6..14).step_by(2) {
+        fixture.append(&mut batch(7, 0, sequence, NOW, false)).unwrap();
+    }
+    fixture.log.set_high_watermark(Offset(14));
+    fixture.log.flush().unwrap();
+    LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(12));
+    assert_eq!(fixture.log.start_retention(Some(&snapshots)).unwrap().segments_count, 1);
 }
 
 #[test]

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use klamm_log::PartitionLog;
+use klamm_log::{PartitionLog, SnapshotSync};
 
 use crate::context::BrokerContext;
 use crate::failures::FailureHandler;
-use crate::partition::{FlushQueue, Work};
+use crate::partition::{FlushQueue, Partition, Work};
 
 /// Applies the retention settings to all logs.
 #[derive(Debug)]
@@ -35,8 +35,9 @@ impl Retention {
     pub(crate) fn delete_expired_segments(&self) {
         let mut has_deleted = false;
         for partition in self.context.work.responsive_partitions(Work::Stored) {
+            let snapshots = self.sync_producer_snapshots(&partition);
             let _files = partition.disk_work.hold_files();
-            let plan = partition.with_log(PartitionLog::start_retention);
+            let plan = partition.with_log(|log| log.start_retention(snapshots.as_ref()));
             // Retention may have rolled the active segment, which a tiered log uploads only after a flush.
             partition.queue_flush_if_needed();
             let plan = match plan {
@@ -58,6 +59,17 @@ impl Retention {
             // deleted.
             self.flush_queue.request_log_start_checkpoint();
         }
+    }
+
+    /// Prepares the local retention of a tiered log. Its reads and syncs hold no lock, because it may replay whole segments.
+    fn sync_producer_snapshots(&self, partition: &Partition) -> Option<SnapshotSync> {
+        let started = partition.with_log(|log| SnapshotSync::start(log))?;
+        let started = started.inspect_err(|e| self.failures.handle_maintenance_error(partition, e));
+        let mut snapshots = started.ok()??;
+        let outcome = snapshots.run(|rebuilt| partition.with_log(|log| rebuilt.store(log)).unwrap_or(Ok(())));
+        self.failures
+            .run_on_log(partition, |log| snapshots.finish(log, outcome));
+        Some(snapshots)
     }
 
     pub(crate) fn remove_due_files(&self) {

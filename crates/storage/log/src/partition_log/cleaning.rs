@@ -190,7 +190,6 @@ impl PartitionLog {
 
     /// Repairs the derived files of a sealed segment: its indexes, and the producer snapshots at its start and end.
     pub fn repair_indexes(&mut self, base_offset: Offset) -> Result<()> {
-        self.complete_retention()?;
         let Some((index, segment)) = self.segments.find(base_offset) else {
             return Ok(());
         };

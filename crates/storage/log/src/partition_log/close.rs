@@ -42,7 +42,7 @@ impl ClosePlan {
         if !log.has_dir {
             return Ok(plan);
         }
-        log.complete_retention()?;
+        log.deletions.complete_renames(&log.dir)?;
         log.snapshots.write(&log.dir, &log.producers)?;
         log.segments.write_transaction_checksums(&log.dir)?;
         let was_open = log.segments.active.seal(&log.dir).map_err(LogError::into_retriable)?;

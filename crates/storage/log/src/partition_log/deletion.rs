@@ -7,7 +7,7 @@ use klamm_types::{Offset, Uuid};
 
 use super::PartitionLog;
 use super::pending_deletions::{DueFiles, RetentionPlan};
-use super::sealed_producers::UploadedSegment;
+use super::sealed_producers::SnapshotSync;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirKind, marked_dir_name};
 use crate::removal::{LogStartReason, SegmentReason};
@@ -58,17 +58,23 @@ impl PartitionLog {
 
     /// Deletes the segments that are past retention and returns their number.
     pub fn delete_old_segments(&mut self) -> Result<usize> {
-        let plan = self.start_retention()?;
+        let mut snapshots = SnapshotSync::start(self)?;
+        let synced = snapshots.as_mut().map_or(Ok(()), |snapshots| {
+            let outcome = snapshots.run(|rebuilt| rebuilt.store(self));
+            snapshots.finish(self, outcome)
+        });
+        let plan = self.start_retention(snapshots.as_ref())?;
         let outcome = plan.run();
         self.finish_retention(outcome)?;
-        Ok(plan.segments_count)
+        synced.map(|()| plan.segments_count)
     }
 
-    /// Removes the segments that are past retention from the log, and returns the renames of their files.
-    pub fn start_retention(&mut self) -> Result<RetentionPlan> {
+    /// Removes the segments that are past retention from the log, and returns the renames of their files. Local retention
+    /// removes only the segments that `snapshots` has completed.
+    pub fn start_retention(&mut self, snapshots: Option<&SnapshotSync>) -> Result<RetentionPlan> {
         self.health.check()?;
         self.assert_invariants("before a deletion")?;
-        let deleted = RetentionPass { log: self, deleted: 0 }.run()?;
+        let deleted = RetentionPass { log: self, deleted: 0 }.run(snapshots)?;
         Ok(match self.deletions.allocated() {
             Some(deletions) => deletions.plan_renames(&self.dir, deleted),
             None => RetentionPlan::empty(&self.dir),
@@ -78,25 +84,7 @@ impl PartitionLog {
     /// Records the outcome of the plan and schedules the renamed files for removal.
     pub fn finish_retention(&mut self, outcome: Result<()>) -> Result<()> {
         self.deletions.schedule_renamed(&self.dir, &self.config);
-        self.track_rebuilt_snapshot();
         self.health.fail_on_disk_error(outcome)
-    }
-
-    /// Performs the pending renames. They may rebuild a producer snapshot, so they must precede a change of the snapshots.
-    pub(super) fn complete_retention(&mut self) -> Result<()> {
-        if let Some(deletions) = self.deletions.allocated() {
-            deletions.complete_renames(&self.dir)?;
-            self.track_rebuilt_snapshot();
-        }
-        Ok(())
-    }
-
-    /// Tracks the producer snapshot that local retention has rebuilt, if the local log still starts at it.
-    fn track_rebuilt_snapshot(&mut self) {
-        let first = self.segments.first_offset();
-        if self.deletions.take_rebuilt_snapshot() == Some(first) {
-            self.snapshots.track(first);
-        }
     }
 
     /// Returns whether the log start offset must be checkpointed. The segment file names are not enough, because the topic
@@ -167,14 +155,14 @@ struct RetentionPass<'a> {
 
 impl RetentionPass<'_> {
     /// Returns the number of deleted segments.
-    fn run(mut self) -> Result<usize> {
+    fn run(mut self, snapshots: Option<&SnapshotSync>) -> Result<usize> {
         self.delete_first_segments(SegmentReason::BelowLogStart(self.log.log_start_offset))?;
         // A compacted topic's remote segments do not expire, so the log start offset must not pass them.
         let retains_remote_part =
             self.log.config.is_compact && self.log.log_start_offset < self.log.local_start_offset();
         // Time and size retention apply only with the `delete` cleanup policy, or to the local copies of remote segments.
         if self.log.config.copying().is_some() {
-            self.delete_uploaded_segments()?;
+            self.delete_uploaded_segments(snapshots)?;
         } else if self.log.config.is_delete && !(retains_remote_part && self.log.config.tiering.is_some()) {
             self.delete_first_segments(SegmentReason::RetentionBytes(self.log.config.retention_bytes))?;
             self.delete_first_segments(SegmentReason::RetentionMs(self.log.config.retention_ms))?;
@@ -182,15 +170,16 @@ impl RetentionPass<'_> {
         Ok(self.deleted)
     }
 
-    /// Applies the local retention of a tiered log. A segment must be uploaded, and also flushed: the flush makes its leader
-    /// epochs durable, which cannot be rebuilt from the records once these are deleted.
-    fn delete_uploaded_segments(&mut self) -> Result<()> {
-        let uploaded_end = self.log.uploaded_end.min(self.log.verified_recovery_point());
-        self.delete_first_segments(SegmentReason::LocalRetention { uploaded_end })?;
+    /// Applies the local retention of a tiered log.
+    fn delete_uploaded_segments(&mut self, snapshots: Option<&SnapshotSync>) -> Result<()> {
+        if let Some(snapshots) = snapshots {
+            let uploaded_end = self.log.uploaded_end.min(snapshots.synced_end(self.log));
+            self.delete_first_segments(SegmentReason::LocalRetention { uploaded_end })?;
+        }
         // Only a sealed segment is uploaded. As in Kafka, the roll waits for the upload of the earlier segments.
         let must_roll = self.log.segments.sealed().is_empty()
             && self.log.segments.active.size() > 0
-            && self.count_over_size() + self.count_over_age()? > 0;
+            && count_over_size(self.log) + count_over_age(self.log)? > 0;
         if must_roll && self.log.high_watermark == self.log.log_end_offset {
             match self.log.roll() {
                 Err(LogError::OutOfSpace { .. }) => {}
@@ -200,58 +189,12 @@ impl RetentionPass<'_> {
         Ok(())
     }
 
-    fn count_over_size(&self) -> usize {
-        let log = &*self.log;
-        let local = log.config.copying().map(|tiering| tiering.local_retention_bytes);
-        let limit = u64::try_from(local.unwrap_or(log.config.retention_bytes)).ok();
-        let mut excess = limit.and_then(|limit| log.size_bytes().checked_sub(limit));
-        let expired = log.segments.iter().take_while(|segment| {
-            excess = excess.and_then(|bytes| bytes.checked_sub(u64::from(segment.size())));
-            excess.is_some()
-        });
-        expired.count()
-    }
-
-    fn count_over_age(&self) -> Result<usize> {
-        let log = &*self.log;
-        let local = log.config.copying().map(|tiering| tiering.local_retention_ms);
-        let retention_ms = local.unwrap_or(log.config.retention_ms);
-        if retention_ms < 0 {
-            return Ok(0);
-        }
-        let now = log.dir.env.clock.wall();
-        let mut count = 0;
-        for segment in log.segments.iter() {
-            let mut largest = segment.largest_timestamp(&log.dir)?;
-            if now < largest && local.is_some() && count < log.segments.sealed().len() {
-                // The records stay in remote storage, so their timestamps need not keep them on the disk (KAFKA-20609).
-                // The active segment cannot fill the disk, so it rolls no earlier than in Kafka.
-                largest = segment.modified();
-            } else if now < largest {
-                tracing::warn!(
-                    target: "LogFutureTimestampLogger",
-                    "[UnifiedLog partition={}, dir={}] LogSegment(baseOffset={}, size={}, lastModifiedTime={}, \
-                     largestRecordTimestamp={largest}) contains future timestamp(s), making it ineligible to be deleted",
-                    log.topic_partition, log.dir.parent().display(), segment.base_offset(), segment.size(), segment.modified()
-                );
-            }
-            if now.ms_since(largest) <= retention_ms {
-                break;
-            }
-            count += 1;
-        }
-        Ok(count)
-    }
-
     fn delete_first_segments(&mut self, reason: SegmentReason) -> Result<()> {
         let count = match reason {
             SegmentReason::BelowLogStart(start) => self.log.segments.count_before(start),
-            SegmentReason::RetentionBytes(_) => self.count_over_size(),
-            SegmentReason::RetentionMs(_) => self.count_over_age()?,
-            SegmentReason::LocalRetention { uploaded_end } => {
-                let expired = self.count_over_size().max(self.count_over_age()?);
-                expired.min(self.log.segments.count_before(uploaded_end))
-            }
+            SegmentReason::RetentionBytes(_) => count_over_size(self.log),
+            SegmentReason::RetentionMs(_) => count_over_age(self.log)?,
+            SegmentReason::LocalRetention { uploaded_end } => count_locally_expired(self.log, uploaded_end)?,
         };
         let is_deletable = |index: &usize| {
             let next = self.log.segments.get(index + 1);
@@ -290,17 +233,64 @@ impl RetentionPass<'_> {
         if log.config.copying().is_none() {
             log.increment_log_start_offset(start, LogStartReason::Retention)?;
         }
-        let ends = log.segments.iter().skip(1).map(Segment::base_offset);
-        let deleted = log.segments.sealed().iter().cloned().zip(ends).take(count);
-        let uploaded = deleted
-            .filter(|(_, end)| *end > log.log_start_offset)
-            .map(|(segment, end)| UploadedSegment { segment, end })
-            .collect();
         let removed = log.segments.remove_first(count);
         for base_offset in &removed {
             log.snapshots.untrack(*base_offset);
         }
-        log.deletions.queue_renames(removed, uploaded);
+        log.deletions.queue_renames(removed);
         Ok(count)
     }
+}
+
+/// Returns the number of segments below `uploaded_end` that are past the local retention. A segment must also be flushed: the
+/// flush makes its leader epochs durable, which cannot be rebuilt from the records once these are deleted.
+pub(super) fn count_locally_expired(log: &PartitionLog, uploaded_end: Offset) -> Result<usize> {
+    let uploaded = log
+        .segments
+        .count_before(uploaded_end.min(log.verified_recovery_point()));
+    if uploaded == 0 || log.config.copying().is_none() {
+        return Ok(0);
+    }
+    Ok(count_over_size(log).max(count_over_age(log)?).min(uploaded))
+}
+
+fn count_over_size(log: &PartitionLog) -> usize {
+    let local = log.config.copying().map(|tiering| tiering.local_retention_bytes);
+    let limit = u64::try_from(local.unwrap_or(log.config.retention_bytes)).ok();
+    let mut excess = limit.and_then(|limit| log.size_bytes().checked_sub(limit));
+    let expired = log.segments.iter().take_while(|segment| {
+        excess = excess.and_then(|bytes| bytes.checked_sub(u64::from(segment.size())));
+        excess.is_some()
+    });
+    expired.count()
+}
+
+fn count_over_age(log: &PartitionLog) -> Result<usize> {
+    let local = log.config.copying().map(|tiering| tiering.local_retention_ms);
+    let retention_ms = local.unwrap_or(log.config.retention_ms);
+    if retention_ms < 0 {
+        return Ok(0);
+    }
+    let now = log.dir.env.clock.wall();
+    let mut count = 0;
+    for segment in log.segments.iter() {
+        let mut largest = segment.largest_timestamp(&log.dir)?;
+        if now < largest && local.is_some() && count < log.segments.sealed().len() {
+            // The records stay in remote storage, so their timestamps need not keep them on the disk (KAFKA-20609).
+            // The active segment cannot fill the disk, so it rolls no earlier than in Kafka.
+            largest = segment.modified();
+        } else if now < largest {
+            tracing::warn!(
+                target: "LogFutureTimestampLogger",
+                "[UnifiedLog partition={}, dir={}] LogSegment(baseOffset={}, size={}, lastModifiedTime={}, \
+                 largestRecordTimestamp={largest}) contains future timestamp(s), making it ineligible to be deleted",
+                log.topic_partition, log.dir.parent().display(), segment.base_offset(), segment.size(), segment.modified()
+            );
+        }
+        if now.ms_since(largest) <= retention_ms {
+            break;
+        }
+        count += 1;
+    }
+    Ok(count)
 }

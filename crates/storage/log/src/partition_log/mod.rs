@@ -70,6 +70,7 @@ use self::producer_snapshots::ProducerSnapshots;
 pub use self::producers::ActiveProducer;
 pub use self::read::{FetchIsolation, LogReader, ReadInfo, ReadSearch, ReadStart};
 pub use self::reconciliation::{Reconciliation, ReconciliationStep};
+pub use self::sealed_producers::{RebuiltSnapshot, SnapshotSync};
 pub use self::segments::LogSegments;
 pub use self::tiering::{LocalTransactions, LogView, RemoteState, SegmentTotals};
 use self::topic_id::TopicIdFile;

@@ -15,7 +15,6 @@ use klamm_io::Monotonic;
 use klamm_types::Offset;
 
 use super::producer_snapshots::ProducerSnapshots;
-use super::sealed_producers::UploadedSegment;
 use crate::error::Result;
 use crate::file_name::{FileKind, FileName, FileState};
 use crate::lazy_box::initial_value;
@@ -68,24 +67,14 @@ struct RenameQueue(Mutex<RenameProgress>);
 struct RenameProgress {
     /// The base offsets of the segments whose files are not renamed yet.
     waiting: VecDeque<Offset>,
-    /// Those of the waiting segments whose producers must be preserved first.
-    uploaded: VecDeque<UploadedSegment>,
-    /// The offset of the producer snapshot that was last rebuilt.
-    rebuilt_snapshot: Option<Offset>,
     /// The new names of the renamed files.
     renamed: Vec<FileName>,
 }
 
 impl PendingDeletions {
     /// Queues segments, oldest first, for a [`RetentionPlan`] to rename.
-    pub(super) fn queue_renames(&mut self, base_offsets: Vec<Offset>, uploaded: Vec<UploadedSegment>) {
-        let mut progress = self.renames.lock();
-        progress.waiting.extend(base_offsets);
-        progress.uploaded.extend(uploaded);
-    }
-
-    pub(super) fn take_rebuilt_snapshot(&mut self) -> Option<Offset> {
-        self.renames.lock().rebuilt_snapshot.take()
+    pub(super) fn queue_renames(&mut self, base_offsets: Vec<Offset>) {
+        self.renames.lock().waiting.extend(base_offsets);
     }
 
     /// Returns a plan that performs the queued renames.
@@ -98,15 +87,13 @@ impl PendingDeletions {
     }
 
     /// Performs the queued renames immediately.
-    pub(super) fn complete_renames(&self, dir: &PartitionDir) -> Result<()> {
+    pub(super) fn complete_renames(&mut self, dir: &PartitionDir) -> Result<()> {
         self.renames.rename_all(dir)
     }
 
     /// Cancels the queued renames, because another log will reuse the path. Waits for a rename in progress.
     pub(super) fn cancel_renames(&mut self) {
-        let mut progress = self.renames.lock();
-        progress.waiting.clear();
-        progress.uploaded.clear();
+        self.renames.lock().waiting.clear();
     }
 
     /// Returns whether renames may be pending. Never blocks on I/O.
@@ -125,10 +112,6 @@ impl PendingDeletions {
         config: &LogConfig,
     ) -> Result<()> {
         self.complete_renames(dir)?;
-        self.renames
-            .lock()
-            .rebuilt_snapshot
-            .take_if(|offset| base_offsets.contains(offset));
         let mut files = self.renames.take_renamed();
         let queued_count = files.len();
         for &base_offset in base_offsets {
@@ -210,12 +193,6 @@ impl RenameQueue {
             let Some(&base_offset) = progress.waiting.front() else {
                 return Ok(());
             };
-            if let Some(next) = progress.uploaded.front()
-                && next.segment.base_offset() == base_offset
-            {
-                progress.rebuilt_snapshot = next.preserve_producers(dir)?.then_some(next.end);
-                progress.uploaded.pop_front();
-            }
             let renamed = rename_segment(dir, base_offset, true)?;
             progress.renamed.extend(renamed);
             // If the sync fails, it is retried before the next segment is renamed.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use klamm_io::{FileHandle, OpenMode};
 use klamm_types::Offset;
 
-use crate::error::Result;
+use crate::error::{LogError, Result};
 use crate::lazy_box::initial_value;
 use crate::partition_dir::PartitionDir;
 use crate::producer_snapshot::{self, ProducerEntry};
@@ -57,14 +57,35 @@ impl ProducerSnapshots {
         if offset <= self.current_offset {
             return Ok(());
         }
-        match producer_snapshot::write(dir, offset, &producers.to_snapshot()) {
-            Err(error) if error.is_out_of_space() => return self.remove(dir, offset),
+        match self.write_entries(dir, offset, &producers.to_snapshot()) {
+            Err(LogError::OutOfSpace { .. }) => return Ok(()),
             written => written?,
         }
         self.unsynced.push(offset);
-        self.current_offset = offset;
-        self.track(offset);
         Ok(())
+    }
+
+    /// Writes a snapshot that the caller must sync. Leaves no file if the disk is full.
+    pub(super) fn write_entries(
+        &mut self,
+        dir: &PartitionDir,
+        offset: Offset,
+        entries: &[ProducerEntry],
+    ) -> Result<()> {
+        let written = producer_snapshot::write(dir, offset, entries);
+        match &written {
+            Ok(()) => {
+                self.current_offset = self.current_offset.max(offset);
+                self.track(offset);
+            }
+            Err(error) if error.is_out_of_space() => self.remove(dir, offset)?,
+            Err(_) => {}
+        }
+        written.map_err(LogError::into_retriable)
+    }
+
+    pub(super) fn contains(&self, offset: Offset) -> bool {
+        self.offsets.binary_search(&offset).is_ok()
     }
 
     /// Starts tracking a snapshot whose file exists.

@@ -222,7 +222,6 @@ impl Reconciliation {
             return Ok(false);
         }
         if let Some(first) = first_removed_transaction(log)? {
-            log.complete_retention()?;
             log.snapshots.remove_if(&log.dir, |offset| offset > first)?;
             let rebuilt = log.rebuild_producers(log.log_end_offset);
             log.health.fail_on_any_error(rebuilt)?;

@@ -5,52 +5,118 @@ use std::sync::Arc;
 use klamm_io::OpenMode;
 use klamm_types::Offset;
 
+use super::PartitionLog;
+use super::deletion::count_locally_expired;
 use super::recovery::replay;
+use super::tiering::LogView;
 use crate::error::{DiskContext, LogError, Result};
 use crate::partition_dir::PartitionDir;
 use crate::producer_snapshot::{self, ProducerEntry};
 use crate::producer_state::{ProducerStates, Producers};
 use crate::segment::Segment;
 
-/// A segment that local retention deletes. Its records stay in the log, but recovery can no longer replay them, so their
-/// producers survive a crash only in the snapshot at `end`.
+/// Syncs the producer snapshots at the ends of the segments that local retention is about to delete. Recovery cannot replay
+/// remote records, so their producers survive a crash only in these snapshots.
 #[derive(Debug)]
-pub(super) struct UploadedSegment {
-    pub(super) segment: Arc<Segment>,
-    pub(super) end: Offset,
+pub struct SnapshotSync {
+    view: LogView,
+    /// The number of segments that are past the local retention.
+    expired_count: usize,
+    /// The number of segments that [`Self::run`] has completed.
+    synced_count: usize,
 }
 
-impl UploadedSegment {
-    /// Makes the snapshot at the end of the segment durable. Returns whether it had to be rebuilt.
-    ///
-    /// A full disk or a corrupt segment is no error, because only the deletion can resolve either.
-    pub(super) fn preserve_producers(&self, dir: &PartitionDir) -> Result<bool> {
-        let needs_rebuild = producer_snapshot::read_if_valid(dir, self.end)?.is_none();
-        if needs_rebuild && let Err(error) = self.rebuild_snapshot(dir) {
-            let is_io_error = matches!(error, LogError::Disk { .. } | LogError::OutOfDescriptors { .. });
-            if is_io_error && !error.is_out_of_space() && !error.is_missing_file() {
-                return Err(error);
+/// The replacement for a missing or corrupt snapshot. It is written under the log lock, so that it cannot outlive a truncation.
+#[derive(Debug)]
+pub struct RebuiltSnapshot {
+    segment: Arc<Segment>,
+    end: Offset,
+    entries: Vec<ProducerEntry>,
+}
+
+impl SnapshotSync {
+    /// Returns `None` if local retention has nothing to delete.
+    pub fn start(log: &PartitionLog) -> Result<Option<Self>> {
+        let expired_count = count_locally_expired(log, log.uploaded_end)?;
+        Ok((expired_count > 0).then(|| Self {
+            view: LogView::of(log),
+            expired_count,
+            synced_count: 0,
+        }))
+    }
+
+    /// Syncs the snapshots in order, up to the first error. `store` must lock the log and call [`RebuiltSnapshot::store`].
+    /// Blocks on disk I/O.
+    pub fn run(&mut self, mut store: impl FnMut(&RebuiltSnapshot) -> Result<()>) -> Result<()> {
+        let LogView { dir, sealed, .. } = &self.view;
+        self.synced_count = self.view.index_of(self.view.log_start_offset);
+        for index in self.synced_count..self.expired_count {
+            let end = self.view.end_of(index);
+            if producer_snapshot::read_if_valid(dir, end)?.is_none() {
+                store(&RebuiltSnapshot {
+                    segment: sealed[index].clone(),
+                    end,
+                    entries: replay_producers(dir, &sealed[..=index])?,
+                })?;
             }
-            tracing::warn!(
-                dir = %dir.path().display(), offset = %self.end, %error,
-                "cannot rebuild a producer snapshot; a crash before the next one would lose the state of earlier producers"
-            );
-            return Ok(false);
+            // The file may be from a process that was killed before its next flush, so it is always synced.
+            let file = dir.open(producer_snapshot::name(end), OpenMode::ReadWrite)?;
+            file.sync_data().disk("sync a file in", dir.path())?;
+            dir.sync()?;
+            self.synced_count += 1;
         }
-        // The file may be from a process that was killed before its next flush, so it is always synced.
-        let file = dir.open(producer_snapshot::name(self.end), OpenMode::ReadWrite)?;
-        file.sync_data().disk("sync a file in", dir.path())?;
-        dir.sync()?;
-        Ok(needs_rebuild)
+        Ok(())
     }
 
-    fn rebuild_snapshot(&self, dir: &PartitionDir) -> Result<()> {
-        let entries = replay_producers(dir, std::slice::from_ref(&self.segment))?;
-        producer_snapshot::write(dir, self.end, &entries)
+    /// Records the outcome of [`Self::run`]. The segments that precede an error can still be deleted.
+    pub fn finish(&self, log: &mut PartitionLog, outcome: Result<()>) -> Result<()> {
+        let Err(error) = outcome else { return Ok(()) };
+        let segment = self.view.sealed.get(self.synced_count);
+        let Some(segment) = segment.filter(|segment| has_segment(log, segment)) else {
+            return Ok(());
+        };
+        tracing::warn!(
+            segment = %segment.path(&log.dir).display(), %error,
+            "local retention keeps a segment until its producer snapshot can be stored; check the free disk space, \
+             and repair the segment if it is corrupt"
+        );
+        // The directory may have been renamed.
+        if error.is_missing_file() {
+            return Ok(());
+        }
+        log.health.fail_on_disk_error(Err(error))
+    }
+
+    /// Returns the offset up to which the segments of `log` still end in a synced snapshot.
+    pub(super) fn synced_end(&self, log: &PartitionLog) -> Offset {
+        let synced = self.view.index_of(log.log_start_offset)..self.synced_count;
+        let current = synced.map_while(|index| {
+            let end = self.view.end_of(index);
+            (has_segment(log, &self.view.sealed[index]) && log.snapshots.contains(end)).then_some(end)
+        });
+        current.last().unwrap_or(Offset::UNKNOWN)
     }
 }
 
-/// Returns the producers after the last of these segments, by replaying those since the newest valid snapshot.
+impl RebuiltSnapshot {
+    /// Writes the snapshot, unless its segment has changed or a concurrent round of retention already relies on the file.
+    pub fn store(&self, log: &mut PartitionLog) -> Result<()> {
+        log.health.check()?;
+        if !has_segment(log, &self.segment) || producer_snapshot::read_if_valid(&log.dir, self.end)?.is_some() {
+            return Ok(());
+        }
+        log.snapshots.write_entries(&log.dir, self.end, &self.entries)
+    }
+}
+
+/// Returns whether the segment is unchanged. Truncation, compaction and repair all replace the instance.
+fn has_segment(log: &PartitionLog, segment: &Segment) -> bool {
+    let found = log.segments.find(segment.base_offset());
+    found.is_some_and(|(_, current)| std::ptr::eq(current, segment))
+}
+
+/// Returns the producers after the last of these segments, by replaying those since the newest valid snapshot. Without
+/// one, the replay starts with no producers, as recovery does.
 pub(super) fn replay_producers(dir: &PartitionDir, segments: &[Arc<Segment>]) -> Result<Vec<ProducerEntry>> {
     let mut entries = None;
     let mut replayed = Vec::new();

@@ -202,10 +202,6 @@ impl RemoteState {
     /// Returns the state at the first segment of `log`, from which a future log in another directory starts. Blocks on disk
     /// I/O.
     pub fn at_first_segment(log: &PartitionLog) -> Result<Self> {
-        // Local retention may still have to rebuild the snapshot.
-        if let Some(deletions) = log.deletions.allocated() {
-            deletions.complete_renames(&log.dir)?;
-        }
         let next_offset = log.segments.first_offset();
         let entries = producer_snapshot::read_if_valid(&log.dir, next_offset)?;
         Ok(Self {

@@ -43,11 +43,10 @@ impl PartitionLog {
     }
 
     fn truncate_segments(&mut self, index: usize, offset: Offset) -> Result<()> {
-        // The producers of a tiered log may need a snapshot that local retention has yet to rebuild.
-        if index < self.segments.sealed().len() || self.config.tiering.is_some() {
+        if index < self.segments.sealed().len() {
             // Complete the pending renames before changing any state, because they can run out of file descriptors. A retry
             // after a partial change would miss the truncated segments, and startup would load their files again.
-            self.complete_retention()?;
+            self.deletions.complete_renames(&self.dir)?;
         }
         if let Some(sealed) = self.segments.sealed().get(index) {
             // Readers may still hold a reference to the sealed segment, so the log opens a new `Segment` instance as its
