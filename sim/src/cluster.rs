@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use futures_util::future::join_all;
 use klamm_io::sim::{SimRandom, Simulation};
 use klamm_io::{Clock, Random, time};
 use klamm_metadata::PartitionRegistration;
+use klamm_quorum::PublishedImage;
 use klamm_raft::{Endpoint, ReplicaKey, Voter, VoterSet};
 
 use crate::durability::StopKind;
@@ -86,10 +88,15 @@ impl Cluster {
             .map(|(_, node)| node)
     }
 
+    /// Returns the newest metadata of any running node.
+    pub fn newest_metadata(&self) -> Option<Arc<PublishedImage>> {
+        let published = self.nodes.iter().filter_map(Server::metadata);
+        published.max_by_key(|published| published.last_offset)
+    }
+
     /// Describes a partition that has no leader or an incomplete ISR in the newest metadata, if there is one.
     pub fn out_of_sync(&self) -> Option<OutOfSync> {
-        let published = self.nodes.iter().filter_map(Server::metadata);
-        let newest = published.max_by_key(|published| published.last_offset)?;
+        let newest = self.newest_metadata()?;
         newest.image.topics.iter().find_map(|topic| {
             let mut partitions = topic.partitions.iter();
             let (id, found) =

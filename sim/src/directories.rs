@@ -3,17 +3,17 @@
 //! Clients are disconnected while a directory is missing or full. A node that lacks part of its data gives no
 //! guarantees, but all the data must be present afterwards.
 
-use std::path::Path;
 use std::time::Duration;
 
 use klamm_io::sim::{DiskOp, Fault, FaultKind, Simulation};
-use klamm_io::{Disk, OpenMode, Random, time};
+use klamm_io::{Random, time};
 
 use crate::checkers::recovery_reads;
 use crate::coverage::Coverage;
 use crate::durability::StopKind;
 use crate::scenario::Scenario;
-use crate::server::{self, Server, StartOutcome};
+use crate::server::StartOutcome;
+use crate::stale_copy::StaleCopy;
 use crate::topics::LiveTopic;
 
 impl Scenario {
@@ -81,7 +81,7 @@ impl Scenario {
         }
     }
 
-    /// Leaves a stale copy of partitions in another log directory, as an interrupted move or an operator might.
+    /// Leaves a stale copy of partitions in another log directory.
     pub(crate) async fn leave_stale_copy(&mut self, node: usize) {
         let stable = self
             .world
@@ -103,36 +103,24 @@ impl Scenario {
         // Create no copies while a replica is moving, because the metadata may already name the destination directory of
         // the move.
         for (topic, partition) in assigned.iter().filter(|_| server.moves_count() == 0) {
-            if self.copy(server, topic, *partition).is_some() {
+            if let Some(copy) = StaleCopy::create(server, &self.world.swarm.log_dirs, &topic.name, *partition) {
+                self.stale_copies.push(copy);
                 self.world.counters.hit(Coverage::StaleCopyFound);
             }
         }
         self.start(&[node]).await;
     }
 
-    /// Copies `partition.metadata` and the first half of a partition's first segment to another log directory.
-    fn copy(&self, server: &Server, topic: &LiveTopic, partition: i32) -> Option<()> {
-        let disk = server.disk();
-        let dirs = &self.world.swarm.log_dirs;
-        let (number, from) = server.partition_dir(&topic.name, partition)?;
-        let to = Path::new(&dirs[(number + 1) % dirs.len()]).join(from.file_name()?);
-        // Never overwrite the destination: it may be the real log, and the source may be an earlier copy.
-        if disk.exists(&to).unwrap_or(true) {
-            return None;
-        }
-        disk.create_dir_all(&to).ok()?;
-        let segment = server::segments(disk, &from).into_iter().next()?;
-        for path in [segment, from.join("partition.metadata")] {
-            let mut bytes = disk.read(&path).ok()?;
-            if path.extension().is_some_and(|extension| extension == "log") {
-                bytes.truncate(bytes.len() / 2);
+    /// Does the operator's part before stopped nodes start; see [`StaleCopy::remove_if_ambiguous`].
+    pub(crate) fn remove_ambiguous_copies(&self, nodes: &[usize]) {
+        let Some(newest) = self.cluster.newest_metadata() else {
+            return;
+        };
+        for copy in &self.stale_copies {
+            for node in nodes {
+                copy.remove_if_ambiguous(&self.cluster.nodes[*node], &self.world.swarm.log_dirs, &newest.image);
             }
-            let copy = disk.open(&to.join(path.file_name()?), OpenMode::Create).ok()?;
-            copy.write_all_at(&bytes, 0).ok()?;
-            copy.sync_all().ok()?;
         }
-        disk.sync_dir(&to).ok()?;
-        disk.sync_dir(to.parent()?).ok()
     }
 
     /// Checks that a restart after an idle period does not read flushed segments.

@@ -38,6 +38,7 @@ pub mod runner;
 pub mod scenario;
 pub mod server;
 mod shell;
+mod stale_copy;
 pub mod subscriptions;
 pub mod swarm;
 pub mod tiering;

@@ -22,6 +22,7 @@ use crate::link::Link;
 use crate::nemesis::{self, FaultEvent};
 use crate::network_faults;
 use crate::server::crashed;
+use crate::stale_copy::StaleCopy;
 use crate::swarm::Swarm;
 use crate::tiering;
 use crate::verdict::Violation;
@@ -82,6 +83,7 @@ pub(crate) struct Scenario {
     checker: Link,
     checker_host: SimHost,
     pub(crate) clients: Vec<SimHost>,
+    pub(crate) stale_copies: Vec<StaleCopy>,
     /// The metadata log state observed by earlier checks.
     quorum: QuorumHistory,
     /// `None` in a run without tiered storage.
@@ -97,6 +99,7 @@ impl Scenario {
             checker: Link::new(&world.swarm, checker_host.io(), "checker"),
             checker_host,
             clients: Vec::new(),
+            stale_copies: Vec::new(),
             quorum: QuorumHistory::default(),
             bucket: world
                 .swarm
@@ -378,6 +381,7 @@ impl Scenario {
     /// As [`Self::start`], with a random delay of up to `delay_max` before each node.
     pub(crate) async fn start_staggered(&mut self, nodes: &[usize], delay_max: Duration) {
         let world = self.world.clone();
+        self.remove_ambiguous_copies(nodes);
         if let Err(reason) = self.cluster.start(nodes, delay_max, &self.random).await {
             let message = format!("the node does not start: {reason}");
             return world.verdict.report("recovery", message);

@@ -11,7 +11,6 @@ use klamm_quorum::PublishedImage;
 use crate::actors::balancer::Operator;
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
-use crate::server::Server;
 use crate::world::World;
 
 /// Checks the changes between two images that a node has published one after the other.
@@ -159,11 +158,7 @@ async fn find_unfinished_work(operator: &mut Operator) -> Result<Option<Report>,
 
 /// Describes a reassignment, a throttle, a cordon or a record of the balancer in the newest metadata.
 fn find_leftover(cluster: &Cluster) -> Option<String> {
-    let newest = cluster
-        .nodes
-        .iter()
-        .filter_map(Server::metadata)
-        .max_by_key(|published| published.last_offset)?;
+    let newest = cluster.newest_metadata()?;
     let MetadataImage {
         topics,
         configs,
