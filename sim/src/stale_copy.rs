@@ -48,22 +48,23 @@ impl StaleCopy {
 
     /// Removes the copy from a stopped node if a reassignment has erased the directory assignment. The node could not tell
     /// the copy from the real log, and would keep the replica offline until an operator removes one of them.
-    pub(crate) fn remove_if_ambiguous(&self, server: &Server, dirs: &[String], image: &MetadataImage) -> Option<()> {
-        let topic = image.topics.get_by_name(&self.topic)?;
-        let assigned = topic.partition(PartitionId(self.partition))?.directory(self.node)?;
-        if server.id() != self.node || assigned != Uuid::UNASSIGNED_DIRECTORY {
-            return None;
+    pub(crate) fn remove_if_ambiguous(&self, server: &Server, dirs: &[String], image: &MetadataImage) {
+        let topic = image.topics.get_by_name(&self.topic);
+        let assigned = topic.and_then(|topic| topic.partition(PartitionId(self.partition))?.directory(self.node));
+        let (Some(parent), Some(name)) = (self.path.parent(), self.path.file_name()) else {
+            return;
+        };
+        if server.id() != self.node || assigned != Some(Uuid::UNASSIGNED_DIRECTORY) {
+            return;
         }
         let disk = server.disk();
-        let name = self.path.file_name()?;
         let mut paths = dirs.iter().map(|dir| Path::new(dir).join(name));
         let is_duplicate = paths.any(|path| path != self.path && disk.exists(&path).unwrap_or(false));
         // More files show that the copy has since become the node's log.
-        if !is_duplicate || disk.list(&self.path).ok()?.len() > COPIED_FILES {
-            return None;
+        if is_duplicate && disk.list(&self.path).is_ok_and(|files| files.len() <= COPIED_FILES) {
+            // An injected disk fault leaves the copy until the next start.
+            let _ = disk.remove_dir_all(&self.path).and_then(|()| disk.sync_dir(parent));
         }
-        disk.remove_dir_all(&self.path).ok()?;
-        disk.sync_dir(self.path.parent()?).ok()
     }
 }
 
