@@ -200,3 +200,40 @@ fn an_empty_mount_point_is_an_outage() {
         });
     }
 }
+
+#[test]
+fn uploads_and_local_retention_keep_the_remote_producers_after_all_snapshots_are_lost() {
+    for is_uploaded in [true, false] {
+        sim::run(5, |simulation| async move {
+            let cluster = Cluster::start(&simulation, 2, "").await;
+            cluster.tier(&[1]).await;
+            cluster.produce("t", 20).await;
+            cluster.until_remote("t", 50).await;
+            cluster.alter("t", &[("local.retention.bytes", "1000000")]).await;
+            cluster.set_outage(!is_uploaded);
+            sleep_seconds(5).await;
+            cluster.produce("t", 20).await;
+            sleep_seconds(5).await;
+            let dir = Path::new("/data/t-0");
+            let files = cluster.hosts[1].disk.list(dir).unwrap();
+            for file in files.iter().filter(|file| file.name.ends_with(".snapshot")) {
+                cluster.hosts[1].disk.remove_file(&dir.join(&file.name)).unwrap();
+            }
+            cluster.set_outage(false);
+            cluster.alter("t", &TIERED).await;
+            cluster.until_remote("t", 70).await;
+            // The new replica starts from an uploaded snapshot.
+            cluster.reassign(&[1, 2]).await;
+            sleep_seconds(5).await;
+            for id in [1, 2] {
+                let name = format!("{:020}.snapshot", cluster.first_local_segment(id).unwrap());
+                let producer_count = &cluster.hosts[id].disk.read(&dir.join(name)).unwrap()[6..10];
+                assert_eq!(
+                    producer_count,
+                    3_i32.to_be_bytes(),
+                    "broker {id}, uploaded: {is_uploaded}"
+                );
+            }
+        });
+    }
+}

@@ -100,7 +100,7 @@ impl ProducerState {
         }
     }
 
-    fn from_snapshot(entry: &ProducerEntry) -> Self {
+    pub(crate) fn from_snapshot(entry: &ProducerEntry) -> Self {
         let mut state = Self {
             producer_epoch: entry.producer_epoch,
             coordinator_epoch: entry.coordinator_epoch,
@@ -119,7 +119,7 @@ impl ProducerState {
         state
     }
 
-    fn to_snapshot(&self, producer_id: ProducerId) -> ProducerEntry {
+    pub(crate) fn to_snapshot(&self, producer_id: ProducerId) -> ProducerEntry {
         let last = self.last_batch();
         ProducerEntry {
             producer_id,
@@ -156,6 +156,28 @@ impl ProducerState {
             batches_count: 0,
             ..self.clone()
         }
+    }
+
+    /// Returns the part of the state that a replay from `offset` may not restore, or `None` if there is none.
+    pub(crate) fn before(&self, offset: Offset) -> Option<Self> {
+        let earlier = self
+            .batches()
+            .iter()
+            .take_while(|batch| batch.last_offset < offset)
+            .count();
+        let current_txn_first_offset = self.current_txn_first_offset.filter(|first| *first < offset);
+        if earlier == 0 && self.has_batches() {
+            // An epoch without batches would require the next sequence number to be 0.
+            return current_txn_first_offset.map(|_| Self {
+                current_txn_first_offset,
+                ..Self::empty()
+            });
+        }
+        Some(Self {
+            current_txn_first_offset,
+            batches_count: earlier as u8,
+            ..self.clone()
+        })
     }
 
     pub(crate) fn add_batch(&mut self, epoch: ProducerEpoch, batch: BatchMetadata) {

@@ -215,7 +215,10 @@ impl Display for SegmentReason {
             Self::RetentionBytes(bytes) => write!(f, "of retention.bytes={bytes}"),
             Self::RetentionMs(ms) => write!(f, "of retention.ms={ms}"),
             Self::LocalRetention { uploaded_end } => {
-                write!(f, "of the local retention, with uploads up to offset {uploaded_end}")
+                write!(
+                    f,
+                    "of the local retention, with uploads up to at least offset {uploaded_end}"
+                )
             }
         }
     }

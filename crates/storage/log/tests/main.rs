@@ -4,6 +4,7 @@ mod compaction;
 mod compaction_crashes;
 mod concurrency;
 mod crashes;
+mod first_snapshot;
 mod full_disk;
 mod gaps;
 mod idle_partitions;

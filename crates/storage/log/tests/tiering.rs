@@ -14,7 +14,7 @@ use klamm_types::{LeaderEpoch, Offset};
 use crate::log_fixture::{DIR, Fixture, NOW, batch, config};
 
 /// Returns an empty log that keeps as little as possible on disk. Its segments hold two batches of two records each.
-fn empty(seed: u64) -> Fixture {
+pub(crate) fn empty(seed: u64) -> Fixture {
     let tiering = TieringConfig {
         is_copy_enabled: true,
         local_retention_ms: -1,
@@ -46,17 +46,17 @@ fn filled() -> Fixture {
     fixture
 }
 
-fn delete_uploaded(fixture: &mut Fixture, end: i64) {
+pub(crate) fn delete_uploaded(fixture: &mut Fixture, end: i64) {
     LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(end));
     fixture.log.delete_old_segments().unwrap();
 }
 
-fn starts(fixture: &Fixture) -> (i64, i64) {
+pub(crate) fn starts(fixture: &Fixture) -> (i64, i64) {
     (fixture.log.log_start_offset().0, fixture.log.local_start_offset().0)
 }
 
 /// Exports the segment at offset 4, with reads that end inside its batches.
-fn export(fixture: &Fixture) -> Result<(Vec<u8>, SegmentIndexes)> {
+pub(crate) fn export(fixture: &Fixture) -> Result<(Vec<u8>, SegmentIndexes)> {
     let mut export = SegmentExport::open(&LogView::of(&fixture.log), Offset(4))?.unwrap();
     let mut bytes = Vec::new();
     while bytes.len() < export.size_bytes as usize {
@@ -65,7 +65,7 @@ fn export(fixture: &Fixture) -> Result<(Vec<u8>, SegmentIndexes)> {
     Ok((bytes, export.finish()?))
 }
 
-fn file(offset: i64, extension: &str) -> std::path::PathBuf {
+pub(crate) fn file(offset: i64, extension: &str) -> std::path::PathBuf {
     Path::new(DIR).join(format!("{offset:020}.{extension}"))
 }
 

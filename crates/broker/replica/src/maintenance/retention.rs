@@ -61,7 +61,7 @@ impl Retention {
         }
     }
 
-    /// Prepares the local retention of a tiered log. Its reads and syncs hold no lock, because it may replay whole segments.
+    /// Prepares the local retention of a tiered log. It may replay whole segments, so replays and syncs hold no lock.
     fn sync_producer_snapshots(&self, partition: &Partition) -> Option<SnapshotSync> {
         let started = partition.with_log(|log| SnapshotSync::start(log))?;
         let started = started.inspect_err(|e| self.failures.handle_maintenance_error(partition, e));

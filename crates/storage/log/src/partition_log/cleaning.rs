@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use klamm_types::{Offset, Timestamp};
 
-use super::PartitionLog;
 use super::pending_deletions::rename_segment;
+use super::{PartitionLog, first_snapshot};
 use crate::cleaning::{CleanedSegment, CleaningRound, RoundScope, cleaned_segment};
 use crate::error::Result;
 use crate::file_name::{FileName, FileState};
@@ -190,6 +190,7 @@ impl PartitionLog {
 
     /// Repairs the derived files of a sealed segment: its indexes, and the producer snapshots at its start and end.
     pub fn repair_indexes(&mut self, base_offset: Offset) -> Result<()> {
+        first_snapshot::repair(self)?;
         let Some((index, segment)) = self.segments.find(base_offset) else {
             return Ok(());
         };

@@ -160,10 +160,9 @@ impl SegmentExport {
     /// Returns the producer snapshot at the end of the segment. If the file is missing or corrupt, replays the segments since
     /// the newest valid snapshot.
     fn producer_snapshot(&self) -> Result<Vec<u8>> {
-        let LogView { dir, sealed, .. } = &self.log;
-        let entries = match producer_snapshot::read_if_valid(dir, self.next_offset)? {
+        let entries = match producer_snapshot::read_if_valid(&self.log.dir, self.next_offset)? {
             Some(entries) => entries,
-            None => replay_producers(dir, &sealed[..self.log.index_of(self.next_offset)])?,
+            None => replay_producers(&self.log, self.next_offset)?,
         };
         Ok(producer_snapshot::encode(&entries))
     }

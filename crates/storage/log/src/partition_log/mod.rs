@@ -21,6 +21,7 @@ mod close;
 mod compaction_gaps;
 mod deletion;
 mod export;
+pub(crate) mod first_snapshot;
 mod flush;
 mod flush_state;
 mod future;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use klamm_io::{FileHandle, OpenMode};
 use klamm_types::Offset;
 
-use crate::error::{LogError, Result};
+use crate::error::{DiskContext, LogError, Result};
 use crate::lazy_box::initial_value;
 use crate::partition_dir::PartitionDir;
 use crate::producer_snapshot::{self, ProducerEntry};
@@ -84,12 +84,29 @@ impl ProducerSnapshots {
         written.map_err(LogError::into_retriable)
     }
 
+    /// Writes a snapshot atomically and durably.
+    pub(super) fn replace(&mut self, dir: &PartitionDir, offset: Offset, bytes: &[u8]) -> Result<()> {
+        let path = dir.file(producer_snapshot::name(offset));
+        let written = dir.env.disk.replace(&path, bytes);
+        written.disk("write", &path).map_err(LogError::into_retriable)?;
+        self.track(offset);
+        Ok(())
+    }
+
+    /// Reads the oldest valid snapshot after `start`.
+    pub(super) fn read_next(&self, dir: &PartitionDir, start: Offset) -> Result<Option<Vec<ProducerEntry>>> {
+        let mut later = self.offsets.iter().filter(|offset| **offset > start);
+        later
+            .find_map(|offset| producer_snapshot::read_if_valid(dir, *offset).transpose())
+            .transpose()
+    }
+
     pub(super) fn contains(&self, offset: Offset) -> bool {
         self.offsets.binary_search(&offset).is_ok()
     }
 
     /// Starts tracking a snapshot whose file exists.
-    pub(super) fn track(&mut self, offset: Offset) {
+    fn track(&mut self, offset: Offset) {
         if let Err(index) = self.offsets.binary_search(&offset) {
             self.offsets.insert(index, offset);
         }

@@ -3,7 +3,7 @@
 use klamm_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::recovery::replay;
-use super::{LogSegments, PartitionLog};
+use super::{LogSegments, PartitionLog, first_snapshot};
 use crate::error::Result;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::{ProducerStates, VerificationGuard};
@@ -78,12 +78,14 @@ impl PartitionLog {
         let now = self.dir.env.clock.wall();
         let had_no_producers = self.producers.is_empty() && self.producers.end_offset() >= end && end > Offset::ZERO;
         let first = self.segments.first_offset();
+        // The repair needs the later state, which is discarded below.
+        let unwritten = first_snapshot::repair(self)?;
         // Remove snapshots from before the first segment, which can remain after a full truncation. They may list open
         // transactions whose markers are no longer in the log.
         self.snapshots
             .remove_if(&self.dir, |offset| offset > end || offset < first)?;
         let previous = self.producers.take(first.max(self.log_start_offset).min(end));
-        if let Some((offset, entries)) = self.snapshots.load_newest(&self.dir, end)? {
+        if let Some((offset, entries)) = self.snapshots.load_newest(&self.dir, end)?.or(unwritten) {
             let expiration_ms = self.config.producer_id_expiration_ms;
             self.producers.load(offset, &entries, &previous, now, expiration_ms);
         }

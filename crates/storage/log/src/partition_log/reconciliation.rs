@@ -13,7 +13,7 @@ use klamm_records::{Batch, CompactionOptions, CompactionResult, DecompressionLim
 use klamm_types::{LeaderEpoch, Offset};
 
 use super::append::corrupt;
-use super::{CompactionGaps, PartitionLog};
+use super::{CompactionGaps, PartitionLog, first_snapshot};
 use crate::batch_reader::BatchReader;
 use crate::cleaning::CleanedSegment;
 use crate::cleaning::cleaned_segment::{self, SegmentWriter};
@@ -222,7 +222,10 @@ impl Reconciliation {
             return Ok(false);
         }
         if let Some(first) = first_removed_transaction(log)? {
-            log.snapshots.remove_if(&log.dir, |offset| offset > first)?;
+            first_snapshot::remove_deleted_transactions(log)?;
+            let retained = first_snapshot::offset(log);
+            log.snapshots
+                .remove_if(&log.dir, |offset| offset > first && Some(offset) != retained)?;
             let rebuilt = log.rebuild_producers(log.log_end_offset);
             log.health.fail_on_any_error(rebuilt)?;
         }

@@ -10,7 +10,6 @@ use super::deletion::count_locally_expired;
 use super::recovery::replay;
 use super::tiering::LogView;
 use crate::error::{DiskContext, LogError, Result};
-use crate::partition_dir::PartitionDir;
 use crate::producer_snapshot::{self, ProducerEntry};
 use crate::producer_state::{ProducerStates, Producers};
 use crate::segment::Segment;
@@ -56,7 +55,7 @@ impl SnapshotSync {
                 store(&RebuiltSnapshot {
                     segment: sealed[index].clone(),
                     end,
-                    entries: replay_producers(dir, &sealed[..=index])?,
+                    entries: replay_producers(&self.view, end)?,
                 })?;
             }
             // The file may be from a process that was killed before its next flush, so it is always synced.
@@ -115,17 +114,27 @@ fn has_segment(log: &PartitionLog, segment: &Segment) -> bool {
     found.is_some_and(|(_, current)| std::ptr::eq(current, segment))
 }
 
-/// Returns the producers after the last of these segments, by replaying those since the newest valid snapshot. Without
-/// one, the replay starts with no producers, as recovery does.
-pub(super) fn replay_producers(dir: &PartitionDir, segments: &[Arc<Segment>]) -> Result<Vec<ProducerEntry>> {
+/// Returns the producers at the end of a sealed segment, by replaying the segments since the newest valid snapshot.
+///
+/// # Errors
+/// `Corrupt` if there is no valid snapshot and some records are only remote. Once the error is reported, the scrubber
+/// repairs the [first snapshot](super::first_snapshot).
+pub(super) fn replay_producers(view: &LogView, end: Offset) -> Result<Vec<ProducerEntry>> {
+    let dir = &view.dir;
     let mut entries = None;
     let mut replayed = Vec::new();
-    for segment in segments.iter().rev() {
+    for segment in view.sealed[..view.index_of(end)].iter().rev() {
         replayed.push(segment);
         entries = producer_snapshot::read_if_valid(dir, segment.base_offset())?;
         if entries.is_some() {
             break;
         }
+    }
+    if entries.is_none() && view.log_start_offset < view.local_start_offset {
+        return Err(LogError::Corrupt {
+            path: dir.file(producer_snapshot::name(view.local_start_offset)),
+            reason: "the producer snapshot of the remote records is missing or invalid".to_owned(),
+        });
     }
     let mut producers = ProducerStates::new(Offset::ZERO);
     let entries = entries.unwrap_or_default();

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use klamm_types::{Offset, Timestamp};
 
-use super::PartitionLog;
+use super::{PartitionLog, first_snapshot};
 use crate::active_segment::ActiveSegment;
-use crate::error::{DiskContext, LogError, Result};
+use crate::error::{LogError, Result};
 use crate::leader_epochs::EpochEntry;
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDir;
@@ -202,14 +202,11 @@ impl RemoteState {
     /// Returns the state at the first segment of `log`, from which a future log in another directory starts. Blocks on disk
     /// I/O.
     pub fn at_first_segment(log: &PartitionLog) -> Result<Self> {
-        let next_offset = log.segments.first_offset();
-        let entries = producer_snapshot::read_if_valid(&log.dir, next_offset)?;
         Ok(Self {
             log_start_offset: log.log_start_offset,
-            next_offset,
+            next_offset: log.segments.first_offset(),
             epochs: log.epochs.entries().to_vec(),
-            // Without the snapshot, the current log has also rebuilt its producers from the local records alone.
-            producers: producer_snapshot::encode(&entries.unwrap_or_default()),
+            producers: producer_snapshot::encode(&first_snapshot::read(log)?),
         })
     }
 
@@ -247,10 +244,7 @@ impl RemoteState {
         }
         log.epochs.truncate_from_start(self.log_start_offset);
         log.epochs.write_if_dirty(&log.dir)?;
-        let path = log.dir.file(producer_snapshot::name(self.next_offset));
-        let written = log.dir.env.disk.replace(&path, &self.producers);
-        written.disk("write", &path).map_err(LogError::into_retriable)?;
-        log.snapshots.track(self.next_offset);
+        log.snapshots.replace(&log.dir, self.next_offset, &self.producers)?;
         ActiveSegment::create_temporary(&log.dir, self.next_offset, log.dir.segment_options(&log.config))
     }
 

@@ -10,7 +10,7 @@ use crate::error::{LogError, Result};
 use crate::index_file::{IndexEntry, IndexFile};
 use crate::offset_index::OffsetPosition;
 use crate::partition_dir::PartitionDir;
-use crate::partition_log::PartitionLog;
+use crate::partition_log::{PartitionLog, first_snapshot};
 use crate::producer_snapshot;
 use crate::segment::Segment;
 use crate::time_index::TimestampOffset;
@@ -25,6 +25,8 @@ pub struct Scrub {
     offsets: IndexCursor<OffsetPosition>,
     times: IndexCursor<TimestampOffset>,
     are_indexes_intact: bool,
+    /// Whether the producer snapshot at the base offset must exist, because the earlier records are only remote.
+    requires_snapshot: bool,
 }
 
 /// The result of one scrub step.
@@ -92,6 +94,7 @@ impl Scrub {
             dir: log.dir.clone(),
             position: 0,
             checker: SequenceChecker::new(segment.base_offset(), end),
+            requires_snapshot: first_snapshot::offset(log) == Some(segment.base_offset()),
             segment,
             offsets: IndexCursor::START,
             times: IndexCursor::START,
@@ -182,12 +185,20 @@ impl Scrub {
         let is_intact = self.are_indexes_intact
             && unreadable_as_corrupt(self.are_indexes_exhausted())?
             && self.segment.transactions.is_intact(&self.dir)?
-            && producer_snapshot::find_corruption(&self.dir, self.base_offset())?.is_none()
+            && self.is_base_snapshot_intact()?
             && producer_snapshot::find_corruption(&self.dir, self.end())?.is_none();
         Ok(if is_intact {
             ScrubStep::Intact
         } else {
             ScrubStep::CorruptDerivedFile
+        })
+    }
+
+    fn is_base_snapshot_intact(&self) -> Result<bool> {
+        Ok(if self.requires_snapshot {
+            producer_snapshot::read_if_valid(&self.dir, self.base_offset())?.is_some()
+        } else {
+            producer_snapshot::find_corruption(&self.dir, self.base_offset())?.is_none()
         })
     }
 

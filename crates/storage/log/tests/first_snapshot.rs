@@ -1,0 +1,145 @@
+//! Tests that a tiered log keeps the producers of its remote records when the snapshot at its first segment is lost.
+
+use klamm_builders::batches;
+use klamm_io::Disk;
+use klamm_io::sim::{DiskOp, Fault, FaultKind};
+use klamm_log::TruncationReason::LeaderEnd;
+use klamm_log::{LogStartReason, LogView, OpenState, Reconciliation, RemoteState, Scrub, ScrubStep};
+use klamm_types::Offset;
+
+use crate::log_fixture::{Fixture, NOW, batch};
+use crate::simulated::AppendFrom;
+use crate::tiering::{delete_uploaded, empty, export, file, starts};
+
+/// Returns a log with local segments at the offsets 4, 8 and 12. Producer 1 has written the first remote batch, and
+/// producer 2 all later batches.
+fn with_remote_part(is_first_transactional: bool) -> Fixture {
+    let mut fixture = empty(1);
+    fixture
+        .append(&mut batch(1, 0, 0, NOW, is_first_transactional))
+        .unwrap();
+    for sequence in (0..10).step_by(2) {
+        fixture.append(&mut batch(2, 0, sequence, NOW, false)).unwrap();
+    }
+    fixture.log.roll().unwrap();
+    fixture.log.set_high_watermark(Offset(12));
+    fixture.log.flush().unwrap();
+    delete_uploaded(&mut fixture, 4);
+    assert_eq!(starts(&fixture), (0, 4));
+    fixture
+}
+
+fn corrupt_snapshot(fixture: &Fixture, offset: i64) {
+    fixture.disk.flip_bits(&file(offset, "snapshot"), 12, 1).unwrap();
+}
+
+#[track_caller]
+fn assert_first_batch_is_deduplicated(fixture: &mut Fixture, producer: i64) {
+    let end = fixture.log.log_end_offset();
+    fixture.append(&mut batch(producer, 0, 0, NOW, false)).unwrap();
+    assert_eq!(fixture.log.log_end_offset(), end);
+}
+
+#[test]
+fn uploads_and_local_retention_wait_for_the_scrubber() {
+    for is_missing in [false, true] {
+        let mut fixture = with_remote_part(false);
+        let expected = export(&fixture).unwrap();
+        corrupt_snapshot(&fixture, 4);
+        fixture.disk.remove_file(&file(8, "snapshot")).unwrap();
+        if is_missing {
+            fixture.disk.remove_file(&file(4, "snapshot")).unwrap();
+        }
+        LogView::of(&fixture.log).set_uploaded_end(&mut fixture.log, Offset(8));
+        for error in [
+            export(&fixture).unwrap_err(),
+            fixture.log.delete_old_segments().unwrap_err(),
+        ] {
+            assert_eq!(error.corrupt_segment(), Some(Offset(4)));
+        }
+        let mut scrub = Scrub::start(&fixture.log, Offset(4)).unwrap();
+        assert_eq!(scrub.advance(u64::MAX).unwrap(), ScrubStep::CorruptDerivedFile);
+        fixture.log.repair_indexes(Offset(4)).unwrap();
+        assert_eq!(export(&fixture).unwrap(), expected);
+        assert_eq!(fixture.log.delete_old_segments().unwrap(), 1);
+        fixture.reopen(OpenState::default());
+        assert_first_batch_is_deduplicated(&mut fixture, 1);
+    }
+}
+
+#[test]
+fn a_future_log_starts_with_the_remote_producers() {
+    for is_transactional in [false, true] {
+        let fixture = with_remote_part(is_transactional);
+        let expected = fixture.disk.read(&file(4, "snapshot")).unwrap();
+        corrupt_snapshot(&fixture, 4);
+        assert_eq!(RemoteState::at_first_segment(&fixture.log).unwrap().producers, expected);
+    }
+}
+
+#[test]
+fn a_truncation_keeps_the_remote_producers_even_on_a_full_disk() {
+    for is_full in [false, true] {
+        let mut fixture = with_remote_part(false);
+        corrupt_snapshot(&fixture, 4);
+        if is_full {
+            fixture
+                .disk
+                .inject(Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path(".snapshot"));
+        }
+        fixture.log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
+        assert_first_batch_is_deduplicated(&mut fixture, 1);
+        assert_first_batch_is_deduplicated(&mut fixture, 2);
+    }
+}
+
+#[test]
+fn recovery_takes_the_remote_producers_from_a_later_snapshot() {
+    let mut fixture = with_remote_part(false);
+    corrupt_snapshot(&fixture, 4);
+    corrupt_snapshot(&fixture, 8);
+    fixture.reopen(OpenState::default());
+    assert_first_batch_is_deduplicated(&mut fixture, 1);
+}
+
+#[test]
+fn recovery_without_any_snapshot_keeps_the_remote_records_of_a_transaction_aborted() {
+    let mut fixture = with_remote_part(true);
+    fixture
+        .log
+        .append_from_coordinator(&mut batches::marker(1, 0, false, NOW))
+        .unwrap();
+    fixture.log.flush().unwrap();
+    for offset in [4, 8, 12] {
+        corrupt_snapshot(&fixture, offset);
+    }
+    fixture.reopen(OpenState::default());
+    let aborted = fixture
+        .log
+        .reader()
+        .collect_aborted_txns(Offset(4), Offset(13))
+        .unwrap();
+    let offsets: Vec<_> = aborted
+        .iter()
+        .map(|txn| (txn.first_offset.0, txn.last_offset.0))
+        .collect();
+    assert_eq!(offsets, [(0, 12)]);
+    assert_eq!(fixture.log.last_stable_offset(), Offset(13));
+}
+
+#[test]
+fn a_reconciliation_ends_a_deleted_transaction_and_keeps_the_remote_producers() {
+    let mut fixture = with_remote_part(true);
+    fixture.log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
+    fixture
+        .log
+        .increment_log_start_offset(Offset(2), LogStartReason::RemoteRetention)
+        .unwrap();
+    let reconciliation = Reconciliation::start(&mut fixture.log, Offset(4)..Offset(4)).unwrap();
+    assert!(reconciliation.finish(&mut fixture.log).unwrap());
+    for _ in 0..2 {
+        assert_eq!(fixture.log.producers().first_undecided_offset(), None);
+        assert_first_batch_is_deduplicated(&mut fixture, 2);
+        fixture.reopen(OpenState::default());
+    }
+}
