@@ -158,7 +158,8 @@ impl ProducerState {
         }
     }
 
-    /// Returns the part of the state that a replay from `offset` may not restore, or `None` if there is none.
+    /// Returns the part of the state that a replay from `offset` may not restore, or `None` if there is none. Its epochs and
+    /// its timestamp can be from after `offset`.
     pub(crate) fn before(&self, offset: Offset) -> Option<Self> {
         let earlier = self
             .batches()

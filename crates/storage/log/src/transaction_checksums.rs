@@ -84,6 +84,14 @@ impl TransactionChecksums {
         }
     }
 
+    /// Returns whether `entries` are intact, or `None` if no checksum is stored for an index of their size. The checksum of the
+    /// active segment is outdated after each abort.
+    pub(crate) fn verify(&self, base_offset: Offset, entries: &[AbortedTxn]) -> Option<bool> {
+        let actual = Checksum::of(entries);
+        let stored = self.0.get(&base_offset).filter(|stored| stored.bytes == actual.bytes)?;
+        Some(*stored == actual)
+    }
+
     /// Returns whether `entries` match the stored checksum of the segment's transaction index. Returns `true` if no
     /// checksum is stored for the segment.
     pub(crate) fn matches(&self, base_offset: Offset, entries: &[AbortedTxn]) -> bool {

@@ -102,29 +102,54 @@ fn recovery_takes_the_remote_producers_from_a_later_snapshot() {
     assert_first_batch_is_deduplicated(&mut fixture, 1);
 }
 
-#[test]
-fn recovery_without_any_snapshot_keeps_the_remote_records_of_a_transaction_aborted() {
+/// Returns a log without a valid snapshot, whose marker at offset 12 aborts the first remote batch.
+fn with_remote_abort(has_checksum: bool) -> Fixture {
     let mut fixture = with_remote_part(true);
-    fixture
-        .log
-        .append_from_coordinator(&mut batches::marker(1, 0, false, NOW))
-        .unwrap();
+    let mut marker = batches::marker(1, 1, false, NOW);
+    fixture.log.append_from_coordinator(&mut marker).unwrap();
+    if has_checksum {
+        fixture.log.roll().unwrap();
+        corrupt_snapshot(&fixture, 13);
+    }
     fixture.log.flush().unwrap();
     for offset in [4, 8, 12] {
         corrupt_snapshot(&fixture, offset);
     }
+    fixture
+}
+
+/// Recovers the log, checks that no transaction is open, and returns the first offsets of the aborted ones.
+fn recover_aborts(fixture: &mut Fixture) -> Vec<i64> {
     fixture.reopen(OpenState::default());
-    let aborted = fixture
-        .log
-        .reader()
-        .collect_aborted_txns(Offset(4), Offset(13))
-        .unwrap();
-    let offsets: Vec<_> = aborted
-        .iter()
-        .map(|txn| (txn.first_offset.0, txn.last_offset.0))
-        .collect();
-    assert_eq!(offsets, [(0, 12)]);
     assert_eq!(fixture.log.last_stable_offset(), Offset(13));
+    let aborted = fixture.log.reader().collect_aborted_txns(Offset(4), Offset(13));
+    aborted.unwrap().iter().map(|txn| txn.first_offset.0).collect()
+}
+
+#[test]
+fn recovery_without_any_snapshot_keeps_the_remote_records_of_a_transaction_aborted() {
+    for has_checksum in [false, true] {
+        assert_eq!(recover_aborts(&mut with_remote_abort(has_checksum)), [0]);
+    }
+}
+
+#[test]
+fn a_damaged_index_entry_opens_no_transaction() {
+    // The positions are those of the last bytes of the producer ID and of the first offset.
+    for (has_checksum, position) in [(false, 9), (true, 9), (true, 17)] {
+        let mut fixture = with_remote_abort(has_checksum);
+        fixture.disk.flip_bits(&file(12, "txnindex"), position, 2).unwrap();
+        assert!(recover_aborts(&mut fixture).is_empty());
+    }
+}
+
+#[test]
+fn an_interrupted_swap_of_the_first_segment_keeps_its_snapshot() {
+    let mut fixture = with_remote_part(false);
+    let expected = fixture.disk.read(&file(4, "snapshot")).unwrap();
+    fixture.disk.rename(&file(4, "log"), &file(4, "log.swap")).unwrap();
+    fixture.reopen(OpenState::default());
+    assert_eq!(fixture.disk.read(&file(4, "snapshot")).unwrap(), expected);
 }
 
 #[test]

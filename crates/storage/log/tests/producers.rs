@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::log_fixture::{Fixture, NOW, batch, config};
-use crate::simulated::{after_shutdown, leader};
+use crate::simulated::{AppendFrom, after_shutdown, leader};
+use klamm_builders::batches;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{AppendOrigin, LeaderAppend, LogConfig, LogError, OpenState};
@@ -130,6 +131,24 @@ fn an_active_producer_with_old_timestamps_does_not_expire() {
     fixture.clock.advance(Duration::from_secs(24 * 3600));
     fixture.log.remove_expired_producers();
     assert_eq!(fixture.log.producers().count(), 0);
+}
+
+#[test]
+fn a_truncation_does_not_reopen_the_transaction_of_an_expired_producer() {
+    let mut fixture = Fixture::new(config());
+    fixture.append(&mut batch(1, 0, 0, NOW, true)).unwrap();
+    fixture.log.roll().unwrap();
+    fixture
+        .log
+        .append_from_coordinator(&mut batches::marker(1, 0, true, NOW))
+        .unwrap();
+    fixture.log.set_high_watermark(Offset(3));
+    fixture.clock.advance(Duration::from_secs(24 * 3600));
+    fixture.log.remove_expired_producers();
+    assert_eq!(fixture.log.producers().count(), 0);
+    fixture.append(&mut batch(-1, -1, -1, NOW, false)).unwrap();
+    fixture.log.truncate_to(Offset(3), LeaderEnd(Offset(3))).unwrap();
+    assert_eq!(fixture.log.last_stable_offset(), Offset(3));
 }
 
 #[test]

@@ -190,7 +190,6 @@ impl PartitionLog {
 
     /// Repairs the derived files of a sealed segment: its indexes, and the producer snapshots at its start and end.
     pub fn repair_indexes(&mut self, base_offset: Offset) -> Result<()> {
-        first_snapshot::repair(self)?;
         let Some((index, segment)) = self.segments.find(base_offset) else {
             return Ok(());
         };
@@ -198,7 +197,7 @@ impl PartitionLog {
         let end = self.segments.base_offset(index + 1).unwrap_or(self.log_end_offset);
         self.snapshots.repair(&self.dir, &[base_offset, end], &self.producers)?;
         self.segments.swap(index..index + 1, reopened);
-        Ok(())
+        first_snapshot::repair(self)
     }
 
     /// Returns the offset up to which the log is compacted, or `None` if it never was.

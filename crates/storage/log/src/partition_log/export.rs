@@ -28,6 +28,8 @@ pub struct SegmentExport {
     /// The epochs within the segment. The first one starts no earlier than the segment.
     pub epochs: Vec<EpochEntry>,
     pub has_aborted_transactions: bool,
+    /// The producer snapshot at `next_offset`.
+    producers: Vec<u8>,
     log: LogView,
     segment: std::sync::Arc<Segment>,
     file: FileHandle,
@@ -57,6 +59,8 @@ impl SegmentExport {
                 start_offset: entry.start_offset.max(base_offset),
                 ..*entry
             });
+        let stored = producer_snapshot::read_if_valid(&log.dir, next_offset)?;
+        let producers = stored.map_or_else(|| replay_producers(log, next_offset), Ok)?;
         let export = Self {
             base_offset,
             next_offset,
@@ -64,6 +68,7 @@ impl SegmentExport {
             largest_timestamp: segment.largest_timestamp(&log.dir)?,
             epochs: epochs.collect(),
             has_aborted_transactions: !segment.transactions.entries(&log.dir)?.is_empty(),
+            producers: producer_snapshot::encode(&producers),
             log: log.clone(),
             segment: segment.clone(),
             file: segment.file(&log.dir)?,
@@ -151,20 +156,10 @@ impl SegmentExport {
         Ok(SegmentIndexes {
             offsets,
             times,
-            producers: self.producer_snapshot()?,
+            producers: self.producers.clone(),
             epochs: leader_epochs::format(&epochs),
             transactions: transaction_index::encode(self.segment.transactions.entries(&self.log.dir)?),
         })
-    }
-
-    /// Returns the producer snapshot at the end of the segment. If the file is missing or corrupt, replays the segments since
-    /// the newest valid snapshot.
-    fn producer_snapshot(&self) -> Result<Vec<u8>> {
-        let entries = match producer_snapshot::read_if_valid(&self.log.dir, self.next_offset)? {
-            Some(entries) => entries,
-            None => replay_producers(&self.log, self.next_offset)?,
-        };
-        Ok(producer_snapshot::encode(&entries))
     }
 
     fn corrupt(&self, reason: impl std::fmt::Display) -> LogError {

@@ -10,6 +10,8 @@ use super::PartitionLog;
 use crate::error::{LogError, Result};
 use crate::producer_snapshot::{self, ProducerEntry};
 use crate::producer_state::ProducerState;
+use crate::segment::Segment;
+use crate::transaction_index::AbortedTxn;
 
 /// Returns the offset of the snapshot, or `None` if all records of the log are local.
 pub(crate) fn offset(log: &PartitionLog) -> Option<Offset> {
@@ -23,40 +25,38 @@ pub(super) fn read(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     stored.map_or_else(|| derive(log), Ok)
 }
 
-/// Replaces the file if it is missing or corrupt. Returns its offset and entries if the disk has no space for them.
-pub(super) fn repair(log: &mut PartitionLog) -> Result<Option<(Offset, Vec<ProducerEntry>)>> {
-    let Some(first) = offset(log) else { return Ok(None) };
+/// Replaces the file if it is missing or corrupt.
+pub(super) fn repair(log: &mut PartitionLog) -> Result<()> {
+    let Some(first) = offset(log) else { return Ok(()) };
     if producer_snapshot::read_if_valid(&log.dir, first)?.is_some() {
-        return Ok(None);
+        return Ok(());
     }
-    let entries = derive(log)?;
-    match log
-        .snapshots
-        .replace(&log.dir, first, &producer_snapshot::encode(&entries))
-    {
-        Err(LogError::OutOfSpace { .. }) => Ok(Some((first, entries))),
-        replaced => replaced.map(|()| None),
-    }
+    let bytes = producer_snapshot::encode(&derive(log)?);
+    log.snapshots.replace(&log.dir, first, &bytes)
 }
 
 /// Removes from the snapshot the transactions that start below the log start offset and are still open.
 pub(super) fn remove_deleted_transactions(log: &mut PartitionLog) -> Result<()> {
-    let Some(first) = offset(log) else { return Ok(()) };
+    let is_deleted = |start: Offset| start < log.log_start_offset;
+    let has_deleted = log.producers.first_undecided_offset().is_some_and(is_deleted);
+    let Some(first) = offset(log).filter(|_| has_deleted) else {
+        return Ok(());
+    };
     let mut entries = read(log)?;
     for entry in &mut entries {
-        let open = log
-            .producers
-            .get(entry.producer_id)
-            .and_then(|state| state.current_txn_first_offset);
-        if open.is_some_and(|start| start < log.log_start_offset) {
+        let state = log.producers.get(entry.producer_id);
+        if state
+            .and_then(|state| state.current_txn_first_offset)
+            .is_some_and(is_deleted)
+        {
             entry.current_txn_first_offset = Offset::UNKNOWN;
         }
     }
-    log.snapshots
-        .replace(&log.dir, first, &producer_snapshot::encode(&entries))
+    let bytes = producer_snapshot::encode(&entries);
+    log.snapshots.replace(&log.dir, first, &bytes)
 }
 
-/// Combines what the next valid snapshot, the state in memory and the transaction indexes know about the remote records.
+/// Collects the state of the remote records from the next valid snapshot, the state in memory and the transaction indexes.
 fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     let first = log.segments.first_offset();
     let next = log.snapshots.read_next(&log.dir, first)?.unwrap_or_default();
@@ -66,23 +66,46 @@ fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     let current = log.producers.iter().map(|(id, state)| (id, state.before(first)));
     let mut producers = BTreeMap::new();
     producers.extend(stored.chain(current).filter_map(|(id, state)| Some((id, state?))));
+    let mut aborted = Vec::new();
     for segment in log.segments.iter() {
-        let aborted = match segment.transactions.entries(&log.dir) {
-            // The index is about to be rebuilt by recovery, which needs this snapshot.
-            Err(LogError::Corrupt { .. }) => continue,
-            aborted => aborted?,
-        };
-        for txn in aborted
-            .iter()
-            .filter(|txn| txn.first_offset < first && txn.last_offset >= first)
-        {
-            let state = producers.entry(txn.producer_id).or_insert_with(ProducerState::empty);
-            state.current_txn_first_offset = Some(txn.first_offset);
+        match collect_remote_aborts(log, segment, &mut aborted) {
+            // Recovery needs this snapshot before it rebuilds the index or truncates the torn tail.
+            Err(LogError::Corrupt { .. }) => {}
+            collected => collected?,
         }
+    }
+    for txn in aborted {
+        // A state without batches has the epoch of the marker, with which that marker could not be appended again.
+        let earlier = producers.remove(&txn.producer_id).filter(ProducerState::has_batches);
+        let mut state = earlier.unwrap_or_else(ProducerState::empty);
+        state.current_txn_first_offset = Some(txn.first_offset);
+        producers.insert(txn.producer_id, state);
     }
     tracing::warn!(
         path = %log.dir.file(producer_snapshot::name(first)).display(), producers = producers.len(),
-        "the producer snapshot of the remote records is missing or corrupt; using the producers that the log still knows"
+        "the producer snapshot of the remote records is missing or corrupt; deriving it from later producer state"
     );
     Ok(producers.iter().map(|(id, state)| state.to_snapshot(*id)).collect())
+}
+
+/// Adds to `found` the transactions that start before the first segment and are aborted in `segment`. A damaged index entry
+/// would open a transaction that never ends, so each entry needs a matching checksum or marker.
+fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<AbortedTxn>) -> Result<()> {
+    let entries = segment.transactions.entries(&log.dir)?;
+    let first = log.segments.first_offset();
+    let mut remote = entries.iter().filter(|txn| txn.first_offset < first).peekable();
+    match log
+        .segments
+        .transaction_checksums()
+        .verify(segment.base_offset(), entries)
+    {
+        Some(true) => found.extend(remote),
+        None if remote.peek().is_some() => segment.for_each_batch(&log.dir, 0..segment.size(), |_, batch| {
+            let txn = remote.next_if(|txn| txn.last_offset <= batch.base_offset());
+            found.extend(txn.filter(|txn| batch.is_control() && batch.producer_id() == txn.producer_id));
+            Ok(remote.peek().is_some())
+        })?,
+        Some(false) | None => {}
+    }
+    Ok(())
 }

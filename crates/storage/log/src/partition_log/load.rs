@@ -297,10 +297,10 @@ impl LogLoader<'_> {
         } else {
             self.log.segments.first_index_from(self.log.recovery_point())
         };
-        let is_recovered = !is_clean && self.recover()?;
         if self.has_file(transaction_checksums::FILE_NAME) {
             self.log.segments.load_transaction_checksums(&self.log.dir)?;
         }
+        let is_recovered = !is_clean && self.recover()?;
         self.recover_bad_transaction_indexes(first_recovered)?;
         let end = match self.verified_end(is_clean) {
             Err(LogError::Corrupt { path, reason }) if is_clean => {
@@ -483,7 +483,9 @@ fn remove_replaced(dir: &PartitionDir, listing: &[DirEntry], swap: &[FileName]) 
         end = end.max(end_of_swap(dir, *name)?);
     }
     for name in listing.iter().filter_map(|entry| FileName::parse(&entry.name)) {
-        if name.state == FileState::Live && (first..end).contains(&name.offset) {
+        // The snapshot at the base offset describes earlier records, which may no longer be local.
+        let is_retained = name == producer_snapshot::name(first);
+        if name.state == FileState::Live && (first..end).contains(&name.offset) && !is_retained {
             dir.remove(name)?;
         }
     }

@@ -87,8 +87,9 @@ impl ProducerSnapshots {
     /// Writes a snapshot atomically and durably.
     pub(super) fn replace(&mut self, dir: &PartitionDir, offset: Offset, bytes: &[u8]) -> Result<()> {
         let path = dir.file(producer_snapshot::name(offset));
-        let written = dir.env.disk.replace(&path, bytes);
-        written.disk("write", &path).map_err(LogError::into_retriable)?;
+        let write = || dir.env.disk.replace(&path, bytes).disk("write", &path);
+        let written = dir.env.files.retry_if_out_of_descriptors(write);
+        written.map_err(LogError::into_retriable)?;
         self.track(offset);
         Ok(())
     }

@@ -79,7 +79,10 @@ impl PartitionLog {
         let had_no_producers = self.producers.is_empty() && self.producers.end_offset() >= end && end > Offset::ZERO;
         let first = self.segments.first_offset();
         // The repair needs the later state, which is discarded below.
-        let unwritten = first_snapshot::repair(self)?;
+        let unwritten = match first_snapshot::repair(self) {
+            Err(error) if error.is_shortage() => Some((first, first_snapshot::read(self)?)),
+            repaired => repaired.map(|()| None)?,
+        };
         // Remove snapshots from before the first segment, which can remain after a full truncation. They may list open
         // transactions whose markers are no longer in the log.
         self.snapshots
@@ -89,9 +92,11 @@ impl PartitionLog {
             let expiration_ms = self.config.producer_id_expiration_ms;
             self.producers.load(offset, &entries, &previous, now, expiration_ms);
         }
-        // Truncation cannot add producers, so skip the replay if there were none.
+        // Truncation cannot add producers, so skip the replay if there were none. A snapshot can still list an expired
+        // producer with an open transaction, whose marker must be replayed.
+        let needs_replay = !had_no_producers || !self.producers.is_empty();
         let start = self.producers.end_offset();
-        if !had_no_producers && start < end {
+        if needs_replay && start < end {
             self.producers.replay_segments(&self.dir, &self.segments, end)?;
         }
         self.producers.set_end_offset(end);
