@@ -142,6 +142,13 @@ impl TransactionIndex {
         })
     }
 
+    pub(crate) fn checksum_mismatch(&self, dir: &PartitionDir) -> LogError {
+        LogError::Corrupt {
+            path: dir.file(self.name()),
+            reason: "the transaction index does not match its stored checksum".to_owned(),
+        }
+    }
+
     /// Adds to `found` the aborted transactions that overlap `from..upper`. Returns `true` if no later segment can have an
     /// aborted transaction in that range.
     pub(crate) fn collect(

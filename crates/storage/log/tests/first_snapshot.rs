@@ -134,7 +134,16 @@ fn recovery_without_any_snapshot_keeps_the_remote_records_of_a_transaction_abort
 }
 
 #[test]
-fn a_damaged_index_entry_opens_no_transaction() {
+fn an_abort_marker_that_is_truncated_and_appended_again_covers_the_remote_records() {
+    let mut fixture = with_remote_abort(false);
+    fixture.log.truncate_to(Offset(12), LeaderEnd(Offset(12))).unwrap();
+    let mut marker = batches::marker(1, 1, false, NOW);
+    fixture.log.append_from_coordinator(&mut marker).unwrap();
+    assert_eq!(recover_aborts(&mut fixture), [0]);
+}
+
+#[test]
+fn a_corrupt_index_entry_opens_no_transaction() {
     // The positions are those of the last bytes of the producer ID and of the first offset.
     for (has_checksum, position) in [(false, 9), (true, 9), (true, 17)] {
         let mut fixture = with_remote_abort(has_checksum);

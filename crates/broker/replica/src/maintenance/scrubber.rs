@@ -140,7 +140,7 @@ impl Scrubber {
             Ok(ScrubStep::CorruptDerivedFile) => {
                 let name = partition.name();
                 let segment = scrub.base_offset();
-                tracing::warn!(partition = %name, %segment, "an index or producer snapshot is damaged; rebuilding it");
+                tracing::warn!(partition = %name, %segment, "an index or producer snapshot is missing or corrupt; rebuilding it");
                 self.failures.run_on_log(partition, |log| log.repair_indexes(segment));
             }
             Ok(ScrubStep::CorruptBatch(damage)) => self.record_damage(partition, damage),

@@ -59,16 +59,14 @@ impl SegmentExport {
                 start_offset: entry.start_offset.max(base_offset),
                 ..*entry
             });
-        let stored = producer_snapshot::read_if_valid(&log.dir, next_offset)?;
-        let producers = stored.map_or_else(|| replay_producers(log, next_offset), Ok)?;
-        let export = Self {
+        let mut export = Self {
             base_offset,
             next_offset,
             size_bytes: segment.size(),
             largest_timestamp: segment.largest_timestamp(&log.dir)?,
             epochs: epochs.collect(),
             has_aborted_transactions: !segment.transactions.entries(&log.dir)?.is_empty(),
-            producers: producer_snapshot::encode(&producers),
+            producers: Vec::new(),
             log: log.clone(),
             segment: segment.clone(),
             file: segment.file(&log.dir)?,
@@ -81,6 +79,9 @@ impl SegmentExport {
         if segment.intact_end() < segment.size() {
             return Err(export.corrupt("the segment waits for its repair"));
         }
+        let stored = producer_snapshot::read_if_valid(&log.dir, next_offset)?;
+        let producers = stored.map_or_else(|| replay_producers(log, next_offset), Ok)?;
+        export.producers = producer_snapshot::encode(&producers);
         Ok(Some(export))
     }
 

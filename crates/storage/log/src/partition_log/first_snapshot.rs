@@ -29,13 +29,15 @@ pub(super) fn read(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
 pub(super) fn repair(log: &mut PartitionLog) -> Result<()> {
     let Some(first) = offset(log) else { return Ok(()) };
     if producer_snapshot::read_if_valid(&log.dir, first)?.is_some() {
+        // An earlier repair may have failed after it renamed the file.
+        log.snapshots.track(first);
         return Ok(());
     }
     let bytes = producer_snapshot::encode(&derive(log)?);
     log.snapshots.replace(&log.dir, first, &bytes)
 }
 
-/// Removes from the snapshot the transactions that start below the log start offset and are still open.
+/// Removes from the snapshot the transactions that start below the log start offset and are still open at the log end.
 pub(super) fn remove_deleted_transactions(log: &mut PartitionLog) -> Result<()> {
     let is_deleted = |start: Offset| start < log.log_start_offset;
     let has_deleted = log.producers.first_undecided_offset().is_some_and(is_deleted);
@@ -70,7 +72,10 @@ fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     for segment in log.segments.iter() {
         match collect_remote_aborts(log, segment, &mut aborted) {
             // Recovery needs this snapshot before it rebuilds the index or truncates the torn tail.
-            Err(LogError::Corrupt { .. }) => {}
+            Err(error @ LogError::Corrupt { .. }) => tracing::error!(
+                %error,
+                "this replica may serve aborted remote records as committed; reassign the partition to replace it"
+            ),
             collected => collected?,
         }
     }
@@ -88,8 +93,9 @@ fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     Ok(producers.iter().map(|(id, state)| state.to_snapshot(*id)).collect())
 }
 
-/// Adds to `found` the transactions that start before the first segment and are aborted in `segment`. A damaged index entry
-/// would open a transaction that never ends, so each entry needs a matching checksum or marker.
+/// Adds to `found` the transactions that start before the first segment and are aborted in `segment`. A corrupt index entry
+/// would open a transaction that never ends, so each entry needs a matching checksum or, if none is stored, a marker of its
+/// producer. Only the checksum verifies the first offset.
 fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<AbortedTxn>) -> Result<()> {
     let entries = segment.transactions.entries(&log.dir)?;
     let first = log.segments.first_offset();
@@ -105,7 +111,8 @@ fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<
             found.extend(txn.filter(|txn| batch.is_control() && batch.producer_id() == txn.producer_id));
             Ok(remote.peek().is_some())
         })?,
-        Some(false) | None => {}
+        None => {}
+        Some(false) => return Err(segment.transactions.checksum_mismatch(&log.dir)),
     }
     Ok(())
 }

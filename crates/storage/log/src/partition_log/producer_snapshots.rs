@@ -107,7 +107,7 @@ impl ProducerSnapshots {
     }
 
     /// Starts tracking a snapshot whose file exists.
-    fn track(&mut self, offset: Offset) {
+    pub(super) fn track(&mut self, offset: Offset) {
         if let Err(index) = self.offsets.binary_search(&offset) {
             self.offsets.insert(index, offset);
         }

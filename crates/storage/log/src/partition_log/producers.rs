@@ -92,7 +92,7 @@ impl PartitionLog {
             let expiration_ms = self.config.producer_id_expiration_ms;
             self.producers.load(offset, &entries, &previous, now, expiration_ms);
         }
-        // Truncation cannot add producers, so skip the replay if there were none. A snapshot can still list an expired
+        // Without producers, a replay would find only expired ones. A snapshot can still list an expired
         // producer with an open transaction, whose marker must be replayed.
         let needs_replay = !had_no_producers || !self.producers.is_empty();
         let start = self.producers.end_offset();

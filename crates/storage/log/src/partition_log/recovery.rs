@@ -251,10 +251,7 @@ impl LogLoader<'_> {
                 if is_new || checksums.matches(segment.base_offset(), entries) {
                     Ok(())
                 } else {
-                    Err(LogError::Corrupt {
-                        path: segment.path(&self.log.dir).with_extension("txnindex"),
-                        reason: "the transaction index does not match its stored checksum".to_owned(),
-                    })
+                    Err(segment.transactions.checksum_mismatch(&self.log.dir))
                 }
             });
             match checked {

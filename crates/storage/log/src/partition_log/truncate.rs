@@ -2,7 +2,7 @@
 
 use klamm_types::Offset;
 
-use super::PartitionLog;
+use super::{PartitionLog, first_snapshot};
 use crate::active_segment::ActiveSegment;
 use crate::error::Result;
 use crate::removal::TruncationReason;
@@ -43,6 +43,11 @@ impl PartitionLog {
     }
 
     fn truncate_segments(&mut self, index: usize, offset: Offset) -> Result<()> {
+        // The repair may need an abort marker that is about to be removed. A full disk must not prevent the truncation.
+        match first_snapshot::repair(self) {
+            Err(error) if error.is_shortage() => {}
+            repaired => repaired?,
+        }
         if index < self.segments.sealed().len() {
             // Complete the pending renames before changing any state, because they can run out of file descriptors. A retry
             // after a partial change would miss the truncated segments, and startup would load their files again.
