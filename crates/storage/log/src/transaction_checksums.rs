@@ -8,7 +8,7 @@
 //! ```
 //! An index that does not match is rebuilt from its segment when the log is opened, before any read. Kafka ignores this
 //! file. If Kafka changes an index, that only causes a rebuild, and an index that Kafka creates is trusted. The file
-//! therefore needs no sync.
+//! therefore needs no sync. Decision 22 has the rules for a tiered log that has lost its first producer snapshot.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,11 @@ use crate::transaction_index::{AbortedTxn, encode};
 pub(crate) const FILE_NAME: &str = "txnindex-checksums";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TransactionChecksums(BTreeMap<Offset, Checksum>);
+pub(crate) struct TransactionChecksums {
+    segments: BTreeMap<Offset, Checksum>,
+    /// Whether the file is known to differ. Newly computed checksums are then unequal to these, so they are written.
+    is_dirty: bool,
+}
 
 crate::lazy_box::initial_value!(TransactionChecksums, TransactionChecksums::default());
 
@@ -43,6 +47,13 @@ impl Checksum {
 }
 
 impl TransactionChecksums {
+    fn new(segments: impl IntoIterator<Item = (Offset, Checksum)>) -> Self {
+        Self {
+            segments: segments.into_iter().collect(),
+            is_dirty: false,
+        }
+    }
+
     /// Reads the checksums. If the file cannot be parsed, returns an empty set, so all indexes are trusted.
     pub(crate) fn read(dir: &PartitionDir) -> Result<Self> {
         let path = dir.path().join(FILE_NAME);
@@ -58,7 +69,7 @@ impl TransactionChecksums {
             _ => None,
         });
         Ok(match entries {
-            Ok(entries) => Self(entries.into_iter().collect()),
+            Ok(entries) => Self::new(entries),
             Err(reason) => {
                 tracing::warn!(
                     path = %path.display(), reason,
@@ -69,33 +80,49 @@ impl TransactionChecksums {
         })
     }
 
-    pub(crate) fn write(&self, dir: &PartitionDir) -> Result<()> {
+    pub(crate) fn write(&mut self, dir: &PartitionDir) -> Result<()> {
         let line = |(base_offset, checksum): (&Offset, &Checksum)| {
             let Checksum { bytes, crc } = checksum;
             format!("{base_offset} {bytes} {crc}")
         };
-        let lines: Vec<String> = self.0.iter().map(line).collect();
-        dir.overwrite(&dir.path().join(FILE_NAME), &checkpoint_file::format(lines.iter()))
+        let lines: Vec<String> = self.segments.iter().map(line).collect();
+        let written = dir.overwrite(&dir.path().join(FILE_NAME), &checkpoint_file::format(lines.iter()));
+        self.is_dirty = written.is_err();
+        written
     }
 
     pub(crate) fn insert(&mut self, base_offset: Offset, entries: &[AbortedTxn]) {
         if !entries.is_empty() {
-            self.0.insert(base_offset, Checksum::of(entries));
+            self.segments.insert(base_offset, Checksum::of(entries));
         }
     }
 
-    /// Returns whether `entries` are intact, or `None` if no checksum is stored for an index of their size. The checksum of the
-    /// active segment is outdated after each abort.
-    pub(crate) fn verify(&self, base_offset: Offset, entries: &[AbortedTxn]) -> Option<bool> {
-        let actual = Checksum::of(entries);
-        let stored = self.0.get(&base_offset).filter(|stored| stored.bytes == actual.bytes)?;
-        Some(*stored == actual)
+    /// Returns the checksums of the segments before `base_offset`.
+    pub(crate) fn before(&self, base_offset: Offset) -> Self {
+        Self::new(
+            self.segments
+                .range(..base_offset)
+                .map(|(offset, checksum)| (*offset, *checksum)),
+        )
+    }
+
+    /// Accepts `entries` as intact. The next write stores their checksum.
+    pub(crate) fn accept(&mut self, base_offset: Offset, entries: &[AbortedTxn]) {
+        self.insert(base_offset, entries);
+        self.is_dirty = true;
+    }
+
+    /// Returns the number of entries that the segment's checksum covers.
+    pub(crate) fn covered_entries(&self, base_offset: Offset) -> usize {
+        self.segments
+            .get(&base_offset)
+            .map_or(0, |stored| stored.bytes / AbortedTxn::SIZE)
     }
 
     /// Returns whether `entries` match the stored checksum of the segment's transaction index. Returns `true` if no
     /// checksum is stored for the segment.
     pub(crate) fn matches(&self, base_offset: Offset, entries: &[AbortedTxn]) -> bool {
-        let stored = self.0.get(&base_offset);
+        let stored = self.segments.get(&base_offset);
         stored.is_none_or(|stored| *stored == Checksum::of(entries))
     }
 }

@@ -173,16 +173,20 @@ impl TransactionIndex {
         }
     }
 
-    /// Returns a copy of the index for a reopened segment, and rewrites the file if it is corrupt.
-    pub(crate) fn restore(&self, dir: &PartitionDir) -> Result<Self> {
-        let entries = self.entries(dir)?.to_vec();
-        if !self.is_intact(dir)? {
-            dir.overwrite(&dir.file(self.name()), &encode(&entries))?;
-        }
-        Ok(Self {
-            entries: OnceLock::from(entries),
+    /// Returns a copy of the index for a reopened segment. It keeps the loaded entries, because only startup verifies the file.
+    pub(crate) fn reopen(&self) -> Self {
+        Self {
+            entries: self.entries.clone(),
             ..Self::new(self.base_offset, self.len)
-        })
+        }
+    }
+
+    /// Like [`Self::reopen`], but also rewrites the file if it is corrupt.
+    pub(crate) fn restore(&self, dir: &PartitionDir) -> Result<Self> {
+        if !self.is_intact(dir)? {
+            dir.overwrite(&dir.file(self.name()), &encode(self.entries(dir)?))?;
+        }
+        Ok(self.reopen())
     }
 
     /// Returns the size of the file in bytes, or 0 if it does not exist.

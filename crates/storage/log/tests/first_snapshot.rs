@@ -4,12 +4,18 @@ use klamm_builders::batches;
 use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
 use klamm_log::TruncationReason::LeaderEnd;
-use klamm_log::{LogStartReason, LogView, OpenState, Reconciliation, RemoteState, Scrub, ScrubStep};
+use klamm_log::{LogConfig, LogStartReason, LogView, OpenState, Reconciliation, RemoteState, Scrub, ScrubStep};
 use klamm_types::Offset;
 
 use crate::log_fixture::{Fixture, NOW, batch};
 use crate::simulated::AppendFrom;
 use crate::tiering::{delete_uploaded, empty, export, file, starts};
+
+const CHECKSUMS: &str = "txnindex-checksums";
+
+fn checksum_file() -> std::path::PathBuf {
+    file(0, "log").with_file_name(CHECKSUMS)
+}
 
 /// Returns a log with local segments at the offsets 4, 8 and 12. Producer 1 has written the first remote batch, and
 /// producer 2 all later batches.
@@ -103,11 +109,11 @@ fn recovery_takes_the_remote_producers_from_a_later_snapshot() {
 }
 
 /// Returns a log without a valid snapshot, whose marker at offset 12 aborts the first remote batch.
-fn with_remote_abort(has_checksum: bool) -> Fixture {
+fn with_remote_abort(is_sealed: bool) -> Fixture {
     let mut fixture = with_remote_part(true);
     let mut marker = batches::marker(1, 1, false, NOW);
     fixture.log.append_from_coordinator(&mut marker).unwrap();
-    if has_checksum {
+    if is_sealed {
         fixture.log.roll().unwrap();
         corrupt_snapshot(&fixture, 13);
     }
@@ -118,18 +124,23 @@ fn with_remote_abort(has_checksum: bool) -> Fixture {
     fixture
 }
 
-/// Recovers the log, checks that no transaction is open, and returns the first offsets of the aborted ones.
 fn recover_aborts(fixture: &mut Fixture) -> Vec<i64> {
     fixture.reopen(OpenState::default());
-    assert_eq!(fixture.log.last_stable_offset(), Offset(13));
-    let aborted = fixture.log.reader().collect_aborted_txns(Offset(4), Offset(13));
+    aborts(fixture)
+}
+
+/// Checks that no transaction is open, and returns the first offsets of the aborted ones.
+fn aborts(fixture: &Fixture) -> Vec<i64> {
+    let (start, end) = (fixture.log.local_start_offset(), fixture.log.log_end_offset());
+    assert_eq!(fixture.log.last_stable_offset(), end);
+    let aborted = fixture.log.reader().collect_aborted_txns(start, end);
     aborted.unwrap().iter().map(|txn| txn.first_offset.0).collect()
 }
 
 #[test]
 fn recovery_without_any_snapshot_keeps_the_remote_records_of_a_transaction_aborted() {
-    for has_checksum in [false, true] {
-        assert_eq!(recover_aborts(&mut with_remote_abort(has_checksum)), [0]);
+    for is_sealed in [false, true] {
+        assert_eq!(recover_aborts(&mut with_remote_abort(is_sealed)), [0]);
     }
 }
 
@@ -145,11 +156,167 @@ fn an_abort_marker_that_is_truncated_and_appended_again_covers_the_remote_record
 #[test]
 fn a_corrupt_index_entry_opens_no_transaction() {
     // The positions are those of the last bytes of the producer ID and of the first offset.
-    for (has_checksum, position) in [(false, 9), (true, 9), (true, 17)] {
-        let mut fixture = with_remote_abort(has_checksum);
+    for (is_sealed, position) in [(false, 9), (false, 17), (true, 9), (true, 17)] {
+        let mut fixture = with_remote_abort(is_sealed);
         fixture.disk.flip_bits(&file(12, "txnindex"), position, 2).unwrap();
         assert!(recover_aborts(&mut fixture).is_empty());
     }
+}
+
+fn end_transaction(fixture: &mut Fixture, producer: i64, is_commit: bool) {
+    let mut marker = batches::marker(producer, 0, is_commit, NOW);
+    fixture.log.append_from_coordinator(&mut marker).unwrap();
+}
+
+/// Keeps all further batches in the active segment.
+fn stop_rolling(fixture: &mut Fixture) {
+    let config = LogConfig {
+        segment_bytes: 1 << 20,
+        ..LogConfig::clone(fixture.log.config())
+    };
+    fixture.log.update_config(config.into());
+}
+
+#[test]
+fn a_corrupt_first_offset_does_not_abort_committed_remote_records() {
+    for has_checksums in [false, true] {
+        let mut fixture = empty(1);
+        stop_rolling(&mut fixture);
+        fixture.append(&mut batch(1, 0, 0, NOW, true)).unwrap();
+        end_transaction(&mut fixture, 1, true);
+        fixture.log.roll().unwrap();
+        fixture.append(&mut batch(1, 0, 2, NOW, true)).unwrap();
+        end_transaction(&mut fixture, 1, false);
+        fixture.log.set_high_watermark(Offset(6));
+        if has_checksums {
+            fixture.log.roll().unwrap();
+        }
+        fixture.log.flush().unwrap();
+        delete_uploaded(&mut fixture, 3);
+        assert_eq!(starts(&fixture), (0, 3));
+        corrupt_snapshot(&fixture, 3);
+        // The first offset of the aborted transaction changes from 3 to 0.
+        fixture.disk.flip_bits(&file(3, "txnindex"), 17, 3).unwrap();
+        assert_eq!(recover_aborts(&mut fixture), [3]);
+    }
+}
+
+#[test]
+fn a_remote_abort_survives_later_aborts_and_their_truncation() {
+    for is_truncated in [false, true] {
+        let mut fixture = with_remote_part(true);
+        stop_rolling(&mut fixture);
+        end_transaction(&mut fixture, 1, false);
+        fixture.append(&mut batch(3, 0, 0, NOW, true)).unwrap();
+        end_transaction(&mut fixture, 3, false);
+        if is_truncated {
+            fixture.log.roll().unwrap();
+            fixture.log.truncate_to(Offset(13), LeaderEnd(Offset(13))).unwrap();
+        }
+        for offset in [4, 8, 12] {
+            corrupt_snapshot(&fixture, offset);
+        }
+        let expected: &[i64] = if is_truncated { &[0] } else { &[0, 13] };
+        assert_eq!(recover_aborts(&mut fixture), expected);
+    }
+}
+
+#[test]
+fn an_abort_whose_checksum_cannot_be_stored_is_still_used() {
+    for (operation, kind) in [
+        (DiskOp::Write, FaultKind::NoSpace),
+        (DiskOp::Open, FaultKind::OutOfDescriptors),
+    ] {
+        let mut fixture = with_remote_part(true);
+        fixture.disk.inject(Fault::always(operation, kind).on_path(CHECKSUMS));
+        end_transaction(&mut fixture, 1, false);
+        fixture.disk.clear_faults();
+        for offset in [4, 8, 12] {
+            corrupt_snapshot(&fixture, offset);
+        }
+        fixture.log.repair_indexes(Offset(4)).unwrap();
+        fixture.log.roll().unwrap();
+        assert!(!fixture.disk.read(&checksum_file()).unwrap().is_empty());
+        assert_eq!(recover_aborts(&mut fixture), [0]);
+    }
+}
+
+#[test]
+fn a_truncation_does_not_reread_an_index_that_has_become_corrupt() {
+    let mut fixture = with_remote_part(true);
+    stop_rolling(&mut fixture);
+    end_transaction(&mut fixture, 1, false);
+    fixture.fill(1);
+    fixture.log.roll().unwrap();
+    fixture.disk.flip_bits(&file(12, "txnindex"), 17, 2).unwrap();
+    fixture.log.truncate_to(Offset(13), LeaderEnd(Offset(13))).unwrap();
+    assert_eq!(aborts(&fixture), [0]);
+}
+
+fn reopen_cleanly(fixture: &mut Fixture) {
+    fixture.reopen(OpenState {
+        is_clean: true,
+        recovery_point: fixture.log.log_end_offset(),
+        ..OpenState::default()
+    });
+}
+
+#[test]
+fn an_entry_that_was_corrupt_before_its_first_checksum_opens_no_transaction() {
+    let mut fixture = with_remote_abort(false);
+    fixture.log.close().unwrap();
+    fixture.disk.remove_file(&checksum_file()).unwrap();
+    fixture.disk.flip_bits(&file(12, "txnindex"), 9, 2).unwrap();
+    reopen_cleanly(&mut fixture);
+    assert!(recover_aborts(&mut fixture).is_empty());
+}
+
+/// Kafka appends to an index without updating its checksum.
+#[test]
+fn a_synced_abort_with_an_outdated_checksum_is_kept() {
+    let mut fixture = with_remote_part(true);
+    stop_rolling(&mut fixture);
+    fixture.append(&mut batch(3, 0, 0, NOW, true)).unwrap();
+    end_transaction(&mut fixture, 3, false);
+    fixture.log.close().unwrap();
+    reopen_cleanly(&mut fixture);
+    stop_rolling(&mut fixture);
+    fixture
+        .disk
+        .inject(Fault::always(DiskOp::Open, FaultKind::NoSpace).on_path(CHECKSUMS));
+    end_transaction(&mut fixture, 1, false);
+    fixture.log.close().unwrap();
+    fixture.disk.clear_faults();
+    for offset in [4, 8, 12] {
+        corrupt_snapshot(&fixture, offset);
+    }
+    // The snapshot of the first shutdown has the open transaction too, if it still exists.
+    let _ = fixture.disk.remove_file(&file(15, "snapshot"));
+    reopen_cleanly(&mut fixture);
+    assert_eq!(aborts(&fixture), [12, 0]);
+}
+
+/// Kafka truncates an index without updating its checksum.
+#[test]
+fn a_synced_abort_with_the_checksum_of_a_longer_index_is_kept() {
+    let mut fixture = with_remote_part(true);
+    stop_rolling(&mut fixture);
+    fixture.append(&mut batch(3, 0, 0, NOW, true)).unwrap();
+    end_transaction(&mut fixture, 1, false);
+    end_transaction(&mut fixture, 3, false);
+    fixture.log.roll().unwrap();
+    fixture
+        .disk
+        .inject(Fault::always(DiskOp::Open, FaultKind::NoSpace).on_path(CHECKSUMS));
+    fixture.log.truncate_to(Offset(15), LeaderEnd(Offset(15))).unwrap();
+    end_transaction(&mut fixture, 3, true);
+    fixture.log.close().unwrap();
+    fixture.disk.clear_faults();
+    for offset in [4, 8, 12] {
+        corrupt_snapshot(&fixture, offset);
+    }
+    reopen_cleanly(&mut fixture);
+    assert_eq!(aborts(&fixture), [0]);
 }
 
 #[test]

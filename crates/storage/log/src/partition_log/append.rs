@@ -16,7 +16,7 @@ use klamm_types::{LeaderEpoch, Offset, Timestamp};
 use smallvec::SmallVec;
 
 use super::producer_checks::ProducerChanges;
-use super::{BatchValidator, PartitionLog};
+use super::{BatchValidator, PartitionLog, first_snapshot};
 use crate::active_segment::ActiveSegment;
 use crate::error::{LogError, Result};
 use crate::producer_state::{CompletedTxn, VerificationGuard};
@@ -405,6 +405,10 @@ impl<'log, 'a> Appender<'log, 'a> {
                 last_stable_offset: log.producers.last_stable_offset(completed),
             };
             log.segments.active.append_aborted_txn(&log.dir, entry)?;
+            // Only the records of an earlier segment can leave the local log before this one rolls.
+            if entry.first_offset < log.segments.active.base_offset() {
+                first_snapshot::checksum_active_aborts(log)?;
+            }
         }
         log.producers.complete_txn(completed);
         Ok(())

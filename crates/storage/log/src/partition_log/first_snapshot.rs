@@ -58,6 +58,40 @@ pub(super) fn remove_deleted_transactions(log: &mut PartitionLog) -> Result<()> 
     log.snapshots.replace(&log.dir, first, &bytes)
 }
 
+/// Stores the checksum of the active segment's transaction index, without which [`derive`] ignores its entries.
+pub(super) fn checksum_active_aborts(log: &mut PartitionLog) -> Result<()> {
+    if log.config.tiering.is_none() {
+        return Ok(());
+    }
+    match log.segments.write_active_transaction_checksum(&log.dir) {
+        // The log has already changed. The next roll stores the checksum.
+        Err(error) if error.is_shortage() => Ok(()),
+        written => written,
+    }
+}
+
+/// If the snapshot is lost, accepts each index before `first_recovered` that has remote aborts and no checksum of its size. Kafka
+/// keeps these indexes too, and a rebuild could not restore the entries.
+pub(super) fn accept_synced_aborts(log: &mut PartitionLog, first_recovered: usize) -> Result<()> {
+    let Some(first) = offset(log) else { return Ok(()) };
+    let stored = log.segments.transaction_checksums();
+    let mut accepted = stored.clone();
+    for segment in log.segments.iter().take(first_recovered) {
+        let entries = match segment.transactions.entries(&log.dir) {
+            Err(LogError::Corrupt { .. }) => continue,
+            entries => entries?,
+        };
+        let is_outdated = stored.covered_entries(segment.base_offset()) != entries.len();
+        if is_outdated && entries.iter().any(|txn| txn.first_offset < first) {
+            accepted.accept(segment.base_offset(), entries);
+        }
+    }
+    if accepted != *stored && producer_snapshot::read_if_valid(&log.dir, first)?.is_none() {
+        log.segments.set_transaction_checksums(accepted);
+    }
+    Ok(())
+}
+
 /// Collects the state of the remote records from the next valid snapshot, the state in memory and the transaction indexes.
 fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     let first = log.segments.first_offset();
@@ -88,31 +122,41 @@ fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     }
     tracing::warn!(
         path = %log.dir.file(producer_snapshot::name(first)).display(), producers = producers.len(),
-        "the producer snapshot of the remote records is missing or corrupt; deriving it from later producer state"
+        "the producer snapshot of the remote records is missing or corrupt; deriving it from later producer state, which may be incomplete"
     );
     Ok(producers.iter().map(|(id, state)| state.to_snapshot(*id)).collect())
 }
 
-/// Adds to `found` the transactions that start before the first segment and are aborted in `segment`. A corrupt index entry
-/// would open a transaction that never ends, so each entry needs a matching checksum or, if none is stored, a marker of its
-/// producer. Only the checksum verifies the first offset.
+/// Adds to `found` the transactions that start before the first segment and are aborted in `segment`. Each entry needs a
+/// matching checksum, because a corrupt first offset would abort committed records. The producer of its marker is checked too:
+/// the entry can be older than its checksum, and a corrupt producer ID would open a transaction that never ends.
 fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<AbortedTxn>) -> Result<()> {
     let entries = segment.transactions.entries(&log.dir)?;
-    let first = log.segments.first_offset();
-    let mut remote = entries.iter().filter(|txn| txn.first_offset < first).peekable();
-    match log
-        .segments
-        .transaction_checksums()
-        .verify(segment.base_offset(), entries)
-    {
-        Some(true) => found.extend(remote),
-        None if remote.peek().is_some() => segment.for_each_batch(&log.dir, 0..segment.size(), |_, batch| {
+    let checksums = log.segments.transaction_checksums();
+    let covered = entries.get(..checksums.covered_entries(segment.base_offset()));
+    let Some(verified) = covered.filter(|covered| checksums.matches(segment.base_offset(), covered)) else {
+        return Err(segment.transactions.checksum_mismatch(&log.dir));
+    };
+    let is_remote = |txn: &&AbortedTxn| txn.first_offset < log.segments.first_offset();
+    let expected = found.len() + entries.iter().filter(is_remote).count();
+    let mut remote = verified.iter().filter(is_remote).peekable();
+    if remote.peek().is_some() {
+        let scanned = segment.for_each_batch(&log.dir, 0..segment.size(), |_, batch| {
             let txn = remote.next_if(|txn| txn.last_offset <= batch.base_offset());
             found.extend(txn.filter(|txn| batch.is_control() && batch.producer_id() == txn.producer_id));
             Ok(remote.peek().is_some())
-        })?,
-        None => {}
-        Some(false) => return Err(segment.transactions.checksum_mismatch(&log.dir)),
+        });
+        match scanned {
+            // A power loss can remove or tear the remaining markers. Their transactions are then open again.
+            Ok(()) | Err(LogError::Corrupt { .. }) => found.extend(remote),
+            Err(error) => return Err(error),
+        }
+    }
+    if found.len() < expected {
+        return Err(LogError::Corrupt {
+            path: segment.path(&log.dir),
+            reason: "an entry of its transaction index has no checksum or does not match its marker".to_owned(),
+        });
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use super::compaction_gaps::{self, CompactionGaps};
 use super::flush_state::FlushState;
 use super::producer_snapshots::ProducerSnapshots;
 use super::topic_id::TopicIdFile;
-use super::{LogHealth, LogSegments, PartitionLog, misnamed_segments};
+use super::{LogHealth, LogSegments, PartitionLog, first_snapshot, misnamed_segments};
 use crate::active_segment::ActiveSegment;
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirName, FileKind, FileName, FileState};
@@ -28,7 +28,7 @@ use crate::log_config::LogConfig;
 use crate::partition_dir::{LogEnv, PartitionDir};
 use crate::removal::TruncationReason;
 use crate::segment::{ListedFiles, Segment};
-use crate::transaction_checksums;
+use crate::transaction_checksums::{self, TransactionChecksums};
 use crate::{partition_metadata, producer_snapshot};
 
 /// A partition's state according to the checkpoints of its log directory.
@@ -298,8 +298,10 @@ impl LogLoader<'_> {
             self.log.segments.first_index_from(self.log.recovery_point())
         };
         if self.has_file(transaction_checksums::FILE_NAME) {
-            self.log.segments.load_transaction_checksums(&self.log.dir)?;
+            let checksums = TransactionChecksums::read(&self.log.dir)?;
+            self.log.segments.set_transaction_checksums(checksums);
         }
+        first_snapshot::accept_synced_aborts(self.log, first_recovered)?;
         let is_recovered = !is_clean && self.recover()?;
         self.recover_bad_transaction_indexes(first_recovered)?;
         let end = match self.verified_end(is_clean) {

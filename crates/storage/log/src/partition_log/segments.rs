@@ -29,7 +29,7 @@ pub struct LogSegments {
     truncations: u64,
     /// The number of times that sealed segments were swapped.
     segment_swaps: u64,
-    /// The transaction index checksums as stored on disk.
+    /// The transaction index checksums.
     transaction_checksums: LazyBox<TransactionChecksums>,
 }
 
@@ -267,29 +267,37 @@ impl LogSegments {
         &self.transaction_checksums
     }
 
-    pub(super) fn load_transaction_checksums(&mut self, dir: &PartitionDir) -> Result<()> {
-        self.transaction_checksums = TransactionChecksums::read(dir)?.into();
-        Ok(())
+    pub(super) fn set_transaction_checksums(&mut self, checksums: TransactionChecksums) {
+        self.transaction_checksums = checksums.into();
     }
 
-    /// Persists the checksums of the transaction indexes if they changed. Appends to the active segment need no update,
+    /// Persists the checksums of the transaction indexes if they changed. Most appends to the active segment need no update,
     /// because recovery rebuilds its index.
     pub(super) fn write_transaction_checksums(&mut self, dir: &PartitionDir) -> Result<()> {
         let mut checksums = TransactionChecksums::default();
         for segment in self.iter() {
             checksums.insert(segment.base_offset(), segment.transactions.entries(dir)?);
         }
+        self.store_transaction_checksums(dir, checksums)
+    }
+
+    /// Like [`Self::write_transaction_checksums`], but reuses the checksums of the sealed segments.
+    pub(super) fn write_active_transaction_checksum(&mut self, dir: &PartitionDir) -> Result<()> {
+        let mut checksums = self.transaction_checksums.before(self.active.base_offset());
+        checksums.insert(self.active.base_offset(), self.active.transactions.entries(dir)?);
+        self.store_transaction_checksums(dir, checksums)
+    }
+
+    fn store_transaction_checksums(&mut self, dir: &PartitionDir, checksums: TransactionChecksums) -> Result<()> {
         if checksums == *self.transaction_checksums {
             return Ok(());
         }
-        match checksums.write(dir) {
-            // A full disk is not an error here: without stored checksums, the transaction indexes are used without
-            // verification.
-            Err(error) if error.is_out_of_space() => checksums = TransactionChecksums::default(),
-            written => written?,
-        }
         self.transaction_checksums = checksums.into();
-        Ok(())
+        match self.transaction_checksums.write(dir) {
+            // A full disk is not an error here: the checksums stay in memory, and the next call writes them.
+            Err(error) if error.is_out_of_space() => Ok(()),
+            written => written,
+        }
     }
 
     /// Returns the indexed offset that is about `bytes` before `end`.

@@ -57,7 +57,8 @@ impl PartitionLog {
             // Readers may still hold a reference to the sealed segment, so the log opens a new `Segment` instance as its
             // active segment.
             let options = self.dir.segment_options(&self.config);
-            let segment = Segment::open(sealed.base_offset(), sealed.listed_files(), options)?;
+            let mut segment = Segment::open(sealed.base_offset(), sealed.listed_files(), options)?;
+            segment.transactions = sealed.transactions.reopen();
             // Delete the newest segment first, so that a crash leaves a log that is too long rather than a log with a gap.
             let later = self.segments.iter_from(index + 1).rev();
             let removed: Vec<Offset> = later.map(Segment::base_offset).collect();
@@ -83,7 +84,7 @@ impl PartitionLog {
         self.epochs.write_after_truncation(&self.dir)?;
         // Any error from here on puts the log into the failed state, because the records are already removed and a retried
         // truncation would do nothing.
-        let rebuilt = self.rebuild_producers(offset);
+        let rebuilt = first_snapshot::checksum_active_aborts(self).and_then(|()| self.rebuild_producers(offset));
         self.health.fail_on_any_error(rebuilt)
     }
 
