@@ -173,7 +173,7 @@ impl TransactionIndex {
         }
     }
 
-    /// Returns a copy of the index for a reopened segment. It keeps the loaded entries, because only startup verifies the file.
+    /// Returns a copy of the index for a reopened segment. It keeps the loaded entries, because a reread would not be verified.
     pub(crate) fn reopen(&self) -> Self {
         Self {
             entries: self.entries.clone(),

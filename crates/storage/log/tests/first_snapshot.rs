@@ -1,8 +1,8 @@
 //! Tests that a tiered log keeps the producers of its remote records when the snapshot at its first segment is lost.
 
 use klamm_builders::batches;
-use klamm_io::Disk;
 use klamm_io::sim::{DiskOp, Fault, FaultKind};
+use klamm_io::{Disk, OpenMode};
 use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{LogConfig, LogStartReason, LogView, OpenState, Reconciliation, RemoteState, Scrub, ScrubStep};
 use klamm_types::Offset;
@@ -317,6 +317,75 @@ fn a_synced_abort_with_the_checksum_of_a_longer_index_is_kept() {
     }
     reopen_cleanly(&mut fixture);
     assert_eq!(aborts(&fixture), [0]);
+}
+
+fn shorten(fixture: &Fixture, path: &std::path::Path, removed_bytes: u64) {
+    let file = fixture.disk.open(path, OpenMode::ReadWrite).unwrap();
+    file.set_len(file.len().unwrap() - removed_bytes).unwrap();
+}
+
+#[test]
+fn a_shortened_index_keeps_its_remote_abort_and_regains_its_local_abort() {
+    for is_clean in [false, true] {
+        let mut fixture = with_remote_part(true);
+        stop_rolling(&mut fixture);
+        end_transaction(&mut fixture, 1, false);
+        fixture.append(&mut batch(3, 0, 0, NOW, true)).unwrap();
+        end_transaction(&mut fixture, 3, false);
+        fixture.log.roll().unwrap();
+        fixture.log.close().unwrap();
+        shorten(&fixture, &file(12, "txnindex"), 34);
+        for offset in [4, 8, 12] {
+            corrupt_snapshot(&fixture, offset);
+        }
+        for _ in 0..2 {
+            fixture.reopen(OpenState {
+                is_clean,
+                recovery_point: Offset(16),
+                ..OpenState::default()
+            });
+            assert_eq!(aborts(&fixture), [0, 13]);
+        }
+    }
+}
+
+#[test]
+fn an_index_that_has_outgrown_its_checksum_is_still_verified() {
+    let mut fixture = with_remote_part(false);
+    stop_rolling(&mut fixture);
+    fixture.append(&mut batch(3, 0, 0, NOW, true)).unwrap();
+    end_transaction(&mut fixture, 3, false);
+    fixture.log.close().unwrap();
+    reopen_cleanly(&mut fixture);
+    stop_rolling(&mut fixture);
+    fixture
+        .disk
+        .inject(Fault::always(DiskOp::Open, FaultKind::NoSpace).on_path(CHECKSUMS));
+    fixture.append(&mut batch(4, 0, 0, NOW, true)).unwrap();
+    end_transaction(&mut fixture, 4, false);
+    fixture.log.close().unwrap();
+    fixture.disk.clear_faults();
+    // The first offset of the first entry changes from 12 to 0.
+    fixture.disk.flip_bits(&file(12, "txnindex"), 17, 12).unwrap();
+    for offset in [4, 8, 12] {
+        corrupt_snapshot(&fixture, offset);
+    }
+    reopen_cleanly(&mut fixture);
+    assert_eq!(aborts(&fixture), [12, 15]);
+}
+
+#[test]
+fn a_transaction_whose_abort_marker_is_torn_or_lost_is_open_again() {
+    let marker_bytes = batches::marker(1, 1, false, NOW).len() as u64;
+    for removed_bytes in [1, marker_bytes] {
+        let mut fixture = with_remote_abort(false);
+        shorten(&fixture, &file(12, "log"), removed_bytes);
+        fixture.reopen(OpenState::default());
+        assert_eq!(fixture.log.producers().first_undecided_offset(), Some(Offset(0)));
+        let mut marker = batches::marker(1, 1, false, NOW);
+        fixture.log.append_from_coordinator(&mut marker).unwrap();
+        assert_eq!(recover_aborts(&mut fixture), [0]);
+    }
 }
 
 #[test]

@@ -70,8 +70,8 @@ pub(super) fn checksum_active_aborts(log: &mut PartitionLog) -> Result<()> {
     }
 }
 
-/// If the snapshot is lost, accepts each index before `first_recovered` that has remote aborts and no checksum of its size. Kafka
-/// keeps these indexes too, and a rebuild could not restore the entries.
+/// If the snapshot is lost, lets [`derive`] use the remote aborts of each index before `first_recovered`, unless its checksum
+/// contradicts them. Kafka resizes an index without updating the checksum, and a rebuild alone could not restore these entries.
 pub(super) fn accept_synced_aborts(log: &mut PartitionLog, first_recovered: usize) -> Result<()> {
     let Some(first) = offset(log) else { return Ok(()) };
     let stored = log.segments.transaction_checksums();
@@ -81,7 +81,10 @@ pub(super) fn accept_synced_aborts(log: &mut PartitionLog, first_recovered: usiz
             Err(LogError::Corrupt { .. }) => continue,
             entries => entries?,
         };
-        let is_outdated = stored.covered_entries(segment.base_offset()) != entries.len();
+        let is_outdated = match entries.split_at_checked(stored.covered_entries(segment.base_offset())) {
+            Some((covered, later)) => !later.is_empty() && stored.matches(segment.base_offset(), covered),
+            None => true,
+        };
         if is_outdated && entries.iter().any(|txn| txn.first_offset < first) {
             accepted.accept(segment.base_offset(), entries);
         }
@@ -147,7 +150,7 @@ fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<
             Ok(remote.peek().is_some())
         });
         match scanned {
-            // A power loss can remove or tear the remaining markers. Their transactions are then open again.
+            // The remaining markers are lost or follow a corrupt batch, so only the checksum verifies their entries.
             Ok(()) | Err(LogError::Corrupt { .. }) => found.extend(remote),
             Err(error) => return Err(error),
         }

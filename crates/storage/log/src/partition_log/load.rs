@@ -301,9 +301,10 @@ impl LogLoader<'_> {
             let checksums = TransactionChecksums::read(&self.log.dir)?;
             self.log.segments.set_transaction_checksums(checksums);
         }
+        let stored = self.log.segments.transaction_checksums().clone();
         first_snapshot::accept_synced_aborts(self.log, first_recovered)?;
         let is_recovered = !is_clean && self.recover()?;
-        self.recover_bad_transaction_indexes(first_recovered)?;
+        self.recover_bad_transaction_indexes(&stored, first_recovered)?;
         let end = match self.verified_end(is_clean) {
             Err(LogError::Corrupt { path, reason }) if is_clean => {
                 tracing::error!(

@@ -25,6 +25,7 @@ use crate::producer_append::ProducerAppend;
 use crate::producer_state::{CompletedTxn, ProducerStates};
 use crate::removal::TruncationReason;
 use crate::segment::Segment;
+use crate::transaction_checksums::TransactionChecksums;
 use crate::transaction_index::AbortedTxn;
 
 /// The result of scanning a segment.
@@ -239,16 +240,19 @@ impl LogLoader<'_> {
         Ok(())
     }
 
-    /// Recovers the segments whose transaction index is invalid or fails its checksum, because the list of aborted
+    /// Recovers the segments whose transaction index is invalid or does not match `stored`, because the list of aborted
     /// transactions must be complete. Skips the segments from `first_recovered` on, whose indexes were just rebuilt.
-    pub(super) fn recover_bad_transaction_indexes(&mut self, first_recovered: usize) -> Result<()> {
+    pub(super) fn recover_bad_transaction_indexes(
+        &mut self,
+        stored: &TransactionChecksums,
+        first_recovered: usize,
+    ) -> Result<()> {
         for index in 0..=self.log.segments.sealed().len() {
             let segment = self.log.segments.get(index);
             let checked = segment.map(|segment| {
                 let entries = segment.transactions.entries(&self.log.dir)?;
                 let is_new = index >= first_recovered;
-                let checksums = self.log.segments.transaction_checksums();
-                if is_new || checksums.matches(segment.base_offset(), entries) {
+                if is_new || stored.matches(segment.base_offset(), entries) {
                     Ok(())
                 } else {
                     Err(segment.transactions.checksum_mismatch(&self.log.dir))
