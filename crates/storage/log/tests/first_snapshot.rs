@@ -389,6 +389,75 @@ fn a_transaction_whose_abort_marker_is_torn_or_lost_is_open_again() {
 }
 
 #[test]
+fn a_verified_abort_is_kept_if_its_marker_is_unreadable_or_corrupt() {
+    // The positions are in the marker's base offset and in its producer ID.
+    for position in [None, Some(7), Some(50)] {
+        let mut fixture = with_remote_abort(true);
+        let segment = file(12, "log");
+        match position {
+            Some(position) => fixture.disk.flip_bits(&segment, position, 2).unwrap(),
+            None => fixture
+                .disk
+                .inject(Fault::always(DiskOp::Read, FaultKind::Io).on_path("12.log")),
+        }
+        fixture.log.repair_indexes(Offset(4)).unwrap();
+        match position {
+            Some(position) => fixture.disk.flip_bits(&segment, position, 2).unwrap(),
+            None => fixture.disk.clear_faults(),
+        }
+        assert_eq!(recover_aborts(&mut fixture), [0]);
+    }
+}
+
+/// Returns a log without a valid first snapshot, whose only local batch aborts the remote one. Tiering is enabled after the abort.
+fn with_abort_before_tiering() -> Fixture {
+    let mut fixture = empty(1);
+    let tiered = LogConfig::clone(fixture.log.config());
+    let untiered = LogConfig {
+        tiering: None,
+        ..tiered.clone()
+    };
+    fixture.log.update_config(untiered.into());
+    fixture.append(&mut batch(1, 0, 0, NOW, true)).unwrap();
+    fixture.log.roll().unwrap();
+    end_transaction(&mut fixture, 1, false);
+    fixture.log.update_config(tiered.into());
+    // A high watermark at the log end would let retention roll the active segment.
+    fixture.log.set_high_watermark(Offset(2));
+    fixture.log.flush().unwrap();
+    delete_uploaded(&mut fixture, 2);
+    assert_eq!(starts(&fixture), (0, 2));
+    corrupt_snapshot(&fixture, 2);
+    fixture
+}
+
+#[test]
+fn an_abort_from_before_tiering_was_enabled_is_kept() {
+    assert_eq!(recover_aborts(&mut with_abort_before_tiering()), [0]);
+}
+
+#[test]
+fn an_unexpected_recovery_on_a_full_disk_keeps_a_synced_abort() {
+    let mut fixture = with_abort_before_tiering();
+    fixture.log.close().unwrap();
+    shorten(
+        &fixture,
+        &checksum_file(),
+        fixture.disk.read(&checksum_file()).unwrap().len() as u64,
+    );
+    fixture
+        .disk
+        .inject(Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path(CHECKSUMS));
+    // A log that ends before its recovery point is recovered despite the clean shutdown.
+    fixture.reopen(OpenState {
+        is_clean: true,
+        recovery_point: Offset(4),
+        ..OpenState::default()
+    });
+    assert_eq!(aborts(&fixture), [0]);
+}
+
+#[test]
 fn an_interrupted_swap_of_the_first_segment_keeps_its_snapshot() {
     let mut fixture = with_remote_part(false);
     let expected = fixture.disk.read(&file(4, "snapshot")).unwrap();

@@ -5,9 +5,9 @@
 use klamm_io::Monotonic;
 use klamm_types::{Offset, Uuid};
 
-use super::PartitionLog;
 use super::pending_deletions::{DueFiles, RetentionPlan};
 use super::sealed_producers::SnapshotSync;
+use super::{PartitionLog, first_snapshot};
 use crate::error::{DiskContext, LogError, Result};
 use crate::file_name::{DirKind, marked_dir_name};
 use crate::removal::{LogStartReason, SegmentReason};
@@ -232,6 +232,16 @@ impl RetentionPass<'_> {
         let start = log.segments.base_offset(count).unwrap_or(log.log_end_offset);
         if log.config.copying().is_none() {
             log.increment_log_start_offset(start, LogStartReason::Retention)?;
+        } else if log
+            .segments
+            .active
+            .transactions
+            .entries(&log.dir)?
+            .iter()
+            .any(|txn| txn.first_offset < start)
+        {
+            // The abort has no checksum if tiering was enabled after it.
+            first_snapshot::checksum_active_aborts(log)?;
         }
         let removed = log.segments.remove_first(count);
         for base_offset in &removed {

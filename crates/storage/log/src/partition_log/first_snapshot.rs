@@ -146,12 +146,13 @@ fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<
     if remote.peek().is_some() {
         let scanned = segment.for_each_batch(&log.dir, 0..segment.size(), |_, batch| {
             let txn = remote.next_if(|txn| txn.last_offset <= batch.base_offset());
-            found.extend(txn.filter(|txn| batch.is_control() && batch.producer_id() == txn.producer_id));
+            let is_marker_of = |txn: &AbortedTxn| batch.is_control() && batch.producer_id() == txn.producer_id;
+            found.extend(txn.filter(|txn| is_marker_of(txn) || batch.verify_crc().is_err()));
             Ok(remote.peek().is_some())
         });
         match scanned {
-            // The remaining markers are lost or follow a corrupt batch, so only the checksum verifies their entries.
-            Ok(()) | Err(LogError::Corrupt { .. }) => found.extend(remote),
+            // The remaining markers are lost or unreadable, so only the checksum verifies their entries.
+            Ok(()) | Err(LogError::Corrupt { .. } | LogError::Disk { .. }) => found.extend(remote),
             Err(error) => return Err(error),
         }
     }

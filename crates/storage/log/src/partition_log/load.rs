@@ -199,6 +199,10 @@ impl LogLoader<'_> {
         self.log.topic_id_file = TopicIdFile::load(&self.log.dir, state, has_topic_id, is_owner_unknown)?;
         self.load_epochs(self.has_file(leader_epochs::FILE_NAME))?;
         self.load_segments()?;
+        if self.has_file(transaction_checksums::FILE_NAME) {
+            let checksums = TransactionChecksums::read(&self.log.dir)?;
+            self.log.segments.set_transaction_checksums(checksums);
+        }
         self.load_log_end(state.is_clean)?;
         // Ignore the ranges in which recovery suspects data loss in two cases. After a clean shutdown, all data was synced
         // and the replica may still be in the ISR, so the replica must not truncate. In a compacted log without a known
@@ -297,10 +301,6 @@ impl LogLoader<'_> {
         } else {
             self.log.segments.first_index_from(self.log.recovery_point())
         };
-        if self.has_file(transaction_checksums::FILE_NAME) {
-            let checksums = TransactionChecksums::read(&self.log.dir)?;
-            self.log.segments.set_transaction_checksums(checksums);
-        }
         let stored = self.log.segments.transaction_checksums().clone();
         first_snapshot::accept_synced_aborts(self.log, first_recovered)?;
         let is_recovered = !is_clean && self.recover()?;
