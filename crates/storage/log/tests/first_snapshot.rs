@@ -7,7 +7,7 @@ use klamm_log::TruncationReason::LeaderEnd;
 use klamm_log::{LogConfig, LogStartReason, LogView, OpenState, Reconciliation, RemoteState, Scrub, ScrubStep};
 use klamm_types::Offset;
 
-use crate::log_fixture::{Fixture, NOW, batch};
+use crate::log_fixture::{Fixture, NOW, batch, open};
 use crate::simulated::AppendFrom;
 use crate::tiering::{delete_uploaded, empty, export, file, starts};
 
@@ -89,9 +89,7 @@ fn a_truncation_keeps_the_remote_producers_even_on_a_full_disk() {
         let mut fixture = with_remote_part(false);
         corrupt_snapshot(&fixture, 4);
         if is_full {
-            fixture
-                .disk
-                .inject(Fault::always(DiskOp::Write, FaultKind::NoSpace).on_path(".snapshot"));
+            reject_snapshot_writes(&fixture);
         }
         fixture.log.truncate_to(Offset(4), LeaderEnd(Offset(4))).unwrap();
         assert_first_batch_is_deduplicated(&mut fixture, 1);
@@ -386,6 +384,80 @@ fn a_transaction_whose_abort_marker_is_torn_or_lost_is_open_again() {
         fixture.log.append_from_coordinator(&mut marker).unwrap();
         assert_eq!(recover_aborts(&mut fixture), [0]);
     }
+}
+
+fn reject_snapshot_writes(fixture: &Fixture) {
+    let fault = Fault::always(DiskOp::Write, FaultKind::NoSpace);
+    fixture.disk.inject(fault.on_path(".snapshot"));
+}
+
+/// Recovers a log with a torn abort marker of `torn_producer`, and with a corrupt index in the segment before it.
+fn check_two_index_rebuilds_on_a_full_disk(torn_producer: i64) {
+    let mut fixture = with_remote_part(true);
+    stop_rolling(&mut fixture);
+    fixture.append(&mut batch(3, 0, 0, NOW, true)).unwrap();
+    end_transaction(&mut fixture, 3, false);
+    fixture.log.roll().unwrap();
+    end_transaction(&mut fixture, 1, false);
+    if torn_producer != 1 {
+        fixture.append(&mut batch(torn_producer, 0, 0, NOW, true)).unwrap();
+        end_transaction(&mut fixture, torn_producer, false);
+    }
+    fixture.log.close().unwrap();
+    shorten(&fixture, &file(15, "log"), 1);
+    fixture.disk.flip_bits(&file(12, "txnindex"), 9, 2).unwrap();
+    for offset in [4, 8, 12, 15] {
+        corrupt_snapshot(&fixture, offset);
+    }
+    reject_snapshot_writes(&fixture);
+    fixture.reopen(OpenState {
+        recovery_point: Offset(15),
+        ..OpenState::default()
+    });
+    end_transaction(&mut fixture, torn_producer, false);
+    // A wrong last stable offset in the earlier index would end this search before it reaches the abort.
+    let aborted = fixture.log.reader().collect_aborted_txns(Offset(4), Offset(12));
+    let first_offsets: Vec<i64> = aborted.unwrap().iter().map(|txn| txn.first_offset.0).collect();
+    assert_eq!(first_offsets, [0]);
+}
+
+#[test]
+fn two_index_rebuilds_on_a_full_disk_keep_a_remote_abort() {
+    check_two_index_rebuilds_on_a_full_disk(4);
+}
+
+#[test]
+fn two_index_rebuilds_on_a_full_disk_keep_a_reopened_remote_transaction() {
+    check_two_index_rebuilds_on_a_full_disk(1);
+}
+
+#[test]
+fn truncating_an_abort_marker_on_a_full_disk_reopens_its_remote_transaction() {
+    let mut fixture = with_remote_abort(false);
+    reject_snapshot_writes(&fixture);
+    fixture.log.truncate_to(Offset(12), LeaderEnd(Offset(12))).unwrap();
+    assert_eq!(fixture.log.producers().first_undecided_offset(), Some(Offset(0)));
+    fixture.disk.clear_faults();
+    fixture.log.repair_indexes(Offset(4)).unwrap();
+    fixture.reopen(OpenState::default());
+    assert_eq!(fixture.log.producers().first_undecided_offset(), Some(Offset(0)));
+}
+
+#[test]
+fn a_recovery_that_cannot_read_a_segment_keeps_its_transaction_index() {
+    for good_reads in 0..8 {
+        let mut fixture = with_abort_before_tiering();
+        reject_snapshot_writes(&fixture);
+        let fault = Fault::always(DiskOp::Read, FaultKind::Io).after(good_reads);
+        fixture.disk.inject(fault.on_path("02.log"));
+        let is_opened = open(&fixture.disk, &fixture.clock, &fixture.config, OpenState::default()).is_ok();
+        fixture.disk.clear_faults();
+        assert_eq!(recover_aborts(&mut fixture), [0], "after {good_reads} reads");
+        if is_opened {
+            return;
+        }
+    }
+    panic!("the test does not cover every read of the segment");
 }
 
 #[test]

@@ -33,8 +33,8 @@ pub(super) fn repair(log: &mut PartitionLog) -> Result<()> {
         log.snapshots.track(first);
         return Ok(());
     }
-    let bytes = producer_snapshot::encode(&derive(log)?);
-    log.snapshots.replace(&log.dir, first, &bytes)
+    let entries = derive(log)?;
+    log.snapshots.replace_or_keep(&log.dir, first, entries)
 }
 
 /// Removes from the snapshot the transactions that start below the log start offset and are still open at the log end.
@@ -98,6 +98,10 @@ pub(super) fn accept_synced_aborts(log: &mut PartitionLog, first_recovered: usiz
 /// Collects the state of the remote records from the next valid snapshot, the state in memory and the transaction indexes.
 fn derive(log: &PartitionLog) -> Result<Vec<ProducerEntry>> {
     let first = log.segments.first_offset();
+    // Recovery or a truncation may have removed the sources of an earlier result.
+    if let Some(entries) = log.snapshots.unwritten(first) {
+        return Ok(entries.to_vec());
+    }
     let next = log.snapshots.read_next(&log.dir, first)?.unwrap_or_default();
     let stored = next
         .iter()
@@ -151,10 +155,14 @@ fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<
             Ok(remote.peek().is_some())
         });
         match scanned {
-            // The remaining markers are lost or unreadable, so only the checksum verifies their entries.
-            Ok(()) | Err(LogError::Corrupt { .. } | LogError::Disk { .. }) => found.extend(remote),
-            Err(error) => return Err(error),
+            Err(error @ (LogError::Corrupt { .. } | LogError::Disk { .. })) => tracing::warn!(
+                %error,
+                "cannot read the abort markers of remote records; using the transaction index without them"
+            ),
+            scanned => scanned?,
         }
+        // The remaining markers are lost or unreadable, so only the checksum verifies their entries.
+        found.extend(remote);
     }
     if found.len() < expected {
         return Err(LogError::Corrupt {

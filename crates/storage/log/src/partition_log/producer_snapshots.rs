@@ -22,6 +22,8 @@ pub(super) struct ProducerSnapshots {
     /// The offset of the snapshot that was last written or loaded, or 0 if there is none. [`Self::write`] writes only
     /// snapshots at higher offsets.
     current_offset: Offset,
+    /// The derived first snapshot of a tiered log, while it cannot be written.
+    unwritten: Option<Box<(Offset, Vec<ProducerEntry>)>>,
 }
 
 initial_value!(ProducerSnapshots, ProducerSnapshots::default());
@@ -94,6 +96,24 @@ impl ProducerSnapshots {
         Ok(())
     }
 
+    /// Like [`Self::replace`], but keeps the entries in memory if the write fails.
+    pub(super) fn replace_or_keep(
+        &mut self,
+        dir: &PartitionDir,
+        offset: Offset,
+        entries: Vec<ProducerEntry>,
+    ) -> Result<()> {
+        let written = self.replace(dir, offset, &producer_snapshot::encode(&entries));
+        self.unwritten = written.is_err().then(|| Box::new((offset, entries)));
+        written
+    }
+
+    /// Returns the entries that [`Self::replace_or_keep`] could not write at `offset`.
+    pub(super) fn unwritten(&self, offset: Offset) -> Option<&[ProducerEntry]> {
+        let (kept_offset, entries) = self.unwritten.as_deref()?;
+        (*kept_offset == offset).then_some(entries)
+    }
+
     /// Reads the oldest valid snapshot after `start`.
     pub(super) fn read_next(&self, dir: &PartitionDir, start: Offset) -> Result<Option<Vec<ProducerEntry>>> {
         let mut later = self.offsets.iter().filter(|offset| **offset > start);
@@ -108,6 +128,7 @@ impl ProducerSnapshots {
 
     /// Starts tracking a snapshot whose file exists.
     pub(super) fn track(&mut self, offset: Offset) {
+        self.unwritten.take_if(|unwritten| unwritten.0 == offset);
         if let Err(index) = self.offsets.binary_search(&offset) {
             self.offsets.insert(index, offset);
         }
@@ -173,6 +194,7 @@ impl ProducerSnapshots {
 
     /// Removes all snapshots immediately, oldest first.
     pub(super) fn remove_all(&mut self, dir: &PartitionDir) -> Result<()> {
+        self.unwritten = None;
         let offsets = mem::take(&mut self.offsets);
         offsets.into_iter().try_for_each(|offset| self.remove(dir, offset))
     }

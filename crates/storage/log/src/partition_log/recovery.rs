@@ -226,6 +226,8 @@ impl LogLoader<'_> {
         }
         let is_active = index == log.segments.sealed().len();
         let segment = log.segments.get_mut(index);
+        // The old index must survive a failed scan, because it can hold the only record of a remote transaction's start.
+        segment.transactions.reset(&log.dir)?;
         for entry in read.aborted {
             segment.transactions.append(&log.dir, entry)?;
         }
@@ -284,8 +286,7 @@ impl LogLoader<'_> {
 
 impl RecoveryState<'_> {
     /// Reads a segment up to the first invalid batch.
-    fn scan_segment(&mut self, segment: &mut Segment, newest_epoch: &mut LeaderEpoch) -> Result<RecoveredSegment> {
-        segment.transactions.reset(self.dir)?;
+    fn scan_segment(&mut self, segment: &Segment, newest_epoch: &mut LeaderEpoch) -> Result<RecoveredSegment> {
         let size = segment.size();
         let mut builder = segment.index_builder();
         let mut scan = SegmentScan {
