@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::implementation::Implementation;
 use crate::journal::{Journal, Run, figures};
+use crate::kload::check_errors;
 use crate::memory;
 use crate::node::{COMMON_PROPERTIES, Node};
 use crate::server::free_port;
@@ -36,7 +37,7 @@ pub(super) fn measure(bench: &Bench, journal: &mut Journal, implementation: Impl
             .step(&format!("{implementation} replicas: produce, run {number}"));
         memory::prefault(bench.plan.produce_bytes * 3);
         let produce = [&["-m", "produce", "-bytes", &bytes][..], &REPLICATED].concat();
-        journal.add(bench.kload.run_on(&nodes, "replicated", &produce)?);
+        journal.add(check_errors(bench.kload.run_on(&nodes, "replicated", &produce)?)?);
     }
     // Flush the produced data, so that writeback does not affect the latency.
     rustix::fs::sync();
