@@ -157,7 +157,7 @@ fn collect_remote_aborts(log: &PartitionLog, segment: &Segment, found: &mut Vec<
         match scanned {
             Err(error @ (LogError::Corrupt { .. } | LogError::Disk { .. })) => tracing::warn!(
                 %error,
-                "cannot read the abort markers of remote records; using the transaction index without them"
+                "cannot read the abort markers of remote records; trusting the transaction index; check the disk"
             ),
             scanned => scanned?,
         }
